@@ -9,17 +9,16 @@ pub mod recovery;
 use std::str::FromStr;
 
 use bytes::Bytes;
-
-use crate::config::Config;
-use crate::config::listeners::host_and_port;
-use crate::ids::{LeaderEpoch, NodeId, Uuid};
-use crate::io::Name;
-use crate::metadata::features;
-use crate::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
-use crate::quorum::{
+use trialog_base::config::Config;
+use trialog_base::config::listeners::host_and_port;
+use trialog_base::io::Name;
+use trialog_metadata::features;
+use trialog_quorum::checkpoint::BOOTSTRAP_FILE_NAME;
+use trialog_quorum::{
     Checkpoint, Endpoints, KRAFT_VERSION_MAX, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
-use crate::wire::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Uuid};
+use trialog_wire::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
 
 const NO_CONTROLLER_LISTENER: &str = "controller.listener.names names no listener";
 

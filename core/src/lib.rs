@@ -2,37 +2,31 @@
 //!
 //! The core does no I/O. A driver passes it [`io::Input`]s through [`node::Node::step`] and carries out the [`io::Effect`]s that it returns;
 //! see [`io`] for the contract. It reads no clock, starts no thread, opens no file or socket, and derives all randomness from its seed.
+//!
+//! This package holds the node and its request handlers, and re-exports the packages below it as modules.
 #![forbid(unsafe_code)]
 
-pub mod acl;
 pub mod api;
 mod broker;
-pub mod config;
-pub mod controller;
+mod catalog;
 mod controller_client;
-pub mod coordinator;
-pub mod escape;
-pub mod event;
-pub mod fetch;
 pub mod format;
-pub mod group;
-pub mod io;
-pub mod keyring;
-pub mod log;
-pub mod mark;
-pub mod metadata;
-pub mod mutant;
+mod instrumentation;
 pub mod node;
-pub mod partition;
-pub mod peer;
-pub mod pending;
-pub mod quorum;
-pub mod quota;
-pub mod rng;
-pub mod situation;
-pub mod time;
-pub mod txn;
-pub mod work;
 
+pub use catalog::{mark, mutant};
+pub use trialog_base::{
+    acl, config, escape, event, io, keyring, peer, pending, rng, situation, time, work,
+};
+pub use trialog_controller as controller;
+pub use trialog_coordinator as coordinator;
+pub use trialog_group as group;
+pub use trialog_log as log;
+pub use trialog_metadata as metadata;
+pub use trialog_partition as partition;
+pub use trialog_partition::fetch;
+pub use trialog_quorum as quorum;
+pub use trialog_quota as quota;
 pub use trialog_sasl as sasl;
+pub use trialog_txn as txn;
 pub use trialog_wire::{for_each_message, ids, wire};

@@ -7,7 +7,7 @@
 /// Lends the local partitions and their logs.
 macro_rules! logs {
     ($node:expr) => {
-        $crate::partition::LocalLogs {
+        trialog_partition::LocalLogs {
             store: &mut $node.store,
             partitions: &mut $node.partitions,
             image: &$node.image,
@@ -65,28 +65,32 @@ mod wakeups;
 
 use std::collections::VecDeque;
 
-use crate::acl::AclCache;
+use trialog_base::acl::AclCache;
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{
+    Boot, CloseWhy, Component, Cx, DiskDone, Effect, Effects, Halt, Input, Wake,
+};
+use trialog_base::mutant::Mutants;
+use trialog_base::peer::PeerInput;
+use trialog_base::rng::Rng;
+use trialog_base::time::{Instant, Now};
+use trialog_controller::Controller;
+use trialog_log::{DiskUsage, LogEvent, LogStore, Sizes};
+use trialog_metadata::{ChangeReporter, Image};
+use trialog_partition::follower::Followers;
+use trialog_partition::{Partition, Partitions, Replicas};
+use trialog_quorum::{Outage, Quorum, QuorumConfig};
+use trialog_wire::ids::{ConnId, LogId, NodeId, Offset};
+
 use crate::api::Handlers;
 use crate::api::connection::{Connections, Serving};
 use crate::api::context::Incoming;
 use crate::api::controller::Purpose;
 use crate::api::sasl::Credentials;
 use crate::broker::{self, Broker, Shutdown, ShutdownStep};
-use crate::config::Config;
-use crate::controller::Controller;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
-use crate::event::{Event, Level};
-use crate::ids::{ConnId, LogId, NodeId, Offset};
-use crate::io::{Boot, CloseWhy, Component, Cx, DiskDone, Effect, Effects, Halt, Input, Wake};
-use crate::log::{DiskUsage, LogEvent, LogStore, Sizes};
-use crate::metadata::{ChangeReporter, Image};
-use crate::mutant::{Mutant, Mutants};
-use crate::partition::follower::Followers;
-use crate::partition::{Partition, Partitions, Replicas};
-use crate::peer::PeerInput;
-use crate::quorum::{Outage, Quorum, QuorumConfig};
-use crate::rng::Rng;
-use crate::time::{Instant, Now};
+use crate::instrumentation::Mutant;
 
 /// The most rounds of routing in one step. Remaining work continues in the next step.
 const ROUNDS: usize = 8;
@@ -173,7 +177,7 @@ impl Node {
             now: Instant::default(),
             more: false,
             is_produce_only: false,
-            store: LogStore::new(crate::partition::replicas::store_config(&config), &boot),
+            store: LogStore::new(trialog_partition::replicas::store_config(&config), &boot),
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),
             controller: Controller::new(&config),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::tidy::{Complaint, LAYERS, complaint};
+use crate::tidy::{Complaint, complaint};
 
 /// A text that repeats another one is what it is made to now.
 pub fn fresh(path: &str, committed: &str, made: &str) -> Vec<Complaint> {
@@ -24,51 +24,6 @@ pub fn fresh(path: &str, committed: &str, made: &str) -> Vec<Complaint> {
     )]
 }
 
-/// The import order inside the core, as the map tells it.
-pub fn import_order() -> String {
-    let layers = LAYERS.iter().map(|modules| match modules {
-        [module] => (*module).to_owned(),
-        modules => format!("{{{}}}", modules.join(", ")),
-    });
-    format!("`{}`", layers.collect::<Vec<_>>().join(" -> "))
-}
-
-/// The code map with the import order as it is now.
-pub fn map(committed: &str) -> String {
-    let lines = committed.lines().map(|line| {
-        if line.starts_with("`node -> ") {
-            import_order()
-        } else {
-            line.to_owned()
-        }
-    });
-    lines.map(|line| line + "\n").collect()
-}
-
-/// Modules of the core (files and directories of `core/src`) that its map does not name, and names of it that are none.
-pub fn modules_on_the_map(map: &str, modules: &BTreeSet<String>) -> Vec<Complaint> {
-    let named: BTreeSet<String> = map
-        .lines()
-        .filter_map(|line| line.trim_start().strip_prefix("src/"))
-        .chain(map.split(", src/").skip(1))
-        .filter_map(|rest| rest.split_whitespace().next())
-        .flat_map(|name| name.split([',', '{', '}']))
-        .map(|name| name.trim_end_matches('/').trim_end_matches(".rs"))
-        .filter(|name| !name.is_empty())
-        .map(str::to_owned)
-        .collect();
-    let missing = modules
-        .difference(&named)
-        .map(|module| (module, "is not on the map"));
-    let gone = named
-        .difference(modules)
-        .map(|module| (module, "is on the map, but not there"));
-    missing
-        .chain(gone)
-        .map(|(module, what)| complaint(format!("core/src/{module}"), what))
-        .collect()
-}
-
 /// What the map calls `module/file` is there: below the repository root, a package's sources, or the core's.
 pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
     let is_there = |name: &str| {
@@ -79,7 +34,10 @@ pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
                 file == path || *file == format!("{path}.rs") || file.starts_with(&inside)
             })
         };
-        is(name) || is(&format!("core/src/{name}")) || is(&format!("{first}/src/{rest}"))
+        let roots = ["", "core/src/", "core/base/src/", "core/partition/src/"];
+        roots.iter().any(|root| is(&format!("{root}{name}")))
+            || is(&format!("{first}/src/{rest}"))
+            || is(&format!("core/{first}/src/{rest}"))
     };
     let is_name = |text: &str| {
         let of_name = |c: char| c.is_ascii_lowercase() || "_/.".contains(c);
@@ -140,36 +98,16 @@ mod tests {
     }
 
     #[test]
-    fn the_map_tells_the_import_order() {
-        let way = import_order();
-        assert!(way.starts_with("`node -> api -> ") && way.ends_with(", escape}`"));
-        let stale = format!("# Map\n{}\nmore\n", way.replace("{log, peer} -> ", ""));
-        assert_eq!(map(&stale), format!("# Map\n{way}\nmore\n"));
-    }
-
-    #[test]
-    fn every_module_is_on_the_map_and_nothing_else() {
-        let map =
-            "  src/io.rs   the boundary\n  src/log/   segments\n  src/{ids,time}.rs, src/config/\n";
-        let modules = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let all = ["config", "ids", "io", "log", "time"];
-        assert_eq!(modules_on_the_map(map, &modules(&all)), vec![]);
-        let other = ["attic", "config", "ids", "io", "time"];
-        let complaints = modules_on_the_map(map, &modules(&other));
-        assert_eq!(places(&complaints), ["core/src/attic", "core/src/log"]);
-    }
-
-    #[test]
     fn what_the_map_names_is_there() {
         let files = [
-            "core/src/log/recovery.rs",
+            "core/log/src/recovery.rs",
             "sim/src/check/mod.rs",
             "tests/run",
         ];
         let files = files.map(String::from).into();
         let check = |map: &str| names_on_the_map(map, &files).len();
         assert_eq!(
-            check("`log/recovery`, `sim/check`, `core/src/log/`, `tests/run`, `a -> b/c`"),
+            check("`log/recovery`, `sim/check`, `core/log/src/`, `tests/run`, `a -> b/c`"),
             0
         );
         assert_eq!(check("`log/durability` and `sim/recovery`"), 2);

@@ -29,29 +29,39 @@ pub(crate) fn complaint(place: impl Into<String>, what: impl Into<String>) -> Co
     }
 }
 
-/// The modules of the core, top layer first. A module imports only from lower layers.
-pub const LAYERS: &[&[&str]] = &[
-    &["node"],
-    &["api"],
-    &["broker"],
-    &["controller_client"],
-    &["group", "txn", "controller", "format"],
-    &["coordinator"],
-    &["partition", "fetch", "quota"],
-    &["quorum", "metadata"],
-    &["log", "peer"],
-    &["pending", "keyring"],
-    // An Effect carries Events, so the boundary stands on them.
-    &["io"],
-    &["event", "situation"],
-    &["work", "acl"],
-    &["wire"],
-    &["ids", "time", "rng", "mark", "mutant", "config", "escape"],
+/// The packages whose modules are layers, top layer first. A module imports only from lower layers. Cargo orders the packages.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    (
+        "core/src/",
+        &[
+            &["node", "catalog"],
+            &["api"],
+            &["broker"],
+            &["controller_client"],
+            &["format", "instrumentation"],
+        ],
+    ),
+    (
+        "core/base/src/",
+        &[
+            &["peer"],
+            &["pending", "keyring"],
+            // An Effect carries Events, so the boundary stands on them.
+            &["io"],
+            &["event", "situation"],
+            &["work", "acl", "instrumentation"],
+            &[
+                "time",
+                "rng",
+                "mark",
+                "mutant",
+                "config",
+                "escape",
+                "metadata_log",
+            ],
+        ],
+    ),
 ];
-
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|modules| modules.contains(&module))
-}
 
 /// First path segments below the crate's root that a file names: `(byte offset, segment)`.
 fn root_segments(code: &str, module_path: &[&str]) -> Vec<(usize, String)> {
@@ -102,14 +112,15 @@ fn group_heads(group: &str) -> Vec<String> {
     heads
 }
 
-/// A file of the core imports only from the layers below its own module.
+/// A file of a layered package imports only from the layers below its own module.
 pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
-    let Some(inside) = path
-        .strip_prefix("core/src/")
-        .and_then(|p| p.strip_suffix(".rs"))
+    let Some((inside, layers)) = LAYERS
+        .iter()
+        .find_map(|(root, layers)| Some((path.strip_prefix(root)?.strip_suffix(".rs")?, layers)))
     else {
         return Vec::new();
     };
+    let layer = |module: &str| layers.iter().position(|modules| modules.contains(&module));
     if inside == "lib" {
         return Vec::new();
     }
@@ -130,10 +141,6 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
         }
         let place = format!("{path}:{}", line_of(code, at));
         match layer(&target) {
-            None => complaints.push(complaint(
-                place,
-                format!("imports {target}, which is not a module of the core: name the module"),
-            )),
             Some(other) if other == own => complaints.push(complaint(
                 place,
                 format!("{module} and {target} are siblings and never import each other"),
@@ -142,16 +149,26 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
                 place,
                 format!("{module} imports {target}, which stands above it"),
             )),
-            Some(_) => {}
+            // A lower layer, or an item of the package's root.
+            Some(_) | None => {}
         }
     }
     complaints
 }
 
+/// The log, and the packages that depend on it.
+const NEED_LOG: &[&str] = &[
+    "trialog-log",
+    "trialog-quorum",
+    "trialog-partition",
+    "trialog-coordinator",
+    "trialog-txn",
+];
+
 /// A package depends only on what its place in the workspace allows, and leaves the bans of its modules in force.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
-        "core/Cargo.toml" | "core/sasl/Cargo.toml" | "core/wire/Cargo.toml" => &[
+        _ if path.starts_with("core/") => &[
             "trialog-sim",
             "trialog-net",
             "trialog-tests",
@@ -175,6 +192,10 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         "bin/Cargo.toml" => &["trialog-tests"],
         _ => &[],
     };
+    // These compile beside the log.
+    let is_beside_log = ["group", "controller", "machine", "metadata", "quota"]
+        .iter()
+        .any(|package| path == format!("core/{package}/Cargo.toml"));
     let mut complaints = Vec::new();
     let mut section = "";
     for (number, line) in manifest.lines().enumerate() {
@@ -183,7 +204,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         }
         let name = line.split(['.', '=', ' ']).next().unwrap_or("");
         let place = || format!("{path}:{}", number + 1);
-        if forbidden.contains(&name) {
+        if forbidden.contains(&name) || (is_beside_log && NEED_LOG.contains(&name)) {
             complaints.push(complaint(place(), format!("must not depend on {name}")));
         }
         if section.contains("lints")
@@ -192,29 +213,6 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
                 .any(|ban| ban.rsplit([':', '(']).next() == Some(name))
         {
             complaints.push(complaint(place(), format!("must not touch {name}")));
-        }
-    }
-    complaints
-}
-
-/// No file of `net` names the simulator, and no deterministic crate names a runtime.
-pub fn crate_direction(path: &str, source: &str) -> Vec<Complaint> {
-    let forbidden: &[&str] = match path.split('/').next() {
-        Some("net") => &["trialog_sim"],
-        Some("core") => &["trialog_sim", "trialog_net", "tokio", "madsim"],
-        Some("sim") => &["trialog_net", "tokio", "madsim"],
-        _ => &[],
-    };
-    let code = code_only(source);
-    let mut complaints = Vec::new();
-    for name in forbidden {
-        for (at, _) in code.match_indices(&format!("{name}::")) {
-            if !code[..at].ends_with(is_word) {
-                complaints.push(complaint(
-                    format!("{path}:{}", line_of(&code, at)),
-                    format!("must not use {name}"),
-                ));
-            }
         }
     }
     complaints
@@ -282,8 +280,18 @@ const STD: &[&str] = &[
     "time",
 ];
 
+/// Whether `path` is a source of the node's state machine: of a package in `core`, other than the protocol and SASL libraries.
+pub fn is_core_source(path: &str) -> bool {
+    let is_library = path.starts_with("core/wire/") || path.starts_with("core/sasl/");
+    path.starts_with("core/") && path.contains("/src/") && !is_library
+}
+
 fn is_deterministic(path: &str) -> bool {
-    path.starts_with("core/src/") || path.starts_with("sim/src/")
+    is_core_source(path) || path.starts_with("sim/src/")
+}
+
+fn is_product_source(path: &str) -> bool {
+    is_deterministic(path) || path.starts_with("net/src/") || path.starts_with("bin/src/")
 }
 
 /// The deterministic crates hold no unsafe code, know of the standard library what has no outside, and nobody switches their
@@ -291,8 +299,9 @@ fn is_deterministic(path: &str) -> bool {
 pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let code = code_only(source);
     let mut complaints = Vec::new();
-    let roots = ["core/src/lib.rs", "sim/src/lib.rs", "bin/src/main.rs"];
-    if roots.contains(&path) && !code.contains("#![forbid(unsafe_code)]") {
+    let is_root =
+        (is_deterministic(path) && path.ends_with("src/lib.rs")) || path == "bin/src/main.rs";
+    if is_root && !code.contains("#![forbid(unsafe_code)]") {
         complaints.push(complaint(path, "must say #![forbid(unsafe_code)]"));
     }
     if !is_deterministic(path) {
@@ -334,17 +343,15 @@ fn words(code: &str, word: &str) -> Vec<usize> {
 /// A word that only some files may use.
 struct Kept {
     word: &'static str,
-    within: &'static [&'static str],
+    within: fn(&str) -> bool,
     files: &'static [&'static str],
     why: &'static str,
 }
 
-const TOP_LEVEL_SOURCES: &[&str] = &["core/src/", "sim/src/", "net/src/", "bin/src/"];
-const DETERMINISTIC: &[&str] = &["core/src/", "sim/src/"];
 const KEPT: &[Kept] = &[
     Kept {
         word: "unsafe",
-        within: TOP_LEVEL_SOURCES,
+        within: is_product_source,
         files: &[
             "net/src/allocator.rs",
             "net/src/allocator/thread_cache.rs",
@@ -356,53 +363,56 @@ const KEPT: &[Kept] = &[
     },
     Kept {
         word: "with_mutants",
-        within: TOP_LEVEL_SOURCES,
+        within: is_product_source,
         files: &["core/src/node.rs", "sim/src/machine.rs"],
         why: "only the simulator makes a node with a broken rule",
     },
     Kept {
         word: "f32",
-        within: DETERMINISTIC,
+        within: is_deterministic,
         files: &[],
         why: "no float in state",
     },
     Kept {
         word: "f64",
-        within: DETERMINISTIC,
+        within: is_deterministic,
         // What Kafka writes as a double is read, compared with its bounds and shown; what is kept are its bits.
         files: &[
-            "core/src/config/double.rs",
-            "core/src/config/table.rs",
-            "core/src/controller/quotas.rs",
-            "core/src/quota/bucket.rs",
+            "core/base/src/config/double.rs",
+            "core/base/src/config/table.rs",
+            "core/controller/src/quotas.rs",
+            "core/quota/src/bucket.rs",
             "sim/src/client/quota_admin.rs",
         ],
         why: "no float in state",
     },
     Kept {
         word: "LazyLock",
-        within: DETERMINISTIC,
+        within: is_deterministic,
         // Read from texts of the release: the same in every process.
-        files: &["core/src/config/table.rs", "core/src/config/effective.rs"],
+        files: &[
+            "core/base/src/config/table.rs",
+            "core/base/src/config/effective.rs",
+        ],
         why: "state belongs to the node",
     },
     Kept {
         // clippy.toml cannot ban it: proptest's macros expand to it.
         word: "Arc",
-        within: DETERMINISTIC,
+        within: is_deterministic,
         // Members that subscribe to the same topics have one list of them, which never changes. Nor do the denials of a request, or a
         // key set.
         files: &[
             "core/src/api/authorization/gate.rs",
             "core/src/api/context.rs",
-            "core/src/keyring.rs",
+            "core/base/src/keyring.rs",
             "sim/src/world/sasl.rs",
-            "core/src/group/consumer/assignors/mod.rs",
-            "core/src/group/consumer/expressions.rs",
-            "core/src/group/consumer/heartbeat.rs",
-            "core/src/group/consumer/member.rs",
-            "core/src/group/consumer/membership.rs",
-            "core/src/group/consumer/target.rs",
+            "core/group/src/consumer/assignors/mod.rs",
+            "core/group/src/consumer/expressions.rs",
+            "core/group/src/consumer/heartbeat.rs",
+            "core/group/src/consumer/member.rs",
+            "core/group/src/consumer/membership.rs",
+            "core/group/src/consumer/target.rs",
         ],
         why: "state is plain data: nothing is shared",
     },
@@ -415,9 +425,7 @@ pub fn kept_words(path: &str, source: &str) -> Vec<Complaint> {
     }
     let code = code_only(source);
     let code = without_tests(&code);
-    let checked = |kept: &&Kept| {
-        kept.within.iter().any(|module| path.starts_with(module)) && !kept.files.contains(&path)
-    };
+    let checked = |kept: &&Kept| (kept.within)(path) && !kept.files.contains(&path);
     let blamed = KEPT.iter().filter(checked).flat_map(|kept| {
         let places = words(code, kept.word).into_iter();
         places.map(|at| {
@@ -588,80 +596,25 @@ mod tests {
 
     #[test]
     fn imports_go_down() {
+        let count = |path: &str, source: &str| import_direction(path, source).len();
+        let path = "core/src/broker/stall.rs";
+        assert_eq!(count(path, "use crate::{broker::x, format::{a, b}};"), 0);
+        assert_eq!(count(path, "use super::x;\nuse trialog_log::node;"), 0);
+        assert_eq!(count(path, "use crate::{format, api::{a, b}};"), 1);
+        assert_eq!(count(path, "use super::super::node::x;"), 1);
         assert_eq!(
-            import_direction(
-                "core/src/log/segment.rs",
-                "use crate::io::DiskOp;\nuse crate::{ids::Offset, wire::{batch, x}};"
-            ),
-            vec![]
+            count(path, "#[cfg(test)]\nmod tests { use crate::node::x; }"),
+            0
         );
         assert_eq!(
-            import_direction(
-                "core/src/log/segment.rs",
-                "use crate::log::index::Index;\nuse super::index;\nfn f() { super::super::io::f() }"
-            ),
-            vec![]
-        );
-        assert_eq!(
-            places(&import_direction(
-                "core/src/log/segment.rs",
-                "\nuse crate::partition::Leader;"
-            )),
-            ["core/src/log/segment.rs:2"]
-        );
-        assert_eq!(
-            places(&import_direction(
-                "core/src/log/segment.rs",
-                "use crate::{io, api::{a, b}};"
-            )),
-            ["core/src/log/segment.rs:1"]
-        );
-        assert_eq!(
-            places(&import_direction(
-                "core/src/log/mod.rs",
-                "fn f() { crate::node::g() }"
-            )),
-            ["core/src/log/mod.rs:1"]
-        );
-        assert_eq!(
-            places(&import_direction(
-                "core/src/log/segment.rs",
-                "use super::super::node::x;"
-            )),
-            ["core/src/log/segment.rs:1"]
-        );
-    }
-
-    #[test]
-    fn siblings_are_independent_and_every_module_is_on_the_map() {
-        assert_eq!(
-            import_direction(
-                "core/src/group/mod.rs",
-                "use crate::controller::Controller;"
-            )
-            .len(),
-            1
-        );
-        assert_eq!(import_direction("core/src/attic/mod.rs", "").len(), 1);
-        assert_eq!(
-            import_direction("core/src/log/mod.rs", "use crate::attic::x;").len(),
+            count("core/base/src/io.rs", "fn f() { crate::peer::g() }"),
             1
         );
         assert_eq!(
-            import_direction(
-                "core/src/log/mod.rs",
-                "#[cfg(test)]\nmod tests { use crate::node::x; }"
-            ),
-            vec![]
-        );
-        assert_eq!(
-            import_direction(
-                "core/src/log/mod.rs",
-                "#[cfg(test)]\nfn helper() {}\nuse crate::node::x;"
-            )
-            .len(),
+            count("core/base/src/pending.rs", "use crate::keyring::x;"),
             1
         );
+        assert_eq!(count("core/src/attic/mod.rs", ""), 1);
     }
 
     #[test]
@@ -690,21 +643,9 @@ mod tests {
             ),
             vec![]
         );
-        assert_eq!(
-            crate_direction("net/src/driver.rs", "use trialog_sim::World;").len(),
-            1
-        );
-        assert_eq!(
-            crate_direction("core/src/io.rs", "async fn f() { tokio::spawn(g()) }").len(),
-            1
-        );
-        assert_eq!(
-            crate_direction(
-                "net/src/driver.rs",
-                "use tokio::net::TcpStream; // trialog_sim::World"
-            ),
-            vec![]
-        );
+        let log = "trialog-log.workspace = true";
+        assert_eq!(package_direction("core/group/Cargo.toml", log).len(), 1);
+        assert_eq!(package_direction("core/quorum/Cargo.toml", log), vec![]);
     }
 
     #[test]
@@ -758,6 +699,8 @@ mod tests {
             ("use std::{fmt, os::unix::net};", "core/src/a.rs"),
             ("fn f() { std::env::args() }", "sim/src/a.rs"),
             ("mod dev;", "bin/src/main.rs"),
+            ("mod admin;", "core/group/src/lib.rs"),
+            ("use std::fs;", "core/log/src/a.rs"),
         ] {
             assert_eq!(deterministic_crate(path, bad).len(), 1, "{bad}");
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use comfy_table::{Table, presets};
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_sim::{Options, Report, Verdict, mutants};
 
 use super::Span;
@@ -39,7 +39,7 @@ pub struct Args {
 /// The bank, by what is done without `--only`.
 fn bank() -> String {
     let (mut hunted, mut others) = (Vec::new(), String::new());
-    for mutant in Mutant::ALL {
+    for mutant in mutant::ALL {
         match mutants::why_missed(mutant) {
             None => hunted.push(mutant.name()),
             Some(why) => others += &format!("\n  {}: {why}", mutant.name()),
@@ -47,7 +47,7 @@ fn bank() -> String {
     }
     format!(
         "Of {} mutants, the default search covers {}:\n  {}\nRun the others with --only. Why the default search misses each:{others}",
-        Mutant::ALL.len(),
+        mutant::ALL.len(),
         hunted.len(),
         hunted.join(", "),
     )
@@ -88,7 +88,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let healthy = Healthy::default();
     // The seeds that were searched, each with the number of nodes in its world.
     let mut seen = BTreeSet::new();
-    for mutant in Mutant::ALL {
+    for mutant in mutant::ALL {
         let is_selected = match args.only.as_slice() {
             [] => mutants::why_missed(mutant).is_none(),
             only => only.contains(&mutant),

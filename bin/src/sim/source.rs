@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use trialog_core::config::effective::is_effective;
 use trialog_core::config::{properties, table, unknown};
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
@@ -304,11 +304,11 @@ pub fn plan_path(what: &str) -> PathBuf {
 
 /// The mutant of this name.
 pub fn mutant(name: &str) -> Result<Mutant, String> {
-    let known = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
+    let known = mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
     known.ok_or_else(|| {
         format!(
             "unknown mutant; expected one of {}",
-            Mutant::ALL.map(Mutant::name).join(", ")
+            mutant::ALL.map(Mutant::name).join(", ")
         )
     })
 }

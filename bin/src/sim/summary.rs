@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use trialog_core::mark::Mark;
+use trialog_core::mark;
 use trialog_sim::Verdict;
 
 use super::record::{OutageRecord, Record, ViolationRecord};
@@ -254,7 +254,7 @@ impl Summary {
     }
 
     fn coverage(&self) -> String {
-        let marks = Mark::ALL.iter().map(|mark| format!("{mark:?}"));
+        let marks = mark::ALL.iter().map(|mark| format!("{mark:?}"));
         let [apis, errors] = self.unexercised.clone().map(list);
         format!(
             "rare branches reached (seeds): {}\nrare branches never reached: {}\nAPIs never exercised: {apis}\nerror codes never returned: {errors}",

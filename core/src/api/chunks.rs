@@ -1,10 +1,10 @@
 //! Encodes a response that is mostly one long array, a chunk of items at a time.
 
 use bytes::Bytes;
+use trialog_wire::{EncodeError, ErrorCounts, Message, Parts, Writer, response_frame};
 
 use super::connection::Response;
 use super::context::RequestContext;
-use crate::wire::{EncodeError, ErrorCounts, Message, Parts, Writer, response_frame};
 
 /// The most items in a chunk. Their count must take one byte in a compact array.
 pub const ITEMS: usize = 100;

@@ -14,23 +14,22 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::config::Config;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::event::Event;
+use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_wire::ids::{ConnId, ListenerId, RequestId};
+use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
+use super::connection_quotas::{Admission, ConnectionQuotas};
+use super::context::{Client, Incoming, Principal, RequestContext};
+use crate::instrumentation::Mark;
 pub use access::Access;
 pub use completion::Response;
 pub use throttling::FetchAllowance;
 use throttling::Throttles;
-
-use super::connection_quotas::{Admission, ConnectionQuotas};
-use super::context::{Client, Incoming, Principal, RequestContext};
-use crate::config::Config;
-use crate::config::quotas::QuotaKind;
-use crate::event::Event;
-use crate::ids::{ConnId, ListenerId, RequestId};
-use crate::io::{CloseWhy, Cx, Effect, Effects};
-use crate::mark::Mark;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{ApiKey, Reader, RequestHeader, Str};
 
 /// The budget for pending requests if `queued.max.request.bytes` is not set.
 const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;

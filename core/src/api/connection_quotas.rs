@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::config::Config;
-use crate::config::connections::address;
-use crate::config::quotas::QuotaKind;
-use crate::ids::ListenerId;
-use crate::io::CloseWhy;
-use crate::quota::{Bucket, Limit, Rate};
-use crate::time::Instant;
-use crate::wire::{Reader, RequestHeader};
+use trialog_base::config::Config;
+use trialog_base::config::connections::address;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::io::CloseWhy;
+use trialog_base::time::Instant;
+use trialog_quota::{Bucket, Limit, Rate};
+use trialog_wire::ids::ListenerId;
+use trialog_wire::{Reader, RequestHeader};
 
 /// The purpose of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trialog_base::acl::{Access, Acls};
+use trialog_base::config::Config;
+use trialog_base::time::Instant;
+use trialog_wire::ids::{ConnId, ListenerId, RequestId};
+use trialog_wire::{ApiKey, Reader, Str};
 
 use super::authorization::Denied;
-use crate::acl::{Access, Acls};
-use crate::config::Config;
-use crate::ids::{ConnId, ListenerId, RequestId};
-use crate::time::Instant;
-use crate::wire::{ApiKey, Reader, Str};
 
 /// The name of a principal of type `User`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::ids::RequestId;
-use crate::situation::Situation;
-use crate::time::Instant;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_wire::ids::RequestId;
 
 /// The longest that a Produce or a topic creation waits for the log of a new partition. Kafka does not wait, so there a client that
 /// writes to a new topic at once gets an error.

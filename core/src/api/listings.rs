@@ -2,6 +2,12 @@
 
 use std::collections::VecDeque;
 
+use trialog_base::acl::{Access, Operation, ResourceType};
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_wire::{DescribeConfigsRequest, MetadataRequest};
+
 use super::chunks::Chunks;
 use super::cluster::metadata::{self, View};
 use super::cluster::metadata_chunks::Topics;
@@ -9,12 +15,7 @@ use super::configs::describe_chunks::Configs;
 use super::connection::{Connections, Response};
 use super::context::RequestContext;
 use super::controller::auto_creation::AutoCreation;
-use crate::acl::{Access, Operation, ResourceType};
-use crate::config::Config;
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::situation::Situation;
-use crate::wire::{DescribeConfigsRequest, MetadataRequest};
+use crate::instrumentation::Mutant;
 
 /// The responses under construction.
 #[derive(Clone, Debug, Default)]

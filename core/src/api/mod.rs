@@ -20,10 +20,10 @@ pub(crate) mod records;
 pub(crate) mod sasl;
 pub(crate) mod transactions;
 
-use crate::config::Config;
-use crate::io::Wake;
-use crate::situation::Situation;
-use crate::time::Instant;
+use trialog_base::config::Config;
+use trialog_base::io::Wake;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
 
 /// The handlers that have state. None of them knows another.
 #[derive(Clone, Debug)]

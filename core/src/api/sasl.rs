@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::BufMut;
+use trialog_base::config::Config;
+use trialog_base::event::{Event, LoginEvent};
+use trialog_base::io::{CloseWhy, Cx, Effect, FRAME_LIMIT_UNTRUSTED, SaslRole};
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
 use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Step};
-
-use super::connection::{Access, Connections, Response};
-use super::context::RequestContext;
-use crate::config::Config;
-use crate::event::{Event, LoginEvent};
-use crate::ids::{ConnId, ListenerId};
-use crate::io::{CloseWhy, Cx, Effect, FRAME_LIMIT_UNTRUSTED, SaslRole};
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::{
     ErrorCode, ErrorCounts, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
+
+use super::connection::{Access, Connections, Response};
+use super::context::RequestContext;
+use crate::instrumentation::Mutant;
 
 /// A connection must complete its login within this time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
-use crate::event::{Event, Level};
-use crate::ids::{LeaderEpoch, Uuid};
-use crate::io::Cx;
-use crate::time::Instant;
-use crate::wire::RegisterBrokerRecord;
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_wire::RegisterBrokerRecord;
+use trialog_wire::ids::{LeaderEpoch, Uuid};
 
 /// This broker's evidence of other processes that use its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! The cordoned log directories that the broker reports in its heartbeats (KIP-1066).
 
+use trialog_base::time::Instant;
+use trialog_metadata::features::CORDONED_DIRECTORIES_FROM;
+use trialog_partition::LocalLogs;
+use trialog_wire::ids::Uuid;
+
 use super::Broker;
-use crate::ids::Uuid;
-use crate::metadata::features::CORDONED_DIRECTORIES_FROM;
-use crate::partition::LocalLogs;
-use crate::time::Instant;
 
 impl Broker {
     /// Sends a heartbeat at once if the registration does not show the directories that are cordoned now.

@@ -7,16 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_metadata::{Image, Partition};
+use trialog_partition::LocalLogs;
+use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use trialog_wire::ids::{LogId, NodeId, Uuid};
+use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
+
 use super::disk_space::{DiskSpace, is_unwritable, min_isr};
 use super::repair;
-use crate::ids::{LogId, NodeId, Uuid};
-use crate::io::Cx;
-use crate::metadata::{Image, Partition};
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::time::Instant;
-use crate::wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use crate::wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
+use crate::instrumentation::Mutant;
 
 /// The most partitions in one request.
 const CHUNK: usize = 1_000;

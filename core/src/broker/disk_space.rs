@@ -9,16 +9,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::event::{Event, Level};
-use crate::ids::{LogId, NodeId, Offset, Uuid};
-use crate::io::Cx;
-use crate::log::LogStore;
-use crate::metadata::{Partition, Resource};
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::quorum::Quorum;
-use crate::time::Instant;
-use crate::wire::Str;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::LogStore;
+use trialog_metadata::{Partition, Resource};
+use trialog_partition::LocalLogs;
+use trialog_quorum::Quorum;
+use trialog_wire::Str;
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
+
+use crate::instrumentation::Mutant;
 
 /// While a directory is full, metadata changes cause a review of all replicas at most this often. The store's retry timer wakes the node.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);

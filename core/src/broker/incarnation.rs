@@ -1,19 +1,19 @@
 //! The identity under which this process registers, and the evidence that it has the data of the previous one.
 
+use trialog_base::config::{Config, Listener};
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Boot, Cx};
+use trialog_base::rng::Purpose;
+use trialog_controller::Registration;
+use trialog_log::{LogStore, Missing};
+use trialog_metadata::Image;
+use trialog_partition::LocalLogs;
+use trialog_quorum::Quorum;
+use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
+
 use super::conflict::Conflict;
 use super::previous_epoch::{PreviousEpoch, has_kept_directories, previous_epoch};
-use crate::config::{Config, Listener};
-use crate::controller::Registration;
-use crate::event::{Event, Level};
-use crate::ids::{NodeId, PartitionIndex, Uuid};
-use crate::io::{Boot, Cx};
-use crate::log::{LogStore, Missing};
-use crate::mark::Mark;
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::quorum::Quorum;
-use crate::rng::Purpose;
+use crate::instrumentation::{Mark, Mutant};
 
 #[derive(Clone, Debug)]
 pub struct Incarnation {

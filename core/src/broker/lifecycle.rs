@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use super::previous_epoch::PreviousEpoch;
-use crate::config::Config;
-use crate::ids::{NodeId, Uuid};
-use crate::metadata::Image;
-use crate::time::Instant;
-use crate::wire::{
+use trialog_base::config::Config;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
+use trialog_wire::ids::{NodeId, Uuid};
+use trialog_wire::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, ErrorCode,
     RegisterBrokerRecord,
 };
+
+use super::previous_epoch::PreviousEpoch;
 
 /// The interval between requests while the broker waits for a change of state.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);

@@ -18,6 +18,22 @@ mod unsupported;
 
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Boot, Component, Cx, Wake};
+use trialog_base::peer::Versions;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
+use trialog_partition::{IsrChanges, LocalLogs, Partitions};
+use trialog_quorum::Quorum;
+use trialog_wire::ids::LogId;
+use trialog_wire::{
+    AlterPartitionRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, ErrorCode,
+};
+
+use crate::controller_client::ControllerClient;
+use crate::instrumentation::Mutant;
 use directories::DirectoryReports;
 use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
@@ -27,22 +43,6 @@ pub use readiness::{
 pub use shutdown::{Shutdown, ShutdownStep};
 pub use stall::is_served_while_withdrawn;
 pub use unsupported::{check_features, report_tiered_topics, report_unsupported};
-
-use crate::config::Config;
-use crate::controller_client::ControllerClient;
-use crate::event::{Event, Level};
-use crate::ids::LogId;
-use crate::io::{Boot, Component, Cx, Wake};
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::partition::{IsrChanges, LocalLogs, Partitions};
-use crate::peer::Versions;
-use crate::quorum::Quorum;
-use crate::time::Instant;
-use crate::wire::{
-    AlterPartitionRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, ErrorCode,
-};
 
 /// The kinds of request that a broker sends about itself. At most one of each is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

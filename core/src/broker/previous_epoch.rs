@@ -4,8 +4,8 @@
 //! Kafka reports an epoch only after a clean stop. Here a crash loses nothing that was synced, and each log directory lists the
 //! incarnations whose records it still has.
 
-use crate::ids::Uuid;
-use crate::wire::RegisterBrokerRecord;
+use trialog_wire::RegisterBrokerRecord;
+use trialog_wire::ids::Uuid;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreviousEpoch {

@@ -1,12 +1,13 @@
 //! When a starting broker begins to serve clients.
 
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_controller::Controller;
+use trialog_metadata::{Image, quotas};
+use trialog_partition::Replicas;
+
 use super::lifecycle::Lifecycle;
-use crate::config::Config;
-use crate::controller::Controller;
-use crate::event::{Event, Level};
-use crate::io::Cx;
-use crate::metadata::{Image, quotas};
-use crate::partition::Replicas;
 
 /// True once this incarnation is unfenced and its partitions are open. The elections that a local controller holds after unfencing it
 /// must be committed too, so that a single node starts with all its leaders.

@@ -6,8 +6,8 @@
 //!
 //! A Kafka controller may keep a lost replica in the ELR. It elects no lost replica, so step 3 protects it too.
 
-use crate::ids::{NodeId, Uuid};
-use crate::metadata::{Image, Partition};
+use trialog_metadata::{Image, Partition};
+use trialog_wire::ids::{NodeId, Uuid};
 
 /// Whether the replica of `node` may give up its log: the controller counts on it no more, and an in-sync replica leads.
 ///
@@ -35,9 +35,10 @@ pub(super) fn is_counted_on(state: &Partition, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use trialog_wire::RegisterBrokerRecord;
+    use trialog_wire::ids::LeaderEpoch;
+
     use super::*;
-    use crate::ids::LeaderEpoch;
-    use crate::wire::RegisterBrokerRecord;
 
     #[test]
     fn a_repair_needs_a_lost_replica_outside_the_isr_and_a_healthy_leader() {

@@ -4,15 +4,16 @@
 
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Cx, Wake};
+use trialog_base::time::Instant;
+use trialog_controller::Controller;
+use trialog_metadata::Image;
+use trialog_quorum::Quorum;
+
 use super::lifecycle::Lifecycle;
-use crate::config::Config;
-use crate::controller::Controller;
-use crate::event::{Event, Level};
-use crate::io::{Cx, Wake};
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::quorum::Quorum;
-use crate::time::Instant;
+use crate::instrumentation::Mutant;
 
 /// A broker gives up its controlled shutdown after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);

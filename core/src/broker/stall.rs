@@ -4,12 +4,13 @@
 //! the connections of clients, which would otherwise wait for writes and keep receiving its outdated view of the leaders. Fencing keeps
 //! its replicas eligible to lead. The next heartbeat after the stall undoes all of it. `disk_space` handles the other directories.
 
-use crate::event::{Event, Level};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::quorum::Quorum;
-use crate::wire::{ApiKey, Message, MetadataRequest, Reader};
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_partition::LocalLogs;
+use trialog_quorum::Quorum;
+use trialog_wire::{ApiKey, Message, MetadataRequest, Reader};
+
+use crate::instrumentation::Mutant;
 
 /// Resigns the quorum leadership if the metadata directory has stalled. True if the broker must withdraw too. Without another voter to
 /// commit the fencing, or another broker to take over, the node keeps serving reads.

@@ -1,10 +1,10 @@
 //! Reports what a cluster uses and this release lacks. Apache Kafka's controllers can put both into the metadata.
 
-use crate::config::Config;
-use crate::event::{Event, Level};
-use crate::group::consumer::unknown_assignors;
-use crate::io::Cx;
-use crate::metadata::{Image, Resource, features};
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_group::consumer::unknown_assignors;
+use trialog_metadata::{Image, Resource, features};
 
 /// Fails if the cluster has finalized a feature level that this release lacks. A controller would reject the broker, and a voter could be
 /// elected without being able to serve.

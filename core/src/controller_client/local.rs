@@ -1,13 +1,14 @@
 //! Runs a broker's requests on the controller in the same node, with the waits that a remote broker would see.
 
+use trialog_base::io::Cx;
+use trialog_base::peer::{PeerRequest, PeerResponse};
+use trialog_controller::Outcome;
+use trialog_quota::MutationBudget;
+use trialog_wire::ids::{NodeId, Offset};
+use trialog_wire::{ApiKey, Message, response_frame};
+
 use super::writer::MetadataWriter;
-use crate::controller::Outcome;
-use crate::ids::{NodeId, Offset};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::peer::{PeerRequest, PeerResponse};
-use crate::quota::MutationBudget;
-use crate::wire::{ApiKey, Message, response_frame};
+use crate::instrumentation::Mutant;
 
 /// The unfinished requests, oldest first.
 #[derive(Clone, Debug)]

@@ -10,17 +10,17 @@ mod writer;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::io::{Component, Cx};
+use trialog_base::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
+use trialog_controller::Controller;
+use trialog_quorum::Quorum;
+use trialog_wire::Request;
+use trialog_wire::ids::{NodeId, Offset};
+
 use local::LocalCalls;
 pub use standby::StandbyRegistration;
 pub use writer::MetadataWriter;
-
-use crate::config::Config;
-use crate::controller::Controller;
-use crate::ids::{NodeId, Offset};
-use crate::io::{Component, Cx};
-use crate::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
-use crate::quorum::Quorum;
-use crate::wire::Request;
 
 /// One channel to the controller. `T` tags each request, and returns with its reply.
 ///

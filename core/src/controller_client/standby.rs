@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_controller::Registration;
+use trialog_metadata::Image;
+use trialog_metadata::features::CONTROLLER_REGISTRATION_FROM;
+use trialog_wire::{ControllerRegistrationRequest, ErrorCode};
+
 use super::{ControllerClient, Reply};
-use crate::controller::Registration;
-use crate::event::{Event, Level};
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::metadata::features::CONTROLLER_REGISTRATION_FROM;
-use crate::time::Instant;
-use crate::wire::{ControllerRegistrationRequest, ErrorCode};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_secs(1);

@@ -1,17 +1,18 @@
 //! Appends the local controller's decisions to the metadata log. Remote and local brokers are both served through it.
 
-use crate::controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
-use crate::ids::{NodeId, Offset};
-use crate::io::Cx;
-use crate::log::LogStore;
-use crate::metadata::features::KRAFT_VERSION;
-use crate::mutant::Mutant;
-use crate::quorum::Quorum;
-use crate::wire::{
+use trialog_base::io::Cx;
+use trialog_controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
+use trialog_log::LogStore;
+use trialog_metadata::features::KRAFT_VERSION;
+use trialog_quorum::Quorum;
+use trialog_wire::ids::{NodeId, Offset};
+use trialog_wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, ErrorCode, NoOpRecord, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 };
+
+use crate::instrumentation::Mutant;
 
 /// This node's controller with the metadata log. Borrowed for one call.
 pub struct MetadataWriter<'a> {

@@ -4,18 +4,18 @@
 //! could have advanced jumps ahead. No offset, epoch or producer id is then used twice.
 
 use bytes::Bytes;
-
-use super::{FormatFile, file, standalone_voters};
-use crate::config::Config;
-use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use crate::metadata::{Delta, Image, Listing};
-use crate::quorum::checkpoint::{
+use trialog_base::config::Config;
+use trialog_metadata::{Delta, Image, Listing};
+use trialog_quorum::checkpoint::{
     BATCH_RECORDS, CheckpointWriter, Head, RECOVERY_EPOCH_STEP, RECOVERY_OFFSET_STEP,
 };
-use crate::quorum::{
+use trialog_quorum::{
     Checkpoint, Content, Control, QuorumState, SnapshotId, VoterSet, records, state_file,
 };
-use crate::wire::{MetadataRecord, batch};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::{MetadataRecord, batch};
+
+use super::{FormatFile, file, standalone_voters};
 
 /// Added to the next producer id.
 const PRODUCER_ID_STEP: i64 = 1_000_000_000;

@@ -2,8 +2,12 @@
 //!
 //! Dispatch, forwarding, ApiVersions and the API reference all derive from this table. An API gets a row once all its versions work.
 
+use trialog_base::acl::Operation::{Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
+use trialog_base::io::Cx;
+use trialog_controller::{describe_scram_credentials, list_partition_reassignments};
+use trialog_wire::ApiKey;
+
 use super::Node;
-use crate::acl::Operation::{Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
 use crate::api::authorization::{Cluster, InHandler, Open, admin, groups, records, transactions};
 pub use crate::api::cluster::api_versions::served_versions;
 use crate::api::cluster::{
@@ -17,9 +21,6 @@ use crate::api::groups::{find_coordinator, split};
 use crate::api::quorum;
 use crate::api::records::{alter_replica_log_dirs, describe_log_dirs, offset_for_leader_epoch};
 use crate::api::transactions::{describe_producers, split as txn};
-use crate::controller::{describe_scram_credentials, list_partition_reassignments};
-use crate::io::Cx;
-use crate::wire::ApiKey;
 
 #[derive(Clone, Copy)]
 pub(super) struct Row {

@@ -1,16 +1,16 @@
 //! The coordinators of this broker. Every event that all of them need is routed here, so a new one needs only a field, an entry in
 //! `each!` and an owner for its reads and jobs.
 
-use crate::coordinator::Coordinator;
-use crate::group::Groups;
-use crate::ids::{LogId, Offset};
-use crate::io::{Component, Cx, Token, Wake};
-use crate::log::{LogStore, ReadError, ReadId, Records};
-use crate::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use crate::partition::{LocalLogs, Partition};
-use crate::time::Instant;
-use crate::txn::Transactions;
-use crate::work::JobResult;
+use trialog_base::io::{Component, Cx, Token, Wake};
+use trialog_base::time::Instant;
+use trialog_base::work::JobResult;
+use trialog_coordinator::Coordinator;
+use trialog_group::Groups;
+use trialog_log::{LogStore, ReadError, ReadId, Records};
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::{LocalLogs, Partition};
+use trialog_txn::Transactions;
+use trialog_wire::ids::{LogId, Offset};
 
 #[derive(Clone, Debug)]
 pub(super) struct Coordinators {

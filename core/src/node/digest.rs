@@ -3,9 +3,10 @@
 //! Covers what decides the node's future responses: metadata, partitions, logs, what clients wait for and until when. Times count from
 //! the last step, and the names of connections, requests and sessions by their first use: they differ where situations do not.
 
+use trialog_base::rng::keyed;
+use trialog_base::situation::Situation;
+
 use super::{Node, Phase};
-use crate::rng::keyed;
-use crate::situation::Situation;
 
 struct Digest(u64);
 

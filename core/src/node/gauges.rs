@@ -2,16 +2,17 @@
 //!
 //! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
 
+use trialog_base::config::limits::Limit;
+use trialog_coordinator::Usage;
+use trialog_group::Groups;
+use trialog_group::offsets::OffsetKey;
+use trialog_metadata::{Partition, Topic};
+use trialog_partition::throttle::ThrottleStatus;
+use trialog_quorum::status::QuorumStatus;
+use trialog_wire::Str;
+use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
+
 use super::Node;
-use crate::config::limits::Limit;
-use crate::coordinator::Usage;
-use crate::group::Groups;
-use crate::group::offsets::OffsetKey;
-use crate::ids::{NodeId, Offset, PartitionIndex};
-use crate::metadata::{Partition, Topic};
-use crate::partition::throttle::ThrottleStatus;
-use crate::quorum::status::QuorumStatus;
-use crate::wire::Str;
 
 /// Partitions, groups or offsets read by one call of [`Scan::advance`].
 const CHUNK: usize = 256;

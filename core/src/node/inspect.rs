@@ -1,17 +1,18 @@
 //! Read-only views of a node, for metrics and the simulator.
 
+use trialog_base::config::Config;
+use trialog_base::mutant::Mutants;
+use trialog_controller::Controller;
+use trialog_coordinator::Coordinator;
+use trialog_group::Groups;
+use trialog_log::LogStore;
+use trialog_metadata::Image;
+use trialog_partition::Partitions;
+use trialog_partition::throttle::ThrottleStatus;
+use trialog_quorum::Quorum;
+use trialog_wire::ids::Offset;
+
 use super::{Node, Phase};
-use crate::config::Config;
-use crate::controller::Controller;
-use crate::coordinator::Coordinator;
-use crate::group::Groups;
-use crate::ids::Offset;
-use crate::log::LogStore;
-use crate::metadata::Image;
-use crate::mutant::Mutants;
-use crate::partition::Partitions;
-use crate::partition::throttle::ThrottleStatus;
-use crate::quorum::Quorum;
 
 impl Node {
     /// The replication throttles of the leader and of the follower.
@@ -25,7 +26,7 @@ impl Node {
 
     /// Whether the follower's throttle holds this replica.
     #[must_use]
-    pub fn is_held(&self, log: crate::ids::LogId) -> bool {
+    pub fn is_held(&self, log: trialog_wire::ids::LogId) -> bool {
         self.followers.is_held(log)
     }
 
@@ -108,7 +109,7 @@ impl Node {
     }
 
     /// The trace of the group coordinator, for the simulator.
-    pub fn group_trace(&mut self) -> &mut crate::coordinator::Trace<Groups> {
+    pub fn group_trace(&mut self) -> &mut trialog_coordinator::Trace<Groups> {
         self.coordinators.groups.trace()
     }
 

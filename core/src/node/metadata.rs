@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::io::{Cx, Halt};
+use trialog_metadata::{Delta, Image, Listing, ReplayError};
+use trialog_quorum::{QuorumEvent, SnapshotId, checkpoint};
+use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
+use trialog_wire::{MetadataRecord, Str};
+
 use super::{Node, Phase};
 use crate::api::connection::Serving;
 use crate::api::controller::Purpose;
-use crate::ids::{LeaderEpoch, Offset, Uuid};
-use crate::io::{Cx, Halt};
-use crate::mark::Mark;
-use crate::metadata::{Delta, Image, Listing, ReplayError};
-use crate::mutant::Mutant;
-use crate::quorum::{QuorumEvent, SnapshotId, checkpoint};
-use crate::wire::{MetadataRecord, Str};
+use crate::instrumentation::{Mark, Mutant};
 
 /// A step replays no further batch after this many records.
 const RECORDS_PER_STEP: usize = 1_000;
@@ -131,7 +131,7 @@ impl Node {
     ) {
         self.replay.records += records.len();
         if self.controller.is_active() {
-            crate::metadata::report_unclean_elections(cx, &self.image, &records);
+            trialog_metadata::report_unclean_elections(cx, &self.image, &records);
         }
         let mut delta = Delta::default();
         let image = &mut self.image;

@@ -1,5 +1,10 @@
 //! The path of every request: look up its row in the API table, decode it, admit it, authorize it, run its handler, complete it.
 
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_wire::{
+    AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
+};
+
 use super::Node;
 use super::api_table::{self, Route};
 use crate::api::authorization::{Gate, Permission};
@@ -9,12 +14,7 @@ use crate::api::context::{Incoming, RequestContext};
 use crate::api::controller::commits::Decision;
 use crate::api::controller::{Purpose, envelope};
 use crate::api::groups::split::Split;
-use crate::io::{CloseWhy, Cx};
-use crate::mark::Mark;
-use crate::mutant::Mutant;
-use crate::wire::{
-    AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
-};
+use crate::instrumentation::{Mark, Mutant};
 
 /// The most requests that start in one round of a step.
 const REQUESTS_PER_ROUND: usize = 64;

@@ -1,13 +1,14 @@
 //! Runs the controller's topic changes within their client's `controller_mutation_rate`.
 
-use super::Node;
-use crate::api::context::RequestContext;
-use crate::controller::Outcome;
-use crate::io::Cx;
-use crate::wire::{
+use trialog_base::io::Cx;
+use trialog_controller::Outcome;
+use trialog_wire::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
+
+use super::Node;
+use crate::api::context::RequestContext;
 
 impl Node {
     pub(super) fn create_topics(

@@ -22,10 +22,10 @@ mod wide_produce;
 mod world;
 
 use bytes::Bytes;
+use trialog_base::config::Config;
+use trialog_wire::ids::{DirId, Uuid};
 
-use crate::config::Config;
 use crate::format::Format;
-use crate::ids::{DirId, Uuid};
 
 /// Formats the log directory as `trialog format` does.
 fn format(disk: &mut disk::Disk, root: DirId, config: &Config) {

@@ -1,19 +1,20 @@
 //! Routes between the transaction coordinator, the marker sender, the verifier and the handlers that wait for them.
 
+use trialog_base::config::Config;
+use trialog_base::io::{Cx, Wake};
+use trialog_base::time::Instant;
+use trialog_txn::channels::{Channels, Sent};
+use trialog_txn::markers::MarkerSender;
+use trialog_txn::verification::Verifier;
+use trialog_wire::{
+    AddPartitionsToTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
+    WriteTxnMarkersRequest,
+};
+
 use super::{Node, Phase};
 use crate::api::context::RequestContext;
 use crate::api::transactions::split::{self, Split};
 use crate::api::transactions::write_txn_markers::write_marker;
-use crate::config::Config;
-use crate::io::{Cx, Wake};
-use crate::time::Instant;
-use crate::txn::channels::{Channels, Sent};
-use crate::txn::markers::MarkerSender;
-use crate::txn::verification::Verifier;
-use crate::wire::{
-    AddPartitionsToTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
-    WriteTxnMarkersRequest,
-};
 
 /// This broker's requests for transactions, to itself or to other brokers.
 #[derive(Clone, Debug)]

@@ -2,14 +2,15 @@
 //!
 //! A partition knows its waiters only by request id. Each handler ignores the ids that it does not own.
 
+use trialog_base::io::Cx;
+use trialog_partition::{Partition, Waiter, Wakeups};
+use trialog_wire::FetchRequest;
+use trialog_wire::ids::{ConnId, LogId, Offset, RequestId};
+
 use super::Node;
 use crate::api::connection::Serving;
 use crate::api::context::RequestContext;
-use crate::ids::{ConnId, LogId, Offset, RequestId};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::{Partition, Waiter, Wakeups};
-use crate::wire::FetchRequest;
+use crate::instrumentation::Mutant;
 
 /// The most partitions that one call of [`Node::review_follower_waits`] checks.
 const REVIEWS_AT_ONCE: usize = 256;

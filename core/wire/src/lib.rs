@@ -4,3 +4,5 @@
 
 pub mod ids;
 pub mod wire;
+
+pub use wire::*;

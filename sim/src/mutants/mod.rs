@@ -35,7 +35,7 @@ struct Entry {
 macro_rules! bank {
     ($($(#[$doc:meta])+ $name:ident: on $nodes:literal [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
         pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
-            mutant: super::Mutant::$name,
+            mutant: trialog_core::mutant::named(stringify!($name)),
             nodes: $nodes,
             expected: &[$(super::Invariant::$invariant),*],
             missed: [$($why)?].first().copied(),
@@ -91,6 +91,6 @@ mod tests {
     fn every_mutant_has_one_entry() {
         let mut listed: Vec<Mutant> = entries().map(|entry| entry.mutant).collect();
         listed.sort_unstable();
-        assert_eq!(listed, Mutant::ALL);
+        assert_eq!(listed, trialog_core::mutant::ALL);
     }
 }

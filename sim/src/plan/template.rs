@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 
 use super::document::Field;
 use super::draw::{self, Context};
@@ -87,7 +87,7 @@ impl Template {
         let mutant = root
             .get("mutant")
             .read::<String>()?
-            .map(|name| text::lookup(&Mutant::ALL.map(|mutant| (mutant.name(), mutant)), &name));
+            .map(|name| text::lookup(&mutant::ALL.map(|mutant| (mutant.name(), mutant)), &name));
         let mut plan = Plan {
             format,
             release: root

@@ -123,6 +123,9 @@ impl World {
     }
 
     fn fetch_timeouts(&self) -> u64 {
-        self.marks.get(&Mark::LeaderLost).copied().unwrap_or(0)
+        self.marks
+            .get(&Mark::from(trialog_core::quorum::Mark::LeaderLost))
+            .copied()
+            .unwrap_or(0)
     }
 }

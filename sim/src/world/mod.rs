@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::io::{Effects, Input};
 use trialog_core::mark::Mark;
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_core::work;
 
 use crate::capture::Incarnation;
@@ -214,7 +214,7 @@ impl World {
             marks: self.marks,
             coverage: self.monitors.coverage().clone(),
             mattered: mutants().map(|mutants| mutants.mattered()).sum(),
-            reached: Mutant::ALL.into_iter().filter(is_reached).collect(),
+            reached: mutant::ALL.into_iter().filter(is_reached).collect(),
             live: self.phases.stage == Stage::Over,
             verdict: Verdict::Violated,
             violation,

@@ -1,4 +1,4 @@
-//! Imports inside `core/src/log` go down its layers, and form no cycle within a layer.
+//! Imports inside `core/log/src` go down its layers, and form no cycle within a layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::code::{code_only, is_word, without_tests};
 use super::{Complaint, complaint, group_heads};
 
 /// Top layer first.
-const LAYERS: [&str; 8] = [
+const LAYERS: [&str; 9] = [
     "store",
     "directory",
     "partition",
@@ -15,6 +15,7 @@ const LAYERS: [&str; 8] = [
     "format",
     "types",
     "config",
+    "instrumentation",
 ];
 
 /// Checks the sources of the log, given as paths and contents. Other files are ignored.
@@ -25,10 +26,10 @@ pub fn log_layers(sources: &[(String, String)]) -> Vec<Complaint> {
     let layer = |name: &str| LAYERS.iter().position(|layer| *layer == name);
     for (path, source) in sources {
         let inside = path
-            .strip_prefix("core/src/log/")
+            .strip_prefix("core/log/src/")
             .and_then(|path| path.strip_suffix(".rs"));
         let Some(inside) =
-            inside.filter(|inside| *inside != "mod" && !inside.starts_with("tests/"))
+            inside.filter(|inside| *inside != "lib" && !inside.starts_with("tests/"))
         else {
             continue;
         };
@@ -66,7 +67,7 @@ pub fn log_layers(sources: &[(String, String)]) -> Vec<Complaint> {
     }
     complaints.extend(edges.keys().map(|module| {
         complaint(
-            format!("core/src/log/{module}"),
+            format!("core/log/src/{module}"),
             "is in an import cycle, or imports one",
         )
     }));
@@ -77,7 +78,7 @@ pub fn log_layers(sources: &[(String, String)]) -> Vec<Complaint> {
 fn imports(code: &str, module: &[&str]) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     let starts = code
-        .match_indices("crate::log::")
+        .match_indices("crate::")
         .chain(code.match_indices("super::"));
     for (at, start) in starts.filter(|(at, _)| !code[..*at].ends_with(':')) {
         let parent = if start == "super::" {
@@ -115,15 +116,15 @@ mod tests {
     fn upward_imports_and_cycles_are_found() {
         let count = |first: &str, second: &str| {
             let sources = [("a", first), ("b", second)]
-                .map(|(name, code)| (format!("core/src/log/disk/{name}.rs"), code.to_owned()));
+                .map(|(name, code)| (format!("core/log/src/disk/{name}.rs"), code.to_owned()));
             log_layers(&sources).len()
         };
         assert_eq!(
-            count("use super::b::B;", "use crate::log::{format, types::T};"),
+            count("use super::b::B;", "use crate::{format, types::T};"),
             0
         );
         assert_eq!(count("use super::super::store::LogStore;", ""), 1);
-        assert_eq!(count("use crate::log::LogStore;", ""), 1);
-        assert_eq!(count("use super::b::B;", "use crate::log::disk::a::A;"), 2);
+        assert_eq!(count("use crate::LogStore;", ""), 1);
+        assert_eq!(count("use super::b::B;", "use crate::disk::a::A;"), 2);
     }
 }

@@ -143,10 +143,10 @@ fn code_that_reads_names_trims_only_ascii() {
     let mut paths = Vec::from_iter(
         [
             "core/sasl/src",
-            "core/src/acl",
-            "core/src/config/authorizer.rs",
-            "core/src/config/security.rs",
-            "core/src/keyring.rs",
+            "core/base/src/acl",
+            "core/base/src/config/authorizer.rs",
+            "core/base/src/config/security.rs",
+            "core/base/src/keyring.rs",
             "net/tls/src",
             "bin/src/security",
         ]

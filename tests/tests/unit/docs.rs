@@ -74,7 +74,7 @@ fn generated_pages_are_current() {
 
 #[test]
 fn every_broker_property_is_documented() {
-    let source = source("core/src/config");
+    let source = source("core/base/src/config");
     let mut names = literals(&source, "", '.');
     names.retain(|name| !Config::is_unknown(name) && !name.ends_with('.'));
     assert!(names.contains("super.users"), "no property names found");

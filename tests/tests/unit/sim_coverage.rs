@@ -34,10 +34,13 @@ fn collect_error_codes(path: &Path, codes: &mut BTreeSet<String>) {
 #[test]
 fn the_report_knows_every_error_code_of_the_node() {
     let mut codes = BTreeSet::new();
-    collect_error_codes(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src"),
-        &mut codes,
-    );
+    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
+    for entry in core.read_dir().expect("a readable directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() && !path.ends_with("wire") && !path.ends_with("sasl") {
+            collect_error_codes(&path, &mut codes);
+        }
+    }
     assert!(codes.contains("NOT_CONTROLLER"), "no sources were read");
     for known in Coverage::default()
         .unexercised_errors()

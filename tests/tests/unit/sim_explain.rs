@@ -7,7 +7,7 @@ use std::time::Duration;
 use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::records::Compression;
 use serde_json::Value;
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_sim::trace::{Kind, Rank};
 use trialog_sim::{Options, Plan, Subject, Template, run_plan, trace_plan};
 use trialog_tests::broker::{self, Setup, binary, finish};
@@ -55,9 +55,11 @@ fn events(what: &str, options: &str) -> Vec<Value> {
 
 #[test]
 fn an_explanation_keeps_every_metadata_change_and_the_cause() {
-    let plan = failing(Mutant::CutToHighWatermark, 3, |subject| {
-        matches!(subject, Subject::Partition(..))
-    });
+    let plan = failing(
+        const { mutant::named("CutToHighWatermark") },
+        3,
+        |subject| matches!(subject, Subject::Partition(..)),
+    );
     let (report, trace) = trace_plan(&plan, Rank::Io);
     assert_eq!(report, run_plan(&plan), "tracing changed the run");
     let text = trace
@@ -87,7 +89,7 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
 
 #[test]
 fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
-    let plan = failing(Mutant::IgnoreHeartbeat, 1, |subject| {
+    let plan = failing(const { mutant::named("IgnoreHeartbeat") }, 1, |subject| {
         matches!(subject, Subject::Group(..))
     });
     let text = trace_plan(&plan, Rank::Idle).1.explanation().join("\n");

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant;
 use trialog_sim::trace::{Rank, html};
 use trialog_sim::{Subject, trace_plan};
 use trialog_tests::broker::{binary, root, run};
@@ -70,7 +70,7 @@ fn a_passing_run_has_a_working_report() {
 
 #[test]
 fn hostile_names_stay_text_in_a_narrow_window() {
-    let mut plan = failing(Mutant::IgnoreHeartbeat, 3, |subject| {
+    let mut plan = failing(const { mutant::named("IgnoreHeartbeat") }, 3, |subject| {
         matches!(subject, Subject::Group(..))
     });
     plan.description = HOSTILE.to_owned();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_sim::script;
 use trialog_tests::broker::{binary, finish};
 
@@ -51,7 +51,7 @@ fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
         .lines()
         .filter_map(|line| line.strip_prefix("# Broken by "));
     names.map(|name| {
-        let known = Mutant::ALL.into_iter().find(|known| known.name() == name);
+        let known = mutant::ALL.into_iter().find(|known| known.name() == name);
         known.unwrap_or_else(|| panic!("{name} is no mutant"))
     })
 }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::process::{Command, Output};
 
 use serde_json::Value;
-use trialog_core::mark::Mark;
+use trialog_core::mark::{self, Mark};
 use trialog_sim::Options;
 use trialog_tests::broker::{binary, full_or_smoke, root};
 
@@ -92,11 +92,11 @@ fn seeds_violate_no_invariant() {
         .flat_map(|marks| marks.keys().map(String::as_str))
         .collect();
     let never = |mark: &Mark| !reached.contains(format!("{mark:?}").as_str());
-    let never: Vec<Mark> = Mark::ALL.into_iter().filter(never).collect();
+    let never: Vec<Mark> = mark::ALL.into_iter().filter(never).collect();
     println!("no seed reached {never:?}");
     let never_max = match total >= SEEDS_FOR_ALL_MARKS {
         true => 0,
-        false => Mark::ALL.len() / 4,
+        false => mark::ALL.len() / 4,
     };
     assert!(never.len() <= never_max, "no seed reached {never:?}");
     let faults: BTreeSet<&str> = objects

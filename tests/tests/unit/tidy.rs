@@ -67,7 +67,7 @@ fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
 fn the_layers_of_the_log_import_downwards_only() {
     let paths = tree()
         .into_iter()
-        .filter(|path| path.starts_with("core/src/log/"));
+        .filter(|path| path.starts_with("core/log/src/"));
     let sources = Vec::from_iter(paths.map(|path| (path.clone(), read(&path))));
     check("log layers", tidy::log_layers(&sources));
 }
@@ -75,13 +75,12 @@ fn the_layers_of_the_log_import_downwards_only() {
 #[test]
 fn modules_import_downwards_only() {
     each_source("imports", tidy::import_direction);
-    each_source("crates", tidy::crate_direction);
 }
 
 #[test]
 fn packages_depend_downwards_only() {
-    let packages = ["", "core/", "core/wire/", "sim/", "net/", "bin/"];
-    let manifests = packages.map(|package| format!("{package}Cargo.toml"));
+    let mut manifests = tree();
+    manifests.retain(|path| path.ends_with("Cargo.toml"));
     check(
         "packages",
         manifests
@@ -106,6 +105,10 @@ fn deterministic_crates_are_safe_and_banned_from_the_world() {
     each_source("kept words", tidy::kept_words);
     let of_core = read("core/clippy.toml");
     assert_eq!(of_core, read("sim/clippy.toml"), "one list of bans");
+    // Clippy takes the nearest file above a package, so another one would replace the bans.
+    let mut lists = tree();
+    lists.retain(|path| path.ends_with("clippy.toml"));
+    assert_eq!(lists, ["core/clippy.toml", "sim/clippy.toml"]);
 }
 
 #[test]
@@ -149,16 +152,16 @@ fn responses_finish_at_one_call_site() {
     const COMPLETION: &str = "core/src/api/connection/completion.rs";
     let mut sources = tree();
     sources.retain(|path| {
-        path.starts_with("core/src/") && path.ends_with(".rs") && !path.contains("/tests")
+        tidy::is_core_source(path) && path.ends_with(".rs") && !path.contains("/tests")
     });
     let sites = |within: &str, code: &str| {
         let paths = sources
             .iter()
-            .filter(|path| path.starts_with(within) && !path.starts_with("core/src/peer/"));
+            .filter(|path| path.starts_with(within) && !path.starts_with("core/base/src/peer/"));
         Vec::from_iter(paths.flat_map(|path| vec![path.as_str(); read(path).matches(code).count()]))
     };
-    assert_eq!(sites("core/src/", "Effect::Send {"), [COMPLETION]);
-    assert_eq!(sites("core/src/", "Event::RequestCompleted("), [COMPLETION]);
+    assert_eq!(sites("core/", "Effect::Send {"), [COMPLETION]);
+    assert_eq!(sites("core/", "Event::RequestCompleted("), [COMPLETION]);
     // The first is for a frame whose header cannot be decoded.
     assert_eq!(
         sites("core/src/api/connection", ".finish("),
@@ -169,23 +172,25 @@ fn responses_finish_at_one_call_site() {
 #[test]
 fn the_map_is_fresh() {
     let map = read("ARCHITECTURE.md");
-    assert!(
-        map.contains(&fresh::import_order()[..12]),
-        "the import order is told"
-    );
-    check(
-        "the import order",
-        fresh::fresh("ARCHITECTURE.md", &map, &fresh::map(&map)),
-    );
     let (_, core) = map.split_once("\ncore/ ").expect("the core is on the map");
     let (core, _) = core.split_once("\nsim/ ").expect("the simulator follows");
-    let modules: BTreeSet<String> = tree()
-        .iter()
-        .filter_map(|path| path.strip_prefix("core/src/")?.split('/').next())
-        .map(|name| name.trim_end_matches(".rs").to_owned())
-        .filter(|module| module != "lib")
-        .collect();
-    check("modules", fresh::modules_on_the_map(core, &modules));
+    for path in tree().iter().filter_map(|path| path.strip_prefix("core/")) {
+        // A package, or a module of the top package.
+        let entry = match path.strip_prefix("src/") {
+            Some(inside) => inside
+                .split(['/', '.'])
+                .next()
+                .filter(|module| *module != "lib")
+                .map(|module| format!("src/{module}")),
+            None => path.strip_suffix("Cargo.toml").map(str::to_owned),
+        };
+        if let Some(entry) = entry {
+            assert!(
+                core.contains(&format!("\n  {entry}")),
+                "core/{entry} is not on the map"
+            );
+        }
+    }
     let files: BTreeSet<String> = tree().into_iter().collect();
     check("names", fresh::names_on_the_map(&map, &files));
 }

@@ -1,6 +1,6 @@
 //! Evidence about a log from the small files: how far it was synced, and where compaction may have left gaps.
 //!
-//! This separates corruption from a torn tail, by the rules of the broker's recovery (`core/src/log/partition/recovery/evidence.rs`).
+//! This separates corruption from a torn tail, by the rules of the broker's recovery (`core/log/src/partition/recovery/evidence.rs`).
 
 use trialog_core::ids::{Offset, Uuid};
 use trialog_core::log::format::checkpoint::CheckpointKind;

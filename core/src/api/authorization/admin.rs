@@ -2,25 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use super::denied::Order;
-use super::{Cluster, Gate, Permission, Rule};
-use crate::acl::Operation::{
+use trialog_base::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
 };
-use crate::acl::{Access, ResourceType};
-use crate::api::configs::describe;
-use crate::controller::Outcome;
-use crate::ids::Uuid;
-use crate::metadata::Resource;
-use crate::wire::create_partitions_response::CreatePartitionsTopicResult;
-use crate::wire::create_topics_response::CreatableTopicResult;
-use crate::wire::delete_topics_response::DeletableTopicResult;
-use crate::wire::describe_configs_response::DescribeConfigsResult;
-use crate::wire::{
-    self, ErrorCode, Str, alter_configs_response, incremental_alter_configs_response,
-};
+use trialog_base::acl::{Access, ResourceType};
+use trialog_controller::Outcome;
+use trialog_metadata::Resource;
+use trialog_wire::create_partitions_response::CreatePartitionsTopicResult;
+use trialog_wire::create_topics_response::CreatableTopicResult;
+use trialog_wire::delete_topics_response::DeletableTopicResult;
+use trialog_wire::describe_configs_response::DescribeConfigsResult;
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_configs_response};
 
-pub const DESCRIBE_CLUSTER: Rule<wire::DescribeClusterRequest> = Rule(
+use super::denied::Order;
+use super::{Cluster, Gate, Permission, Rule};
+use crate::api::configs::describe;
+
+pub const DESCRIBE_CLUSTER: Rule<trialog_wire::DescribeClusterRequest> = Rule(
     "None; on a controller listener, Alter on Cluster",
     |gate, request| match gate.ctx.on_controller_listener {
         true => Cluster(Alter).check(gate, request),
@@ -28,7 +27,7 @@ pub const DESCRIBE_CLUSTER: Rule<wire::DescribeClusterRequest> = Rule(
     },
 );
 
-pub const DESCRIBE_CONFIGS: Rule<wire::DescribeConfigsRequest> = Rule(
+pub const DESCRIBE_CONFIGS: Rule<trialog_wire::DescribeConfigsRequest> = Rule(
     "DescribeConfigs on Topic, Group or Cluster",
     |gate, request| {
         // With an unknown resource type, the handler fails every resource.
@@ -56,7 +55,7 @@ pub const DESCRIBE_CONFIGS: Rule<wire::DescribeConfigsRequest> = Rule(
 
 macro_rules! alter_configs {
     ($name:ident, $request:ident, $response:ident) => {
-        pub const $name: Rule<wire::$request> = Rule(
+        pub const $name: Rule<trialog_wire::$request> = Rule(
             "AlterConfigs on Topic, Group or Cluster",
             |gate, request| {
                 let is_direct = gate.ctx.on_controller_listener && gate.ctx.envelope.is_none();
@@ -95,7 +94,7 @@ alter_configs!(
 );
 
 /// [`filter_created`] checks whether the response may describe the new topics.
-pub const CREATE_TOPICS: Rule<wire::CreateTopicsRequest> =
+pub const CREATE_TOPICS: Rule<trialog_wire::CreateTopicsRequest> =
     Rule("Create on Topic or on Cluster", |gate, request| {
         if gate.access.allows_on_cluster(Create) {
             return Ok(());
@@ -117,7 +116,7 @@ pub const CREATE_TOPICS: Rule<wire::CreateTopicsRequest> =
         Ok(())
     });
 
-pub const CREATE_PARTITIONS: Rule<wire::CreatePartitionsRequest> =
+pub const CREATE_PARTITIONS: Rule<trialog_wire::CreatePartitionsRequest> =
     Rule("Alter on Topic", |gate, request| {
         let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
         gate.remove(&mut request.topics, Order::First, |gate, topic| {
@@ -134,7 +133,7 @@ pub const CREATE_PARTITIONS: Rule<wire::CreatePartitionsRequest> =
         Ok(())
     });
 
-pub const DELETE_TOPICS: Rule<wire::DeleteTopicsRequest> =
+pub const DELETE_TOPICS: Rule<trialog_wire::DeleteTopicsRequest> =
     Rule("Delete on Topic or on Cluster", |gate, request| {
         // If deletion is disabled, the controller rejects every topic alike.
         if gate.access.allows_on_cluster(Delete) || !gate.config.flag("delete.topic.enable") {
@@ -205,8 +204,8 @@ pub const DELETE_TOPICS: Rule<wire::DeleteTopicsRequest> =
 pub fn filter_created(
     access: Access,
     version: i16,
-    mut outcome: Outcome<wire::CreateTopicsResponse>,
-) -> Outcome<wire::CreateTopicsResponse> {
+    mut outcome: Outcome<trialog_wire::CreateTopicsResponse>,
+) -> Outcome<trialog_wire::CreateTopicsResponse> {
     for topic in outcome.response.topics.iter_mut().filter(|_| version >= 5) {
         if topic.error_code == ErrorCode::NONE
             && !access.allows(DescribeConfigs, ResourceType::Topic, &topic.name)

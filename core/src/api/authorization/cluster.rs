@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use trialog_base::acl::Operation;
+use trialog_wire::{ErrorCode, Request, Str};
+
 use super::{Checked, Gate, Permission};
-use crate::acl::Operation;
-use crate::wire::{self, ErrorCode, Request, Str};
 
 const DENIED: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 
@@ -33,9 +34,9 @@ impl fmt::Display for Cluster {
 /// For responses that have nothing but a top-level error code, and a message in the field that follows the comma.
 macro_rules! top_level {
     ($($request:ident => $response:ident $(, $message:ident)?;)*) => {$(
-        impl ClusterRequest for wire::$request {
-            fn rejection(&self, _: &mut Gate, _message: Option<Str>) -> wire::$response {
-                wire::$response { error_code: DENIED, $($message: _message,)? ..Default::default() }
+        impl ClusterRequest for trialog_wire::$request {
+            fn rejection(&self, _: &mut Gate, _message: Option<Str>) -> trialog_wire::$response {
+                trialog_wire::$response { error_code: DENIED, $($message: _message,)? ..Default::default() }
             }
         }
     )*};
@@ -67,15 +68,15 @@ top_level! {
     VoteRequest => VoteResponse;
 }
 
-impl ClusterRequest for wire::AlterReplicaLogDirsRequest {
-    fn rejection(&self, _: &mut Gate, _: Option<Str>) -> wire::AlterReplicaLogDirsResponse {
+impl ClusterRequest for trialog_wire::AlterReplicaLogDirsRequest {
+    fn rejection(&self, _: &mut Gate, _: Option<Str>) -> trialog_wire::AlterReplicaLogDirsResponse {
         crate::api::records::alter_replica_log_dirs::respond(self, |_, _, _| DENIED)
     }
 }
 
-impl ClusterRequest for wire::FetchRequest {
-    fn rejection(&self, gate: &mut Gate, _: Option<Str>) -> wire::FetchResponse {
-        use wire::fetch_response::{FetchableTopicResponse, PartitionData};
+impl ClusterRequest for trialog_wire::FetchRequest {
+    fn rejection(&self, gate: &mut Gate, _: Option<Str>) -> trialog_wire::FetchResponse {
+        use trialog_wire::fetch_response::{FetchableTopicResponse, PartitionData};
         // Before version 13 each partition repeats the error.
         let is_repeated = gate.ctx.version < 13;
         let topics = self.topics.iter().filter(|_| is_repeated);
@@ -85,12 +86,12 @@ impl ClusterRequest for wire::FetchRequest {
                 partition_index: partition.partition,
                 error_code: DENIED,
                 high_watermark: -1,
-                records: Some(wire::Parts::new()),
+                records: Some(trialog_wire::Parts::new()),
                 ..Default::default()
             }),
             ..Default::default()
         });
-        wire::FetchResponse {
+        trialog_wire::FetchResponse {
             error_code: DENIED,
             session_id: self.session_id,
             responses,
@@ -99,41 +100,45 @@ impl ClusterRequest for wire::FetchRequest {
     }
 }
 
-impl ClusterRequest for wire::CreateAclsRequest {
-    fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> wire::CreateAclsResponse {
+impl ClusterRequest for trialog_wire::CreateAclsRequest {
+    fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> trialog_wire::CreateAclsResponse {
         let results = gate.list(&self.creations, |_, _| {
-            wire::create_acls_response::AclCreationResult {
+            trialog_wire::create_acls_response::AclCreationResult {
                 error_code: DENIED,
                 error_message: message.clone(),
                 ..Default::default()
             }
         });
-        wire::CreateAclsResponse {
+        trialog_wire::CreateAclsResponse {
             results,
             ..Default::default()
         }
     }
 }
 
-impl ClusterRequest for wire::DeleteAclsRequest {
-    fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> wire::DeleteAclsResponse {
+impl ClusterRequest for trialog_wire::DeleteAclsRequest {
+    fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> trialog_wire::DeleteAclsResponse {
         let filter_results = gate.list(&self.filters, |_, _| {
-            wire::delete_acls_response::DeleteAclsFilterResult {
+            trialog_wire::delete_acls_response::DeleteAclsFilterResult {
                 error_code: DENIED,
                 error_message: message.clone(),
                 ..Default::default()
             }
         });
-        wire::DeleteAclsResponse {
+        trialog_wire::DeleteAclsResponse {
             filter_results,
             ..Default::default()
         }
     }
 }
 
-impl ClusterRequest for wire::ElectLeadersRequest {
-    fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> wire::ElectLeadersResponse {
-        use wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+impl ClusterRequest for trialog_wire::ElectLeadersRequest {
+    fn rejection(
+        &self,
+        gate: &mut Gate,
+        message: Option<Str>,
+    ) -> trialog_wire::ElectLeadersResponse {
+        use trialog_wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
         let replica_election_results =
             gate.list(self.topic_partitions.iter().flatten(), |gate, topic| {
                 ReplicaElectionResult {
@@ -147,7 +152,7 @@ impl ClusterRequest for wire::ElectLeadersRequest {
                     ..Default::default()
                 }
             });
-        wire::ElectLeadersResponse {
+        trialog_wire::ElectLeadersResponse {
             error_code: if gate.ctx.version == 0 {
                 ErrorCode::NONE
             } else {
@@ -159,9 +164,9 @@ impl ClusterRequest for wire::ElectLeadersRequest {
     }
 }
 
-impl ClusterRequest for wire::AlterPartitionReassignmentsRequest {
+impl ClusterRequest for trialog_wire::AlterPartitionReassignmentsRequest {
     fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> Self::Response {
-        use wire::alter_partition_reassignments_response::{
+        use trialog_wire::alter_partition_reassignments_response::{
             ReassignablePartitionResponse, ReassignableTopicResponse,
         };
         let responses = gate.list(&self.topics, |gate, topic| ReassignableTopicResponse {
@@ -176,7 +181,7 @@ impl ClusterRequest for wire::AlterPartitionReassignmentsRequest {
             }),
             ..Default::default()
         });
-        wire::AlterPartitionReassignmentsResponse {
+        trialog_wire::AlterPartitionReassignmentsResponse {
             error_code: DENIED,
             error_message: message,
             responses,
@@ -185,9 +190,9 @@ impl ClusterRequest for wire::AlterPartitionReassignmentsRequest {
     }
 }
 
-impl ClusterRequest for wire::ListPartitionReassignmentsRequest {
+impl ClusterRequest for trialog_wire::ListPartitionReassignmentsRequest {
     fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> Self::Response {
-        use wire::list_partition_reassignments_response::{
+        use trialog_wire::list_partition_reassignments_response::{
             OngoingPartitionReassignment, OngoingTopicReassignment,
         };
         let topics = gate.list(self.topics.iter().flatten(), |gate, topic| {
@@ -202,7 +207,7 @@ impl ClusterRequest for wire::ListPartitionReassignmentsRequest {
                 ..Default::default()
             }
         });
-        wire::ListPartitionReassignmentsResponse {
+        trialog_wire::ListPartitionReassignmentsResponse {
             error_code: DENIED,
             error_message: message,
             topics,
@@ -211,9 +216,9 @@ impl ClusterRequest for wire::ListPartitionReassignmentsRequest {
     }
 }
 
-impl ClusterRequest for wire::WriteTxnMarkersRequest {
+impl ClusterRequest for trialog_wire::WriteTxnMarkersRequest {
     fn rejection(&self, gate: &mut Gate, _: Option<Str>) -> Self::Response {
-        use wire::write_txn_markers_response::{
+        use trialog_wire::write_txn_markers_response::{
             WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
         };
         let markers = gate.list(&self.markers, |gate, marker| WritableTxnMarkerResult {
@@ -231,16 +236,16 @@ impl ClusterRequest for wire::WriteTxnMarkersRequest {
             }),
             ..Default::default()
         });
-        wire::WriteTxnMarkersResponse {
+        trialog_wire::WriteTxnMarkersResponse {
             markers,
             ..Default::default()
         }
     }
 }
 
-impl ClusterRequest for wire::DescribeClientQuotasRequest {
+impl ClusterRequest for trialog_wire::DescribeClientQuotasRequest {
     fn rejection(&self, _: &mut Gate, _: Option<Str>) -> Self::Response {
-        wire::DescribeClientQuotasResponse {
+        trialog_wire::DescribeClientQuotasResponse {
             error_code: DENIED,
             error_message: None,
             entries: None,
@@ -249,9 +254,9 @@ impl ClusterRequest for wire::DescribeClientQuotasRequest {
     }
 }
 
-impl ClusterRequest for wire::AlterClientQuotasRequest {
+impl ClusterRequest for trialog_wire::AlterClientQuotasRequest {
     fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> Self::Response {
-        use wire::alter_client_quotas_response::{EntityData, EntryData};
+        use trialog_wire::alter_client_quotas_response::{EntityData, EntryData};
         let entries = gate.list(&self.entries, |gate, entry| EntryData {
             error_code: DENIED,
             error_message: message.clone(),
@@ -262,16 +267,16 @@ impl ClusterRequest for wire::AlterClientQuotasRequest {
             }),
             ..Default::default()
         });
-        wire::AlterClientQuotasResponse {
+        trialog_wire::AlterClientQuotasResponse {
             entries,
             ..Default::default()
         }
     }
 }
 
-impl ClusterRequest for wire::DescribeUserScramCredentialsRequest {
+impl ClusterRequest for trialog_wire::DescribeUserScramCredentialsRequest {
     fn rejection(&self, gate: &mut Gate, _: Option<Str>) -> Self::Response {
-        use wire::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
+        use trialog_wire::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
         let results = gate.list(self.users.iter().flatten(), |_, _| {
             DescribeUserScramCredentialsResult {
                 error_code: DENIED,
@@ -279,7 +284,7 @@ impl ClusterRequest for wire::DescribeUserScramCredentialsRequest {
                 ..Default::default()
             }
         });
-        wire::DescribeUserScramCredentialsResponse {
+        trialog_wire::DescribeUserScramCredentialsResponse {
             error_code: DENIED,
             error_message: None,
             results,
@@ -288,9 +293,9 @@ impl ClusterRequest for wire::DescribeUserScramCredentialsRequest {
     }
 }
 
-impl ClusterRequest for wire::AlterUserScramCredentialsRequest {
+impl ClusterRequest for trialog_wire::AlterUserScramCredentialsRequest {
     fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> Self::Response {
-        use wire::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+        use trialog_wire::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
         let deleted = self.deletions.iter().map(|deletion| &deletion.name);
         let users: std::collections::BTreeSet<&Str> = deleted
             .chain(self.upsertions.iter().map(|upsertion| &upsertion.name))
@@ -301,7 +306,7 @@ impl ClusterRequest for wire::AlterUserScramCredentialsRequest {
             error_message: message.clone(),
             ..Default::default()
         });
-        wire::AlterUserScramCredentialsResponse {
+        trialog_wire::AlterUserScramCredentialsResponse {
             results,
             ..Default::default()
         }

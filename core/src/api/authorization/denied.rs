@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use crate::wire::{self, ErrorCode, Message};
+use trialog_wire::{ErrorCode, Message};
 
 /// Where Kafka puts the errors among the other entries of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +26,11 @@ macro_rules! entries {
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[expect(clippy::enum_variant_names, reason = "named after the response types")]
         pub(super) enum Entries {
-            $($response(Vec<wire::$module::$entry>),)*
+            $($response(Vec<trialog_wire::$module::$entry>),)*
         }
 
-        $(impl From<Vec<wire::$module::$entry>> for Entries {
-            fn from(entries: Vec<wire::$module::$entry>) -> Entries {
+        $(impl From<Vec<trialog_wire::$module::$entry>> for Entries {
+            fn from(entries: Vec<trialog_wire::$module::$entry>) -> Entries {
                 Entries::$response(entries)
             }
         })*
@@ -39,7 +39,7 @@ macro_rules! entries {
             fn insert_into(&self, response: &mut dyn Any) {
                 match &self.entries {
                     $(Entries::$response(entries) => {
-                        let response = response.downcast_mut::<wire::$response>().expect("the response of the same API");
+                        let response = response.downcast_mut::<trialog_wire::$response>().expect("the response of the same API");
                         interleave(&mut response.$list, entries, &self.positions);
                     })*
                 }
@@ -88,7 +88,7 @@ impl Denied {
     pub fn complete<M: Message + 'static>(&self, response: &M) -> M {
         let mut response = response.clone();
         // An error of the group replaces all results of an OffsetDelete.
-        let deletion = (&response as &dyn Any).downcast_ref::<wire::OffsetDeleteResponse>();
+        let deletion = (&response as &dyn Any).downcast_ref::<trialog_wire::OffsetDeleteResponse>();
         if deletion.is_none_or(|deletion| deletion.error_code == ErrorCode::NONE) {
             self.insert_into(&mut response);
         }

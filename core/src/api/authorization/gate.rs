@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use trialog_base::acl::{Access, AclCache, CLUSTER_NAME, Operation, ResourceType};
+use trialog_base::config::Config;
+use trialog_base::event::{Denial, Event};
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_metadata::{Image, Topics};
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, Str};
+
 use super::denied::{Denied, Entries, Order};
-use crate::acl::{Access, AclCache, CLUSTER_NAME, Operation, ResourceType};
 use crate::api::connection::Response;
 use crate::api::context::RequestContext;
-use crate::config::Config;
-use crate::event::{Denial, Event};
-use crate::ids::Uuid;
-use crate::io::{CloseWhy, Cx};
-use crate::metadata::{Image, Topics};
-use crate::wire::{ErrorCode, Str};
 
 /// The most entries in the errors of one request. An entry takes far more memory than the bytes that name it.
 pub const ENTRIES_MAX: usize = 200_000;

@@ -1,27 +1,28 @@
 //! The permissions of the group APIs, and the filters for their responses.
 
-use super::denied::Order;
-use super::{Gate, Rule};
-use crate::acl::Operation::{Delete, Describe, Read};
-use crate::acl::ResourceType::{Group, Topic};
-use crate::wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
-use crate::wire::delete_groups_response::DeletableGroupResult;
-use crate::wire::describe_groups_response::DescribedGroup;
-use crate::wire::find_coordinator_response::Coordinator;
-use crate::wire::list_groups_response::ListedGroup;
-use crate::wire::offset_commit_response::{
+use trialog_base::acl::Operation::{Delete, Describe, Read};
+use trialog_base::acl::ResourceType::{Group, Topic};
+use trialog_wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
+use trialog_wire::delete_groups_response::DeletableGroupResult;
+use trialog_wire::describe_groups_response::DescribedGroup;
+use trialog_wire::find_coordinator_response::Coordinator;
+use trialog_wire::list_groups_response::ListedGroup;
+use trialog_wire::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::wire::offset_delete_response::{
+use trialog_wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::wire::offset_fetch_response::{
+use trialog_wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic,
 };
-use crate::wire::{self, ErrorCode, Str};
+use trialog_wire::{ErrorCode, Str};
 
-pub const FIND_COORDINATOR: Rule<wire::FindCoordinatorRequest> = Rule(
+use super::denied::Order;
+use super::{Gate, Rule};
+
+pub const FIND_COORDINATOR: Rule<trialog_wire::FindCoordinatorRequest> = Rule(
     "Describe on Group or on TransactionalId",
     |gate, request| {
         let key_type = request.key_type;
@@ -31,12 +32,14 @@ pub const FIND_COORDINATOR: Rule<wire::FindCoordinatorRequest> = Rule(
             _ => Ok(()),
         };
         if gate.ctx.version < 4 {
-            return check(gate, &request.key).map_err(|error_code| wire::FindCoordinatorResponse {
-                error_code,
-                error_message: Some(super::admin::message_of(error_code)),
-                node_id: -1,
-                port: -1,
-                ..Default::default()
+            return check(gate, &request.key).map_err(|error_code| {
+                trialog_wire::FindCoordinatorResponse {
+                    error_code,
+                    error_message: Some(super::admin::message_of(error_code)),
+                    node_id: -1,
+                    port: -1,
+                    ..Default::default()
+                }
             });
         }
         gate.remove(
@@ -55,61 +58,62 @@ pub const FIND_COORDINATOR: Rule<wire::FindCoordinatorRequest> = Rule(
         );
         // The handler would create the coordinators' topic.
         match request.coordinator_keys.is_empty() {
-            true => Err(wire::FindCoordinatorResponse::default()),
+            true => Err(trialog_wire::FindCoordinatorResponse::default()),
             false => Ok(()),
         }
     },
 );
 
 #[expect(clippy::result_large_err, reason = "the error is the response")]
-pub const JOIN: Rule<wire::JoinGroupRequest> = Rule("Read on Group", |gate, request| {
+pub const JOIN: Rule<trialog_wire::JoinGroupRequest> = Rule("Read on Group", |gate, request| {
     gate.group(Read, &request.group_id)
-        .map_err(|error_code| wire::JoinGroupResponse {
+        .map_err(|error_code| trialog_wire::JoinGroupResponse {
             error_code,
             protocol_name: (gate.ctx.version < 7).then_some(Str::EMPTY),
             ..Default::default()
         })
 });
 
-pub const SYNC: Rule<wire::SyncGroupRequest> = Rule("Read on Group", |gate, request| {
+pub const SYNC: Rule<trialog_wire::SyncGroupRequest> = Rule("Read on Group", |gate, request| {
     let checked = gate.group(Read, &request.group_id);
-    checked.map_err(|error_code| wire::SyncGroupResponse {
+    checked.map_err(|error_code| trialog_wire::SyncGroupResponse {
         error_code,
         ..Default::default()
     })
 });
 
-pub const HEARTBEAT: Rule<wire::HeartbeatRequest> = Rule("Read on Group", |gate, request| {
-    let checked = gate.group(Read, &request.group_id);
-    checked.map_err(|error_code| wire::HeartbeatResponse {
-        error_code,
-        ..Default::default()
-    })
-});
+pub const HEARTBEAT: Rule<trialog_wire::HeartbeatRequest> =
+    Rule("Read on Group", |gate, request| {
+        let checked = gate.group(Read, &request.group_id);
+        checked.map_err(|error_code| trialog_wire::HeartbeatResponse {
+            error_code,
+            ..Default::default()
+        })
+    });
 
-pub const LEAVE: Rule<wire::LeaveGroupRequest> = Rule("Read on Group", |gate, request| {
+pub const LEAVE: Rule<trialog_wire::LeaveGroupRequest> = Rule("Read on Group", |gate, request| {
     let checked = gate.group(Read, &request.group_id);
-    checked.map_err(|error_code| wire::LeaveGroupResponse {
+    checked.map_err(|error_code| trialog_wire::LeaveGroupResponse {
         error_code,
         ..Default::default()
     })
 });
 
 /// The coordinator checks the topics that a regular expression matches.
-pub const CONSUMER_HEARTBEAT: Rule<wire::ConsumerGroupHeartbeatRequest> = Rule(
+pub const CONSUMER_HEARTBEAT: Rule<trialog_wire::ConsumerGroupHeartbeatRequest> = Rule(
     "Read on Group, and Describe on each subscribed Topic",
     |gate, request| {
         let mut topics = request.subscribed_topic_names.iter().flatten();
         gate.group(Read, &request.group_id)
             .and_then(|()| topics.try_for_each(|topic| gate.topic(Describe, topic)))
-            .map_err(|error_code| wire::ConsumerGroupHeartbeatResponse {
+            .map_err(|error_code| trialog_wire::ConsumerGroupHeartbeatResponse {
                 error_code,
                 ..Default::default()
             })
     },
 );
 
-pub const OFFSET_COMMIT: Rule<wire::OffsetCommitRequest> =
+pub const OFFSET_COMMIT: Rule<trialog_wire::OffsetCommitRequest> =
     Rule("Read on Group, and Read on Topic", |gate, request| {
         let group = gate.group(Read, &request.group_id);
         gate.remove(&mut request.topics, Order::First, |gate, topic| {
@@ -129,13 +133,13 @@ pub const OFFSET_COMMIT: Rule<wire::OffsetCommitRequest> =
             })
         });
         match request.topics.is_empty() {
-            true => Err(wire::OffsetCommitResponse::default()),
+            true => Err(trialog_wire::OffsetCommitResponse::default()),
             false => Ok(()),
         }
     });
 
 /// [`filter_offsets`] checks the topics.
-pub const OFFSET_FETCH: Rule<wire::OffsetFetchRequest> = Rule(
+pub const OFFSET_FETCH: Rule<trialog_wire::OffsetFetchRequest> = Rule(
     "Describe on Group, and Describe on Topic",
     |gate, request| {
         if gate.ctx.version >= 8 {
@@ -166,7 +170,7 @@ pub const OFFSET_FETCH: Rule<wire::OffsetFetchRequest> = Rule(
                     }),
                     ..Default::default()
                 });
-                wire::OffsetFetchResponse {
+                trialog_wire::OffsetFetchResponse {
                     error_code,
                     topics,
                     ..Default::default()
@@ -175,10 +179,10 @@ pub const OFFSET_FETCH: Rule<wire::OffsetFetchRequest> = Rule(
     },
 );
 
-pub const OFFSET_DELETE: Rule<wire::OffsetDeleteRequest> =
+pub const OFFSET_DELETE: Rule<trialog_wire::OffsetDeleteRequest> =
     Rule("Delete on Group, and Read on Topic", |gate, request| {
         let group = gate.group(Delete, &request.group_id);
-        group.map_err(|error_code| wire::OffsetDeleteResponse {
+        group.map_err(|error_code| trialog_wire::OffsetDeleteResponse {
             error_code,
             ..Default::default()
         })?;
@@ -200,7 +204,7 @@ pub const OFFSET_DELETE: Rule<wire::OffsetDeleteRequest> =
         Ok(())
     });
 
-pub const DESCRIBE: Rule<wire::DescribeGroupsRequest> =
+pub const DESCRIBE: Rule<trialog_wire::DescribeGroupsRequest> =
     Rule("Describe on Group", |gate, request| {
         gate.remove(&mut request.groups, Order::First, |gate, id| {
             let error_code = gate.group(Describe, id).err()?;
@@ -214,7 +218,7 @@ pub const DESCRIBE: Rule<wire::DescribeGroupsRequest> =
     });
 
 /// [`filter_description`] checks the topics.
-pub const CONSUMER_DESCRIBE: Rule<wire::ConsumerGroupDescribeRequest> = Rule(
+pub const CONSUMER_DESCRIBE: Rule<trialog_wire::ConsumerGroupDescribeRequest> = Rule(
     "Describe on Group, and Describe on each assigned Topic",
     |gate, request| {
         gate.remove(&mut request.group_ids, Order::First, |gate, id| {
@@ -229,19 +233,20 @@ pub const CONSUMER_DESCRIBE: Rule<wire::ConsumerGroupDescribeRequest> = Rule(
     },
 );
 
-pub const DELETE: Rule<wire::DeleteGroupsRequest> = Rule("Delete on Group", |gate, request| {
-    let mut seen = std::collections::BTreeSet::new();
-    request.groups_names.retain(|id| seen.insert(id.clone()));
-    gate.remove(&mut request.groups_names, Order::Last, |gate, id| {
-        let error_code = gate.group(Delete, id).err()?;
-        Some(DeletableGroupResult {
-            group_id: id.clone(),
-            error_code,
-            ..Default::default()
-        })
+pub const DELETE: Rule<trialog_wire::DeleteGroupsRequest> =
+    Rule("Delete on Group", |gate, request| {
+        let mut seen = std::collections::BTreeSet::new();
+        request.groups_names.retain(|id| seen.insert(id.clone()));
+        gate.remove(&mut request.groups_names, Order::Last, |gate, id| {
+            let error_code = gate.group(Delete, id).err()?;
+            Some(DeletableGroupResult {
+                group_id: id.clone(),
+                error_code,
+                ..Default::default()
+            })
+        });
+        Ok(())
     });
-    Ok(())
-});
 
 /// Removes the groups that the client may not see from a ListGroups response.
 pub fn filter_list(gate: &Gate, groups: &mut Vec<ListedGroup>) {

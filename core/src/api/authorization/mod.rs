@@ -17,11 +17,11 @@ pub mod transactions;
 
 use std::fmt;
 
+use trialog_wire::Request;
+
 pub use cluster::Cluster;
 pub use denied::Denied;
 pub use gate::{ENTRIES_MAX as DENIED_ENTRIES_MAX, Gate, TooManyErrors};
-
-use crate::wire::Request;
 
 /// The permission that a client needs for requests of type `R`. It displays as its entry in the API reference.
 pub trait Permission<R: Request>: fmt::Display {

@@ -1,21 +1,22 @@
 //! The permissions of the APIs that read and write partitions.
 
-use super::denied::Order;
-use super::{Cluster, Permission, Rule};
-use crate::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
-use crate::api::records::produce::{TOPIC_IDS_SINCE, has_transactions};
-use crate::controller::check_topic_name;
-use crate::wire::delete_records_response::{
+use trialog_base::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
+use trialog_controller::check_topic_name;
+use trialog_wire::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use crate::wire::describe_producers_response::{PartitionResponse, TopicResponse};
-use crate::wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use crate::wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
-use crate::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use crate::wire::{
+use trialog_wire::describe_producers_response::{PartitionResponse, TopicResponse};
+use trialog_wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use trialog_wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use trialog_wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use trialog_wire::{
     DeleteRecordsRequest, DescribeProducersRequest, ErrorCode, FetchRequest, ListOffsetsRequest,
     OffsetForLeaderEpochRequest, ProduceRequest,
 };
+
+use super::denied::Order;
+use super::{Cluster, Permission, Rule};
+use crate::api::records::produce::{TOPIC_IDS_SINCE, has_transactions};
 
 /// It never rejects the entire request, because the handler decides whether there is a response at all.
 pub const PRODUCE: Rule<ProduceRequest> = Rule(

@@ -1,23 +1,24 @@
 //! The permissions of the producer and transaction APIs, and the filters for their responses.
 
-use super::denied::Order;
-use super::{Cluster, Gate, Permission, Rule};
-use crate::acl::Operation::{
+use trialog_base::acl::Operation::{
     Alter, ClusterAction, Describe, IdempotentWrite, Read, TwoPhaseCommit, Write,
 };
-use crate::acl::ResourceType::{Topic, TransactionalId};
-use crate::api::transactions::split::BATCHED_ADD_SINCE;
-use crate::controller::is_internal_topic;
-use crate::wire::add_partitions_to_txn_response::{
+use trialog_base::acl::ResourceType::{Topic, TransactionalId};
+use trialog_controller::is_internal_topic;
+use trialog_wire::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
-use crate::wire::describe_transactions_response::TransactionState;
-use crate::wire::txn_offset_commit_response::{
+use trialog_wire::describe_transactions_response::TransactionState;
+use trialog_wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::wire::{self, ErrorCode, Str};
+use trialog_wire::{ErrorCode, Str};
 
-pub const INIT_PRODUCER_ID: Rule<wire::InitProducerIdRequest> = Rule(
+use super::denied::Order;
+use super::{Cluster, Gate, Permission, Rule};
+use crate::api::transactions::split::BATCHED_ADD_SINCE;
+
+pub const INIT_PRODUCER_ID: Rule<trialog_wire::InitProducerIdRequest> = Rule(
     "Write on TransactionalId; without one, Write on any Topic or IdempotentWrite on Cluster",
     |gate, request| {
         let checked = match &request.transactional_id {
@@ -34,7 +35,7 @@ pub const INIT_PRODUCER_ID: Rule<wire::InitProducerIdRequest> = Rule(
             }
             None => gate.cluster(IdempotentWrite),
         };
-        checked.map_err(|error_code| wire::InitProducerIdResponse {
+        checked.map_err(|error_code| trialog_wire::InitProducerIdResponse {
             error_code,
             producer_id: -1,
             producer_epoch: -1,
@@ -43,7 +44,7 @@ pub const INIT_PRODUCER_ID: Rule<wire::InitProducerIdRequest> = Rule(
     },
 );
 
-pub const ADD_PARTITIONS: Rule<wire::AddPartitionsToTxnRequest> = Rule(
+pub const ADD_PARTITIONS: Rule<trialog_wire::AddPartitionsToTxnRequest> = Rule(
     "Write on TransactionalId, and Write on Topic; from version 4, ClusterAction on Cluster",
     |gate, request| {
         if gate.ctx.version >= BATCHED_ADD_SINCE {
@@ -86,26 +87,26 @@ pub const ADD_PARTITIONS: Rule<wire::AddPartitionsToTxnRequest> = Rule(
                 ..Default::default()
             }
         });
-        Err(wire::AddPartitionsToTxnResponse {
+        Err(trialog_wire::AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below,
             ..Default::default()
         })
     },
 );
 
-pub const ADD_OFFSETS: Rule<wire::AddOffsetsToTxnRequest> = Rule(
+pub const ADD_OFFSETS: Rule<trialog_wire::AddOffsetsToTxnRequest> = Rule(
     "Write on TransactionalId, and Read on Group",
     |gate, request| {
         gate.transactional_id(Write, &request.transactional_id)
             .and_then(|()| gate.group(Read, &request.group_id))
-            .map_err(|error_code| wire::AddOffsetsToTxnResponse {
+            .map_err(|error_code| trialog_wire::AddOffsetsToTxnResponse {
                 error_code,
                 ..Default::default()
             })
     },
 );
 
-pub const OFFSET_COMMIT: Rule<wire::TxnOffsetCommitRequest> = Rule(
+pub const OFFSET_COMMIT: Rule<trialog_wire::TxnOffsetCommitRequest> = Rule(
     "Write on TransactionalId, Read on Group, and Read on Topic",
     |gate, request| {
         let transaction = gate.transactional_id(Write, &request.transactional_id);
@@ -130,22 +131,23 @@ pub const OFFSET_COMMIT: Rule<wire::TxnOffsetCommitRequest> = Rule(
         });
         // Even without topics, the handler would add the group's partition to the transaction.
         match request.topics.is_empty() {
-            true => Err(wire::TxnOffsetCommitResponse::default()),
+            true => Err(trialog_wire::TxnOffsetCommitResponse::default()),
             false => Ok(()),
         }
     },
 );
 
-pub const END: Rule<wire::EndTxnRequest> = Rule("Write on TransactionalId", |gate, request| {
-    let checked = gate.transactional_id(Write, &request.transactional_id);
-    checked.map_err(|error_code| wire::EndTxnResponse {
-        error_code,
-        ..Default::default()
-    })
-});
+pub const END: Rule<trialog_wire::EndTxnRequest> =
+    Rule("Write on TransactionalId", |gate, request| {
+        let checked = gate.transactional_id(Write, &request.transactional_id);
+        checked.map_err(|error_code| trialog_wire::EndTxnResponse {
+            error_code,
+            ..Default::default()
+        })
+    });
 
 /// An administrator sends it to abort a hanging transaction.
-pub const WRITE_MARKERS: Rule<wire::WriteTxnMarkersRequest> = Rule(
+pub const WRITE_MARKERS: Rule<trialog_wire::WriteTxnMarkersRequest> = Rule(
     "ClusterAction or Alter on Cluster",
     |gate, request| match gate.access.allows_on_cluster(Alter) {
         true => Ok(()),
@@ -154,7 +156,7 @@ pub const WRITE_MARKERS: Rule<wire::WriteTxnMarkersRequest> = Rule(
 );
 
 /// [`filter_description`] checks the topics.
-pub const DESCRIBE: Rule<wire::DescribeTransactionsRequest> = Rule(
+pub const DESCRIBE: Rule<trialog_wire::DescribeTransactionsRequest> = Rule(
     "Describe on TransactionalId; lists each Topic with Describe",
     |gate, request| {
         gate.remove(
@@ -174,7 +176,7 @@ pub const DESCRIBE: Rule<wire::DescribeTransactionsRequest> = Rule(
 );
 
 /// Removes the topics that the client may not describe.
-pub fn filter_description(gate: &Gate, response: &mut wire::DescribeTransactionsResponse) {
+pub fn filter_description(gate: &Gate, response: &mut trialog_wire::DescribeTransactionsResponse) {
     for state in &mut response.transaction_states {
         state
             .topics
@@ -183,7 +185,7 @@ pub fn filter_description(gate: &Gate, response: &mut wire::DescribeTransactions
 }
 
 /// Removes the transactional ids that the client may not describe.
-pub fn filter_list(gate: &Gate, response: &mut wire::ListTransactionsResponse) {
+pub fn filter_list(gate: &Gate, response: &mut trialog_wire::ListTransactionsResponse) {
     let states = &mut response.transaction_states;
     states.retain(|state| {
         gate.access

@@ -3,11 +3,12 @@
 
 use std::ops::RangeInclusive;
 
+use trialog_base::peer::Versions;
+use trialog_metadata::features;
+use trialog_wire::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use trialog_wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Str};
+
 use super::metadata::View;
-use crate::metadata::features;
-use crate::peer::Versions;
-use crate::wire::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
-use crate::wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Str};
 
 /// The first version with the client's software name.
 const SOFTWARE_FROM: i16 = 3;
@@ -158,11 +159,12 @@ fn is_software_name(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use trialog_base::config::Config;
+    use trialog_metadata::Image;
+    use trialog_partition::Partitions;
+    use trialog_wire::ids::NodeId;
+
     use super::*;
-    use crate::config::Config;
-    use crate::ids::NodeId;
-    use crate::metadata::Image;
-    use crate::partition::Partitions;
 
     const SERVED: [ApiKey; 3] = [ApiKey::Produce, ApiKey::ApiVersions, ApiKey::InitProducerId];
 
@@ -185,7 +187,7 @@ mod tests {
             image,
             config: &Config::single(9, &["/a"], &[]).expect("valid"),
             cluster_id: "c",
-            access: crate::acl::Access::UNRESTRICTED,
+            access: trialog_base::acl::Access::UNRESTRICTED,
             listener: "PLAINTEXT",
             node: NodeId(9),
             partitions: &Partitions::default(),

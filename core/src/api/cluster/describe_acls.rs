@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::acl::{Acls, Filter};
-use crate::config::Config;
-use crate::wire::describe_acls_response::{AclDescription, DescribeAclsResource};
-use crate::wire::{DescribeAclsRequest, DescribeAclsResponse, ErrorCode};
+use trialog_base::acl::{Acls, Filter};
+use trialog_base::config::Config;
+use trialog_wire::describe_acls_response::{AclDescription, DescribeAclsResource};
+use trialog_wire::{DescribeAclsRequest, DescribeAclsResponse, ErrorCode};
 
 pub fn handle(request: &DescribeAclsRequest, config: &Config, acls: &Acls) -> DescribeAclsResponse {
     let failed = |error_code, message: &'static str| DescribeAclsResponse {

@@ -1,10 +1,11 @@
 //! DescribeCluster: the brokers of the cluster, or its controllers (KIP-919), and where to reach them (KIP-700).
 
+use trialog_metadata::features::CONTROLLER_REGISTRATION_FROM;
+use trialog_wire::describe_cluster_response::DescribeClusterBroker;
+use trialog_wire::ids::NodeId;
+use trialog_wire::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode, Str};
+
 use super::metadata::View;
-use crate::ids::NodeId;
-use crate::metadata::features::CONTROLLER_REGISTRATION_FROM;
-use crate::wire::describe_cluster_response::DescribeClusterBroker;
-use crate::wire::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode, Str};
 
 /// `EndpointType` of brokers and of controllers (KIP-919).
 const BROKER: i8 = 1;

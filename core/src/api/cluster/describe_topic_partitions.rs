@@ -4,19 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use super::metadata::View;
-use crate::acl::Operation;
-use crate::api::authorization::Gate;
-use crate::api::context::RequestContext;
-use crate::controller::{check_topic_name, is_internal_topic};
-use crate::io::Cx;
-use crate::metadata::{Partition, Topic};
-use crate::wire::describe_topic_partitions_response::{
+use trialog_base::acl::Operation;
+use trialog_base::io::Cx;
+use trialog_controller::{check_topic_name, is_internal_topic};
+use trialog_metadata::{Partition, Topic};
+use trialog_wire::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::wire::{
+use trialog_wire::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ErrorCode, Str,
 };
+
+use super::metadata::View;
+use crate::api::authorization::Gate;
+use crate::api::context::RequestContext;
 
 /// Unreachable replicas are listed, as in this version of Metadata.
 const LIKE_METADATA: i16 = 13;

@@ -1,8 +1,8 @@
 //! The leader of a partition and its address, for responses that direct a client to it.
 
-use crate::ids::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
-use crate::metadata::Image;
-use crate::wire::Str;
+use trialog_metadata::Image;
+use trialog_wire::Str;
+use trialog_wire::ids::{LeaderEpoch, NodeId, PartitionIndex, Uuid};
 
 pub struct Leader {
     pub id: NodeId,

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use crate::acl::Operation::{Create, Describe};
-use crate::acl::{Access, ResourceType};
-use crate::api::authorization::Gate;
-use crate::api::context::RequestContext;
-use crate::config::Config;
-use crate::controller::{check_topic_name, is_internal_topic};
-use crate::ids::{NodeId, PartitionIndex, Uuid};
-use crate::io::Cx;
-use crate::metadata::{Image, Partition, Topic};
-use crate::partition::Partitions;
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::metadata_response::{
+use trialog_base::acl::Operation::{Create, Describe};
+use trialog_base::acl::{Access, ResourceType};
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_controller::{check_topic_name, is_internal_topic};
+use trialog_metadata::{Image, Partition, Topic};
+use trialog_partition::Partitions;
+use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::wire::register_broker_record::BrokerEndpoint;
-use crate::wire::{ErrorCode, MetadataRequest, MetadataResponse, RegisterBrokerRecord, Str};
+use trialog_wire::register_broker_record::BrokerEndpoint;
+use trialog_wire::{ErrorCode, MetadataRequest, MetadataResponse, RegisterBrokerRecord, Str};
+
+use crate::api::authorization::Gate;
+use crate::api::context::RequestContext;
 
 /// The first version with LISTENER_NOT_FOUND.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
@@ -419,18 +420,19 @@ impl View<'_> {
 
 #[cfg(test)]
 mod tests {
+    use trialog_base::mutant::Mutants;
+    use trialog_base::rng::Rng;
+    use trialog_controller::{Controller, Registration};
+    use trialog_quota::MutationBudget;
+    use trialog_wire::create_topics_request::CreatableTopic;
+    use trialog_wire::ids::Offset;
+    use trialog_wire::{CreateTopicsRequest, DescribeClusterRequest, FeatureLevelRecord};
+
     use super::*;
-    use crate::controller::{Controller, Registration};
-    use crate::ids::Offset;
-    use crate::mutant::Mutants;
-    use crate::quota::MutationBudget;
-    use crate::rng::Rng;
-    use crate::wire::create_topics_request::CreatableTopic;
-    use crate::wire::{CreateTopicsRequest, DescribeClusterRequest, FeatureLevelRecord};
 
     /// A cluster of one broker with the topics `t` (two partitions) and `__consumer_offsets`.
     fn controller(config: &Config) -> Controller {
-        use crate::config::{Listener, SecurityProtocol};
+        use trialog_base::config::{Listener, SecurityProtocol};
         let mut controller = Controller::new(config);
         let listener = Listener {
             name: "PLAINTEXT".to_owned(),

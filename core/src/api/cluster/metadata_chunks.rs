@@ -5,17 +5,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_metadata::Topic;
+use trialog_wire::ids::Uuid;
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::{EncodeError, MetadataRequest, MetadataResponse, Str};
+
 use super::metadata::{self, View};
 use crate::api::chunks::{Chunks, ITEMS};
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::controller::auto_creation::AutoCreation;
-use crate::ids::Uuid;
-use crate::io::Cx;
-use crate::metadata::Topic;
-use crate::situation::Situation;
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{EncodeError, MetadataRequest, MetadataResponse, Str};
 
 /// A chunk ends at this many partitions. A response of up to four times as many is built in one step.
 const PARTITIONS: usize = 250;

@@ -5,19 +5,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::connection::Response;
-use crate::api::context::RequestContext;
-use crate::config::dynamic;
-use crate::config::{Config, Dynamic, Level};
-use crate::controller::{Alteration, ApiError, Change, Controller, Operation, Outcome};
-use crate::io::{CloseWhy, Cx};
-use crate::metadata::{Image, Resource};
-use crate::mutant::{Mutant, Mutants};
-use crate::wire::{
+use trialog_base::config::dynamic;
+use trialog_base::config::{Config, Dynamic, Level};
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::mutant::Mutants;
+use trialog_controller::{Alteration, ApiError, Change, Controller, Operation, Outcome};
+use trialog_metadata::{Image, Resource};
+use trialog_wire::{
     AlterConfigsRequest, AlterConfigsResponse, ErrorCode, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, Str, alter_configs_response,
     incremental_alter_configs_response,
 };
+
+use crate::api::connection::Response;
+use crate::api::context::RequestContext;
+use crate::instrumentation::Mutant;
 
 /// A request with more resources closes its connection, because even an error for each would take too much memory.
 const RESOURCES_MAX: usize = 100_000;

@@ -4,20 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::config::dynamic::{self, Properties};
+use trialog_base::config::effective::documentation;
+use trialog_base::config::log::{Source, inherited};
+use trialog_base::config::table::{self, Kind, Property, Update};
+use trialog_base::config::{Config, Value};
+use trialog_controller::check_topic_name;
+use trialog_metadata::{Image, Resource};
 use trialog_sasl::url;
-
-use crate::config::dynamic::{self, Properties};
-use crate::config::effective::documentation;
-use crate::config::log::{Source, inherited};
-use crate::config::table::{self, Kind, Property, Update};
-use crate::config::{Config, Value};
-use crate::controller::check_topic_name;
-use crate::metadata::{Image, Resource};
-use crate::wire::describe_configs_request::DescribeConfigsResource;
-use crate::wire::describe_configs_response::{
+use trialog_wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::wire::{DescribeConfigsRequest, ErrorCode, Str};
+use trialog_wire::{DescribeConfigsRequest, ErrorCode, Str};
 
 /// Kafka's default message for INVALID_REQUEST.
 const INVALID_REQUEST_TEXT: &str = "This limit likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details.";
@@ -456,11 +455,12 @@ fn type_number(kind: Kind) -> i8 {
 
 #[cfg(test)]
 mod tests {
+    use trialog_base::mutant::Mutants;
+    use trialog_metadata::Delta;
+    use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
+    use trialog_wire::{ConfigRecord, MetadataRecord, TopicRecord};
+
     use super::*;
-    use crate::ids::{LeaderEpoch, Offset, Uuid};
-    use crate::metadata::Delta;
-    use crate::mutant::Mutants;
-    use crate::wire::{ConfigRecord, MetadataRecord, TopicRecord};
 
     fn image(configs: &[(i8, &'static str, &'static str, &'static str)]) -> Image {
         let mut image = Image::default();

@@ -3,15 +3,16 @@
 //! A few request bytes select hundreds of properties, and duplicates are described again, as in Kafka. If the response gets too large,
 //! every resource gets INVALID_REQUEST instead. If even that is too large, the connection is closed.
 
+use trialog_base::config::Config;
+use trialog_base::io::CloseWhy;
+use trialog_base::situation::Situation;
+use trialog_metadata::Image;
+use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse, EncodeError, Str};
+
 use super::describe;
 use crate::api::chunks::{Chunks, ITEMS};
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
-use crate::config::Config;
-use crate::io::CloseWhy;
-use crate::metadata::Image;
-use crate::situation::Situation;
-use crate::wire::{DescribeConfigsRequest, DescribeConfigsResponse, EncodeError, Str};
 
 /// A chunk ends at this many properties, which is about a hundred topics.
 const PROPERTIES: usize = 3_400;
@@ -146,10 +147,11 @@ impl Configs {
 
 #[cfg(test)]
 mod tests {
+    use trialog_metadata::Resource;
+    use trialog_wire::describe_configs_request::DescribeConfigsResource;
+    use trialog_wire::{ApiKey, ErrorCode, decode_response};
+
     use super::*;
-    use crate::metadata::Resource;
-    use crate::wire::describe_configs_request::DescribeConfigsResource;
-    use crate::wire::{ApiKey, ErrorCode, decode_response};
 
     /// Describes the broker `many` times. Returns the response and the peak size of its chunks.
     fn call(many: usize, free_bytes: u64) -> (Response, u64) {

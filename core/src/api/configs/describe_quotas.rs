@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::Image;
-use crate::metadata::quotas::{CLIENT_ID, IP, QuotaEntity, USER};
-use crate::wire::describe_client_quotas_response::{EntityData, EntryData, ValueData};
-use crate::wire::{DescribeClientQuotasRequest, DescribeClientQuotasResponse, ErrorCode, Str};
+use trialog_metadata::Image;
+use trialog_metadata::quotas::{CLIENT_ID, IP, QuotaEntity, USER};
+use trialog_wire::describe_client_quotas_response::{EntityData, EntryData, ValueData};
+use trialog_wire::{DescribeClientQuotasRequest, DescribeClientQuotasResponse, ErrorCode, Str};
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;

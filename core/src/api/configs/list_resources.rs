@@ -1,9 +1,9 @@
 //! ListConfigResources, versions 0 and 1: the resources that DescribeConfigs accepts (KIP-1142). Version 0 lists only client-metrics
 //! subscriptions (KIP-1000).
 
-use crate::metadata::{Image, Resource};
-use crate::wire::list_config_resources_response::ConfigResource;
-use crate::wire::{ErrorCode, ListConfigResourcesRequest, ListConfigResourcesResponse, Str};
+use trialog_metadata::{Image, Resource};
+use trialog_wire::list_config_resources_response::ConfigResource;
+use trialog_wire::{ErrorCode, ListConfigResourcesRequest, ListConfigResourcesResponse, Str};
 
 /// The types of resources, in the order in which Kafka lists them.
 const TYPES: [i8; 5] = [

@@ -1,15 +1,16 @@
 //! The requests that a connection may send, according to its authentication. `api/sasl` runs the exchange.
 
 use bytes::{BufMut, Bytes};
+use trialog_base::io::{CloseWhy, Cx, Effect};
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
 use trialog_sasl::Mechanism;
+use trialog_wire::ids::ConnId;
+use trialog_wire::{ApiKey, Reader, RequestHeader};
 
 use super::Connections;
 use crate::api::context::Principal;
-use crate::ids::ConnId;
-use crate::io::{CloseWhy, Cx, Effect};
-use crate::mutant::{Mutant, Mutants};
-use crate::time::Instant;
-use crate::wire::{ApiKey, Reader, RequestHeader};
+use crate::instrumentation::Mutant;
 
 /// The stage of a connection's authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

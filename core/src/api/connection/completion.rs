@@ -1,15 +1,16 @@
 //! The completion path. Every request ends in [`Connections::complete`], which emits its event and sends its response in order.
 
-use super::Connections;
-use crate::api::context::RequestContext;
-use crate::event::{CompletedRequest, Event, Level};
-use crate::ids::{ConnId, RequestId};
-use crate::io::{CloseWhy, Cx, Effect};
-use crate::mark::Mark;
-use crate::wire::{
+use trialog_base::event::{CompletedRequest, Event, Level};
+use trialog_base::io::{CloseWhy, Cx, Effect};
+use trialog_wire::ids::{ConnId, RequestId};
+use trialog_wire::{
     ApiKey, DecodeError, EncodeError, EnvelopeResponse, ErrorCode, ErrorCounts, Message, Parts,
     counted_response_frame, response_frame,
 };
+
+use super::Connections;
+use crate::api::context::RequestContext;
+use crate::instrumentation::Mark;
 
 /// How a request ends.
 #[derive(Clone, Debug, PartialEq, Eq)]

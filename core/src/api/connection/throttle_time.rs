@@ -1,9 +1,8 @@
 //! Reads and sets `throttle_time_ms` in an encoded response, so that no handler has to. Forwarded and chunked responses exist only in this form.
 
 use bytes::Bytes;
-
-use crate::wire::header::response_header_version;
-use crate::wire::{
+use trialog_wire::header::response_header_version;
+use trialog_wire::{
     ApiKey, ApiVersionsRequest, Parts, ProduceRequest, Request, decode_response, response_frame,
 };
 
@@ -80,9 +79,10 @@ fn reencode<R: Request>(
 
 #[cfg(test)]
 mod tests {
+    use trialog_wire::{Message, Reader};
+
     use super::*;
     use crate::node::api_table::apis;
-    use crate::wire::{Message, Reader};
 
     const MILLIS: i32 = 0x0102_0304;
 
@@ -113,10 +113,10 @@ mod tests {
     #[test]
     fn every_served_response_gets_its_throttle_time() {
         macro_rules! check_all {
-            (response $message:ident) => { check::<crate::wire::$message>() };
+            (response $message:ident) => { check::<trialog_wire::$message>() };
             ($kind:ident $message:ident) => {};
             ($(($module:ident $message:ident $kind:ident))*) => { $(check_all!($kind $message);)* };
         }
-        crate::for_each_message!(check_all);
+        trialog_wire::for_each_message!(check_all);
     }
 }

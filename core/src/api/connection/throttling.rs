@@ -6,19 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::event::Event;
+use trialog_base::io::{CloseWhy, Cx, Effects};
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_metadata::{Delta, Image};
+use trialog_quota::{ClientQuotas, MutationBudget, Quota};
+use trialog_wire::ids::ConnId;
+use trialog_wire::{ApiKey, ErrorCode, ErrorCounts};
+
 use super::{Connections, Response, throttle_time};
 use crate::api::context::{Client, RequestContext};
 use crate::api::delayed::millis;
-use crate::config::Config;
-use crate::config::quotas::QuotaKind;
-use crate::event::Event;
-use crate::ids::ConnId;
-use crate::io::{CloseWhy, Cx, Effects};
-use crate::metadata::{Delta, Image};
-use crate::quota::{ClientQuotas, MutationBudget, Quota};
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{ApiKey, ErrorCode, ErrorCounts};
 
 /// The cost model of `request_percentage`, in nanoseconds. The core cannot measure time within a step.
 const REQUEST_NANOS: u64 = 20_000;

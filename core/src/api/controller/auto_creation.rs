@@ -5,17 +5,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
+use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
+
 use super::{Purpose, envelope};
 use crate::api::connection::Connections;
 use crate::api::context::Client;
-use crate::config::Config;
 use crate::controller_client::ControllerClient;
-use crate::event::{Event, Level};
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::time::Instant;
-use crate::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Every controller with a metadata quorum serves this version of CreateTopics.

@@ -3,22 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_controller::{Outcome, VersionedRecord};
+use trialog_wire::ids::{NodeId, Offset, RequestId};
+use trialog_wire::{
+    BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
+    CreateTopicsResponse, ErrorCode, Message, Str,
+};
+
 use super::new_logs::{HeldResponse, NewLogs};
 use super::rejection::explain_features;
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
-use crate::controller::{Outcome, VersionedRecord};
 use crate::controller_client::MetadataWriter;
-use crate::event::{Event, Level};
-use crate::ids::{NodeId, Offset, RequestId};
-use crate::io::{CloseWhy, Cx};
-use crate::mutant::Mutant;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{
-    BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
-    CreateTopicsResponse, ErrorCode, Message, Str,
-};
+use crate::instrumentation::Mutant;
 
 /// A rejected broker retries several times a second, so the reason is logged only this often.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -3,15 +3,15 @@
 use core::net::IpAddr;
 
 use bytes::Bytes;
-
-use crate::acl::client_address;
-use crate::api::connection::Connections;
-use crate::api::context::{Client, EnvelopeHeader, Incoming, Principal, RequestContext};
-use crate::io::Cx;
-use crate::wire::{
+use trialog_base::acl::client_address;
+use trialog_base::io::Cx;
+use trialog_wire::{
     ApiKey, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, ErrorCode, Message, Reader,
     RequestHeader, Str, Writer,
 };
+
+use crate::api::connection::Connections;
+use crate::api::context::{Client, EnvelopeHeader, Incoming, Principal, RequestContext};
 
 /// The version that precedes Kafka's serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
@@ -106,8 +106,9 @@ fn decode_address(octets: &[u8]) -> Option<Str> {
 
 #[cfg(test)]
 mod tests {
+    use trialog_wire::{CreateTopicsRequest, request_frame};
+
     use super::*;
-    use crate::wire::{CreateTopicsRequest, request_frame};
 
     #[test]
     fn the_controller_sees_the_original_client() {

@@ -6,16 +6,16 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::time::Instant;
+use trialog_wire::ids::RequestId;
+use trialog_wire::{EnvelopeResponse, ErrorCode, ErrorCounts, Parts};
 
 use super::{Purpose, envelope};
 use crate::api::connection::{Connections, Response};
 use crate::api::context::Incoming;
 use crate::api::delayed::Delayed;
 use crate::controller_client::ControllerClient;
-use crate::ids::RequestId;
-use crate::io::{CloseWhy, Cx};
-use crate::time::Instant;
-use crate::wire::{EnvelopeResponse, ErrorCode, ErrorCounts, Parts};
 
 /// Retries end this long after the request arrived. Its client has given up by then.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::controller::Controller;
-use crate::ids::NodeId;
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
+use trialog_base::io::Cx;
+use trialog_controller::Controller;
+use trialog_metadata::Image;
+use trialog_wire::ids::NodeId;
+use trialog_wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode};
+
+use crate::instrumentation::Mutant;
 
 pub fn handle(
     cx: &mut Cx,

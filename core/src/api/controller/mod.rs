@@ -8,8 +8,8 @@ pub mod heartbeat;
 mod new_logs;
 mod rejection;
 
-use crate::ids::RequestId;
-use crate::wire::Str;
+use trialog_wire::Str;
+use trialog_wire::ids::RequestId;
 
 /// Why a handler sent a request to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]

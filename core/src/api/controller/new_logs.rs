@@ -4,15 +4,16 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
+use trialog_partition::Partitions;
+use trialog_wire::Str;
+use trialog_wire::ids::{LogId, PartitionIndex, RequestId};
+
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::{Delayed, NEW_LOG_TIMEOUT};
-use crate::ids::{LogId, PartitionIndex, RequestId};
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::partition::Partitions;
-use crate::time::Instant;
-use crate::wire::Str;
 
 /// An encoded response that may not be sent yet.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Explains in the controller's log why a broker's features keep it from registering. The response has only an error code.
 
-use crate::metadata::Image;
-use crate::wire::BrokerRegistrationRequest;
+use trialog_metadata::Image;
+use trialog_wire::BrokerRegistrationRequest;
 
 /// Names the finalized levels outside the broker's ranges, and how to resolve that.
 pub(super) fn explain_features(request: &BrokerRegistrationRequest, image: &Image) -> String {
@@ -33,8 +33,9 @@ pub(super) fn explain_features(request: &BrokerRegistrationRequest, image: &Imag
 
 #[cfg(test)]
 mod tests {
+    use trialog_wire::broker_registration_request::Feature;
+
     use super::*;
-    use crate::wire::broker_registration_request::Feature;
 
     #[test]
     fn the_message_names_the_feature_and_the_command() {

@@ -3,15 +3,16 @@
 //!
 //! The first request creates that topic. Share groups have no coordinator in this release.
 
+use trialog_base::io::Cx;
+use trialog_coordinator::partition_for;
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_wire::find_coordinator_response::Coordinator;
+use trialog_wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
+
 use crate::api::cluster::leader::Leader;
 use crate::api::cluster::metadata::View;
 use crate::api::controller::auto_creation::AutoCreation;
-use crate::coordinator::partition_for;
-use crate::io::Cx;
-use crate::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use crate::mutant::Mutant;
-use crate::wire::find_coordinator_response::Coordinator;
-use crate::wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
+use crate::instrumentation::Mutant;
 
 /// The first version with a list of keys.
 const KEYS_SINCE: i16 = 4;

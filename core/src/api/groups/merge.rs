@@ -1,23 +1,24 @@
 //! Merges the coordinator's responses for the parts of a request into the response of its API and version.
 
-use super::split::{Shape, txn_offset_commit_error};
-use crate::acl::ResourceType;
-use crate::api::authorization::{Gate, groups as permitted};
-use crate::api::connection::Connections;
-use crate::api::context::RequestContext;
-use crate::group::Response;
-use crate::io::Cx;
-use crate::partition::LocalLogs;
-use crate::wire::offset_fetch_response::{
+use trialog_base::acl::ResourceType;
+use trialog_base::io::Cx;
+use trialog_group::Response;
+use trialog_partition::LocalLogs;
+use trialog_wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
-use crate::wire::txn_offset_commit_response::{
+use trialog_wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::wire::{
+use trialog_wire::{
     ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, ErrorCode,
     ListGroupsResponse, OffsetCommitResponse, OffsetFetchResponse, Str, TxnOffsetCommitResponse,
 };
+
+use super::split::{Shape, txn_offset_commit_error};
+use crate::api::authorization::{Gate, groups as permitted};
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
 
 /// The first version in which JoinGroup returns null for no protocol, rather than an empty name.
 const NULL_PROTOCOL_SINCE: i16 = 7;

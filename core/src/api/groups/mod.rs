@@ -8,18 +8,18 @@ pub mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use split::{Shape, Split, Targets};
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_coordinator::{Coordinator, Waiter, partition_for};
+use trialog_group::{Groups, Response};
+use trialog_metadata::OFFSETS_TOPIC;
+use trialog_partition::LocalLogs;
+use trialog_wire::Str;
+use trialog_wire::ids::RequestId;
 
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
-use crate::coordinator::{Coordinator, Waiter, partition_for};
-use crate::group::{self, Groups, Response};
-use crate::ids::RequestId;
-use crate::io::Cx;
-use crate::metadata::OFFSETS_TOPIC;
-use crate::partition::LocalLogs;
-use crate::situation::Situation;
-use crate::wire::Str;
+use split::{Shape, Split, Targets};
 
 /// The requests that wait for the group coordinator.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +72,7 @@ impl GroupRequests {
                 request: ctx.id,
                 part,
             };
-            let origin = group::RequestContext {
+            let origin = trialog_group::RequestContext {
                 waiter,
                 version: ctx.version,
                 client_id: ctx.client.id.clone(),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::event::{Event, Level};
-use crate::io::Cx;
-use crate::log::LogStore;
-use crate::time::Instant;
-use crate::wire::Str;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::LogStore;
+use trialog_wire::Str;
 
 /// A node with the wrong id retries many times a second. It is logged once in this time.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

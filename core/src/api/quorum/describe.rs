@@ -1,10 +1,11 @@
 //! DescribeQuorum: the leader's view of the voters and observers.
 
+use trialog_base::time::Now;
+use trialog_quorum::Quorum;
+use trialog_wire::describe_quorum_response::{PartitionData, TopicData};
+use trialog_wire::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
+
 use super::TOPIC;
-use crate::quorum::Quorum;
-use crate::time::Now;
-use crate::wire::describe_quorum_response::{PartitionData, TopicData};
-use crate::wire::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
 
 pub fn handle(
     request: &DescribeQuorumRequest,

@@ -1,18 +1,19 @@
 //! Vote, BeginQuorumEpoch and EndQuorumEpoch. A response is held until `quorum-state` has its epoch and vote on disk.
 
-use super::TOPIC;
-use super::cluster_id::ClusterIdCheck;
-use crate::api::connection::{Connections, Response};
-use crate::api::context::RequestContext;
-use crate::io::Cx;
-use crate::log::LogStore;
-use crate::mutant::Mutant;
-use crate::quorum::Quorum;
-use crate::wire::{
+use trialog_base::io::Cx;
+use trialog_log::LogStore;
+use trialog_quorum::Quorum;
+use trialog_wire::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest,
     EndQuorumEpochResponse, ErrorCode, Message, Str, VoteRequest, VoteResponse,
     begin_quorum_epoch_response, end_quorum_epoch_response, vote_response,
 };
+
+use super::TOPIC;
+use super::cluster_id::ClusterIdCheck;
+use crate::api::connection::{Connections, Response};
+use crate::api::context::RequestContext;
+use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug, Default)]
 pub struct Elections {

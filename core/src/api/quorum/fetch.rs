@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::{LogStore, ReadError, ReadId, Records};
+use trialog_quorum::{FetchOutcome, Quorum};
+use trialog_wire::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
+use trialog_wire::ids::{LeaderEpoch, Offset};
+use trialog_wire::{
+    ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    fetch_snapshot_response,
+};
 
 use super::cluster_id::ClusterIdCheck;
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{Delayed, millis};
-use crate::ids::{LeaderEpoch, Offset};
-use crate::io::Cx;
-use crate::log::{LogStore, ReadError, ReadId, Records};
-use crate::quorum::{FetchOutcome, Quorum};
-use crate::time::Instant;
-use crate::wire::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
-use crate::wire::{
-    ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
-    fetch_snapshot_response,
-};
 
 /// The first version that can carry the leader, a divergence or a snapshot id. The listener also advertises older ones.
 const QUORUM_FIELDS_SINCE: i16 = 12;

@@ -1,4 +1,4 @@
-//! The APIs of the metadata quorum (KIP-595, KIP-853). The rules are in [`crate::quorum`].
+//! The APIs of the metadata quorum (KIP-595, KIP-853). The rules are in [`trialog_quorum`].
 
 /// The `node_endpoints` of a response, of type `$endpoint` and defined from version `$since`: the leader's address on the request's listener.
 macro_rules! leader_endpoints {

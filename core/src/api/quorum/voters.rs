@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use crate::api::connection::Connections;
-use crate::api::context::RequestContext;
-use crate::ids::{LeaderEpoch, NodeId};
-use crate::io::Cx;
-use crate::log::LogStore;
-use crate::quorum::{AppendedChange, Quorum, Rejection, ReplicaKey, Voter, endpoints_of};
-use crate::time::Instant;
-use crate::wire::update_raft_voter_response::CurrentLeader;
-use crate::wire::{
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::LogStore;
+use trialog_quorum::{AppendedChange, Quorum, Rejection, ReplicaKey, Voter, endpoints_of};
+use trialog_wire::ids::{LeaderEpoch, NodeId};
+use trialog_wire::update_raft_voter_response::CurrentLeader;
+use trialog_wire::{
     AddRaftVoterRequest, AddRaftVoterResponse, ApiKey, ErrorCode, RemoveRaftVoterRequest,
     RemoveRaftVoterResponse, Str, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
+
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
 
 /// How long a response waits for the commit. A broker that forwards the request waits longer.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::PartitionIndex;
-use crate::io::Cx;
-use crate::partition::{LocalLogs, Replicas};
-use crate::wire::alter_replica_log_dirs_response::{
+use trialog_base::io::Cx;
+use trialog_partition::{LocalLogs, Replicas};
+use trialog_wire::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
-use crate::wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, Str};
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, Str};
 
 /// The longest `topic-partition` whose future directory has a valid name. KAFKA-4893.
 const LOG_NAME_MAX: usize = 215;

@@ -4,21 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_controller::is_internal_topic;
+use trialog_partition::LocalLogs;
+use trialog_wire::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, RequestId};
+use trialog_wire::{DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Str};
+
 use super::sync_wait::{Deferred, SyncWaits};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
-use crate::controller::is_internal_topic;
-use crate::ids::{LogId, Offset, PartitionIndex, RequestId};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::delete_records_response::{
-    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
-};
-use crate::wire::{DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Str};
+use crate::instrumentation::Mutant;
 
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;

@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::Config;
-use crate::ids::Uuid;
-use crate::log::{DiskUsage, LogStore, LogView};
-use crate::metadata::Image;
-use crate::metadata::features::CORDONED_DIRECTORIES_FROM;
-use crate::wire::describe_log_dirs_response::{
+use trialog_base::config::Config;
+use trialog_log::{DiskUsage, LogStore, LogView};
+use trialog_metadata::Image;
+use trialog_metadata::features::CORDONED_DIRECTORIES_FROM;
+use trialog_wire::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::wire::{DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, Str};
+use trialog_wire::ids::Uuid;
+use trialog_wire::{DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, Str};
 
 pub fn handle(
     request: &DescribeLogDirsRequest,

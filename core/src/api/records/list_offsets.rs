@@ -4,23 +4,24 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_base::work::TimestampTarget;
+use trialog_log::{FoundTimestamp, LookupOutcome, ReadError, ReadId, TimestampQuery};
+use trialog_partition::LocalLogs;
+use trialog_partition::read::Isolation;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, RequestId};
+use trialog_wire::list_offsets_request::ListOffsetsPartition;
+use trialog_wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use trialog_wire::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, Str};
+
 use super::READ_COMMITTED;
 use super::sync_wait::{Deferred, SyncWaits};
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
-use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, RequestId};
-use crate::io::Cx;
-use crate::log::{FoundTimestamp, LookupOutcome, ReadError, ReadId, TimestampQuery};
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::partition::read::Isolation;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::list_offsets_request::ListOffsetsPartition;
-use crate::wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use crate::wire::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, Str};
-use crate::work::TimestampTarget;
+use crate::instrumentation::Mutant;
 
 /// The offset after the last record that the client may read.
 const LATEST: i64 = -1;

@@ -1,9 +1,9 @@
 //! OffsetForLeaderEpoch, versions 2 to 4: where an epoch of the log ends (KIP-101, KIP-279, KIP-320).
 
-use crate::ids::{LeaderEpoch, PartitionIndex};
-use crate::partition::LocalLogs;
-use crate::wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
-use crate::wire::{ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, Str};
+use trialog_partition::LocalLogs;
+use trialog_wire::ids::{LeaderEpoch, PartitionIndex};
+use trialog_wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use trialog_wire::{ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, Str};
 
 pub fn handle(
     request: OffsetForLeaderEpochRequest,

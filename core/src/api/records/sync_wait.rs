@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_partition::{LocalLogs, Partitions};
+use trialog_wire::ids::{LogId, RequestId};
+
 use crate::api::context::RequestContext;
 use crate::api::delayed::{Delayed, millis};
-use crate::ids::{LogId, RequestId};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::{LocalLogs, Partitions};
-use crate::situation::Situation;
-use crate::time::Instant;
+use crate::instrumentation::Mutant;
 
 /// A request waits at least this long for the disk. Clients send a timeout of 0, because Kafka needs no time for a single replica.
 const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(5);

@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_coordinator::{Coordinator, Waiter};
+use trialog_metadata::TRANSACTIONS_TOPIC;
+use trialog_partition::LocalLogs;
+use trialog_txn::{Producer, Request, Response, Sender, Transactions, state_partition};
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::{PartitionIndex, ProducerId, RequestId};
+
 use super::init_producer_id::ProducerIds;
 use super::merge;
 use super::split::{Part, Shape, Split};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
-use crate::coordinator::{Coordinator, Waiter};
-use crate::ids::{PartitionIndex, ProducerId, RequestId};
-use crate::io::Cx;
-use crate::metadata::TRANSACTIONS_TOPIC;
-use crate::partition::LocalLogs;
-use crate::situation::Situation;
-use crate::txn::{Producer, Request, Response, Sender, Transactions, state_partition};
-use crate::wire::ErrorCode;
 
 #[derive(Clone, Debug, Default)]
 pub struct TransactionRequests {

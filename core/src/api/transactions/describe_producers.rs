@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{Offset, PartitionIndex};
-use crate::partition::LocalLogs;
-use crate::wire::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
-use crate::wire::{DescribeProducersRequest, DescribeProducersResponse, ErrorCode, Str};
+use trialog_partition::LocalLogs;
+use trialog_wire::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
+use trialog_wire::ids::{Offset, PartitionIndex};
+use trialog_wire::{DescribeProducersRequest, DescribeProducersResponse, ErrorCode, Str};
 
 /// A partition that occurs twice in the request is described once.
 pub fn handle(request: &DescribeProducersRequest, logs: &LocalLogs) -> DescribeProducersResponse {

@@ -6,22 +6,23 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_coordinator::Waiter;
+use trialog_metadata::Image;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ErrorCode, InitProducerIdRequest,
+    InitProducerIdResponse,
+};
+
 use super::split::is_valid_id;
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::controller::Purpose;
-use crate::config::Config;
 use crate::controller_client::ControllerClient;
-use crate::coordinator::Waiter;
-use crate::ids::ProducerId;
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::time::Instant;
-use crate::wire::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ErrorCode, InitProducerIdRequest,
-    InitProducerIdResponse,
-};
+use crate::instrumentation::Mutant;
 
 /// A request waits this long for a block, then gets COORDINATOR_LOAD_IN_PROGRESS. Kafka returns that error without waiting.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);

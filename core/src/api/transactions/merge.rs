@@ -2,21 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::io::Cx;
+use trialog_partition::LocalLogs;
+use trialog_txn::{Producer, Reply, Response, TopicPartition, by_topic};
+use trialog_wire::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use trialog_wire::describe_transactions_response::{TopicData, TransactionState};
+use trialog_wire::{
+    AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, ApiKey, DescribeTransactionsResponse,
+    EndTxnResponse, ErrorCode, InitProducerIdResponse, ListTransactionsResponse, Str,
+};
+
 use super::split::{BATCHED_ADD_SINCE, Shape};
 use crate::api::authorization::{Gate, transactions as permitted};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
-use crate::io::Cx;
-use crate::partition::LocalLogs;
-use crate::txn::{Producer, Reply, Response, TopicPartition, by_topic};
-use crate::wire::add_partitions_to_txn_response::{
-    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
-};
-use crate::wire::describe_transactions_response::{TopicData, TransactionState};
-use crate::wire::{
-    AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, ApiKey, DescribeTransactionsResponse,
-    EndTxnResponse, ErrorCode, InitProducerIdResponse, ListTransactionsResponse, Str,
-};
 
 pub(super) fn respond(
     cx: &mut Cx,

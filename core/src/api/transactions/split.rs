@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use regex::bytes::Regex;
-
-use crate::api::controller::auto_creation::AutoCreation;
-use crate::config::Config;
-use crate::controller::is_internal_topic;
-use crate::coordinator::partition_for;
-use crate::group::consumer::compile_expression;
-use crate::io::Cx;
-use crate::metadata::{Image, OFFSETS_TOPIC};
-use crate::txn::verification::BATCH_ENTRIES_MAX;
-use crate::txn::{Filter, Producer, Reply, Request, Response, State, TopicPartition, Write};
-use crate::wire::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
-use crate::wire::{
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_controller::is_internal_topic;
+use trialog_coordinator::partition_for;
+use trialog_group::consumer::compile_expression;
+use trialog_metadata::{Image, OFFSETS_TOPIC};
+use trialog_txn::verification::BATCH_ENTRIES_MAX;
+use trialog_txn::{Filter, Producer, Reply, Request, Response, State, TopicPartition, Write};
+use trialog_wire::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
+use trialog_wire::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
     ErrorCode, InitProducerIdRequest, ListTransactionsRequest, Str,
 };
+
+use crate::api::controller::auto_creation::AutoCreation;
 
 /// From this version on, only brokers send AddPartitionsToTxn, and it has a list of transactions.
 pub const BATCHED_ADD_SINCE: i16 = 4;

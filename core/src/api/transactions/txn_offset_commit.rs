@@ -4,23 +4,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::io::Cx;
+use trialog_coordinator::{Waiter, partition_for};
+use trialog_metadata::{Image, OFFSETS_TOPIC};
+use trialog_partition::LocalLogs;
+use trialog_txn::Producer;
+use trialog_txn::verification::{
+    self, Admission, Guard, Protocol, ROUNDS_MAX, Rejections, Verification, Verifier,
+};
+use trialog_wire::ids::RequestId;
+use trialog_wire::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use trialog_wire::{ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+
 use super::split::is_valid_id;
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::groups::split::{self, Split};
-use crate::coordinator::{Waiter, partition_for};
-use crate::ids::RequestId;
-use crate::io::Cx;
-use crate::metadata::{Image, OFFSETS_TOPIC};
-use crate::partition::LocalLogs;
-use crate::txn::Producer;
-use crate::txn::verification::{
-    self, Admission, Guard, Protocol, ROUNDS_MAX, Rejections, Verification, Verifier,
-};
-use crate::wire::txn_offset_commit_response::{
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
-use crate::wire::{ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 /// The first version that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 6;

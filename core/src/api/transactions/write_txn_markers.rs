@@ -7,30 +7,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::{Instant, WallMs};
+use trialog_base::work::ValidBatch;
+use trialog_coordinator::Coordinator;
+use trialog_group::Groups;
+use trialog_log::Origin;
+use trialog_partition::append::{AppendRejection, append};
+use trialog_partition::{Acks, LocalLogs, Waiter};
+use trialog_txn::TopicPartition;
+use trialog_wire::batch::{
+    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, NO_SEQUENCE, RecordToWrite,
+    encode_batch,
+};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, ProducerId, RequestId};
+use trialog_wire::write_txn_markers_request::WritableTxnMarker;
+use trialog_wire::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use trialog_wire::{ErrorCode, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
-use crate::coordinator::Coordinator;
-use crate::group::Groups;
-use crate::ids::{LogId, Offset, PartitionIndex, ProducerId, RequestId};
-use crate::io::Cx;
-use crate::log::Origin;
-use crate::partition::append::{AppendRejection, append};
-use crate::partition::{Acks, LocalLogs, Waiter};
-use crate::situation::Situation;
-use crate::time::{Instant, WallMs};
-use crate::txn::TopicPartition;
-use crate::wire::batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, NO_SEQUENCE, RecordToWrite,
-    encode_batch,
-};
-use crate::wire::write_txn_markers_request::WritableTxnMarker;
-use crate::wire::write_txn_markers_response::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
-};
-use crate::wire::{ErrorCode, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use crate::work::ValidBatch;
 
 /// The pending WriteTxnMarkers requests.
 #[derive(Clone, Debug, Default)]

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::acl::Operation::{
+    self, All, Alter, ClusterAction, Create, Delete, Describe, Read, Write,
+};
+use trialog_base::acl::{self, ALLOW, DENY, LITERAL, ResourceType};
+use trialog_base::config::authorizer::STANDARD;
+use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::io::{CloseWhy, Input};
+use trialog_wire::create_acls_request::AclCreation;
+use trialog_wire::ids::{ConnId, ListenerId, Uuid};
+use trialog_wire::{ErrorCode as Code, *};
 
 use super::clients::{self, create_topic, fetched, produced, topic_request};
 use super::cluster::Cluster;
 use super::world::{World, batch};
-use crate::acl::Operation::{
-    self, All, Alter, ClusterAction, Create, Delete, Describe, Read, Write,
-};
-use crate::acl::{self, ALLOW, DENY, LITERAL, ResourceType};
-use crate::config::authorizer::STANDARD;
-use crate::event::{ClusterEvent, Event};
-use crate::ids::{ConnId, ListenerId, Uuid};
-use crate::io::{CloseWhy, Input};
 use crate::node::api_table::{self, served_versions};
-use crate::wire::create_acls_request::AclCreation;
-use crate::wire::{ErrorCode as Code, *};
 
 const PROPERTIES: [(&str, &str); 3] = [
     ("authorizer.class.name", STANDARD),
@@ -410,7 +410,7 @@ fn deny_administration(all: &mut Denials) {
         []
     );
     all.apis.push(ApiKey::DescribeLogDirs);
-    let mut moved = crate::wire::AlterReplicaLogDirsRequest::default();
+    let mut moved = trialog_wire::AlterReplicaLogDirsRequest::default();
     moved.dirs.resize(1, Default::default());
     moved.dirs[0].topics.resize(1, Default::default());
     moved.dirs[0].topics[0].partitions.push(0);

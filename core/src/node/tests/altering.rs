@@ -1,17 +1,18 @@
 //! Properties and feature levels that change while the node runs.
 
-use super::clients::{create_topic, produce, produced};
-use super::world::World;
-use crate::ids::{ConnId, ListenerId};
-use crate::metadata::Resource;
-use crate::wire::alter_configs_request::{self, AlterConfigsResource};
-use crate::wire::describe_configs_request::DescribeConfigsResource;
-use crate::wire::incremental_alter_configs_request::{self, AlterableConfig};
-use crate::wire::update_features_request::FeatureUpdateKey;
-use crate::wire::{
+use trialog_metadata::Resource;
+use trialog_wire::alter_configs_request::{self, AlterConfigsResource};
+use trialog_wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::incremental_alter_configs_request::{self, AlterableConfig};
+use trialog_wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::{
     AlterConfigsRequest, ApiVersionsRequest, DescribeConfigsRequest, ErrorCode,
     IncrementalAlterConfigsRequest, Str, UpdateFeaturesRequest,
 };
+
+use super::clients::{create_topic, produce, produced};
+use super::world::World;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

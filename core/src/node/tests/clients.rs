@@ -2,28 +2,29 @@
 
 use std::time::Duration;
 
-use super::world::{ROUND_PAUSE, World, batch};
-use crate::ids::{ConnId, Uuid};
-use crate::io::CloseWhy;
-use crate::mark::Mark;
-use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use crate::wire::create_topics_request::CreatableTopic;
-use crate::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::delete_topics_request::DeleteTopicState;
-use crate::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::wire::fetch_response::PartitionData;
-use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::offset_for_leader_epoch_request::{
+use trialog_base::io::CloseWhy;
+use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::create_topics_request::CreatableTopic;
+use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use trialog_wire::fetch_response::PartitionData;
+use trialog_wire::ids::{ConnId, Uuid};
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::wire::produce_response::PartitionProduceResponse;
-use crate::wire::{
+use trialog_wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::produce_response::PartitionProduceResponse;
+use trialog_wire::{
     ApiVersionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode,
     FetchRequest, FetchResponse, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
     OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse,
 };
+
+use super::world::{ROUND_PAUSE, World, batch};
+use crate::instrumentation::Mark;
 
 pub fn topic_request(name: &str, partitions: i32) -> CreateTopicsRequest {
     CreateTopicsRequest {
@@ -97,7 +98,7 @@ pub fn bytes(partition: &PartitionData) -> usize {
     partition
         .records
         .as_ref()
-        .map_or(0, crate::wire::Parts::len)
+        .map_or(0, trialog_wire::Parts::len)
 }
 
 #[test]
@@ -262,7 +263,7 @@ fn responses_keep_request_order_though_validations_do_not() {
         if world
             .waiting
             .iter()
-            .all(|effect| !matches!(effect, crate::io::Effect::Work { .. }))
+            .all(|effect| !matches!(effect, trialog_base::io::Effect::Work { .. }))
         {
             break;
         }

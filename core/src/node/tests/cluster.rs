@@ -9,27 +9,27 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::config::Config;
+use trialog_base::event::Event;
+use trialog_base::io::{
+    Boot, CloseReason, ConnectError, Effect, Effects, Halt, Input, ListenerBoot, LogDirBoot,
+};
+use trialog_base::mark::MarkId;
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work;
+use trialog_wire::create_topics_request::CreatableTopic;
+use trialog_wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::ids::{ConnId, DirId, ListenerId, Uuid};
+use trialog_wire::{
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest, ErrorCode, FrameDecoder,
+    InitProducerIdRequest, MetadataRequest, Request, decode_response, request_frame,
+};
+use trialog_wire::{VoteRequest, describe_quorum_request, vote_request};
 
 use super::clients::{fetch, fetched, produced};
 use super::disk::Disk;
 use super::world::batch;
-use crate::config::Config;
-use crate::event::Event;
-use crate::ids::{ConnId, DirId, ListenerId, Uuid};
-use crate::io::{
-    Boot, CloseReason, ConnectError, Effect, Effects, Halt, Input, ListenerBoot, LogDirBoot,
-};
-use crate::mark::Mark;
 use crate::node::Node;
-use crate::time::{Instant, Now, WallMs};
-use crate::wire::create_topics_request::CreatableTopic;
-use crate::wire::delete_topics_request::DeleteTopicState;
-use crate::wire::{
-    CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest, ErrorCode, FrameDecoder,
-    InitProducerIdRequest, MetadataRequest, Request, decode_response, request_frame,
-};
-use crate::wire::{VoteRequest, describe_quorum_request, vote_request};
-use crate::work;
 
 const ROOT: DirId = DirId(1);
 const MESSAGE: Duration = Duration::from_millis(1);
@@ -41,15 +41,15 @@ pub(super) struct Member {
     pub(super) disk: Disk,
     incarnation: u8,
     pub(super) events: Vec<Event>,
-    pub(super) marks: Vec<Mark>,
+    pub(super) marks: Vec<MarkId>,
 }
 
 /// Something that comes over the network, to a node or to the client.
 #[derive(Debug)]
 pub(super) enum Message {
     Opened(ConnId, ListenerId),
-    Connected(crate::io::Token, ConnId),
-    ConnectFailed(crate::io::Token),
+    Connected(trialog_base::io::Token, ConnId),
+    ConnectFailed(trialog_base::io::Token),
     Frame(ConnId, Bytes),
     Closed(ConnId),
 }

@@ -1,13 +1,14 @@
 //! How many connections there may be, and what partitions say that are not open yet.
 
+use trialog_base::io::{CloseWhy, Effect, Input};
+use trialog_wire::fetch_request::FetchPartition;
+use trialog_wire::ids::Uuid;
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::{ErrorCode, ListOffsetsRequest, MetadataRequest};
+
 use super::clients::{create_topic, fetch, fetched, produce, produced, topic_request};
 use super::world::World;
-use crate::ids::Uuid;
-use crate::io::{CloseWhy, Effect, Input};
-use crate::wire::fetch_request::FetchPartition;
-use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{ErrorCode, ListOffsetsRequest, MetadataRequest};
 
 /// A request for the end offset of partition 0 of `t`.
 fn end() -> ListOffsetsRequest {
@@ -119,7 +120,7 @@ fn who_has_one_request_at_a_time_is_served_though_the_queue_is_full() {
     let first = world.send(honest, 13, &produce(-1, topic, 0, &["a"]));
     assert!(world.paused(honest));
     world.settle();
-    world.receive::<crate::wire::ProduceRequest>(honest, first);
+    world.receive::<trialog_wire::ProduceRequest>(honest, first);
     assert!(!world.paused(honest));
     // Once the budget has space again, all connections resume.
     world.hang_up(strangers[0]);
@@ -197,8 +198,8 @@ fn a_fetch_of_many_partitions_waits_only_if_it_fits_the_budget() {
     world.settle();
     assert!(!world.has_response(second));
     world.pass(std::time::Duration::from_secs(1));
-    world.receive::<crate::wire::FetchRequest>(first, waits);
-    world.receive::<crate::wire::FetchRequest>(second, waits_too);
+    world.receive::<trialog_wire::FetchRequest>(first, waits);
+    world.receive::<trialog_wire::FetchRequest>(second, waits_too);
     // A completed request holds none of the budget.
     world.send(second, 17, &request);
     world.settle();
@@ -214,7 +215,7 @@ fn metadata_of_many_topics_is_built_in_chunks_with_the_same_result() {
         let mut request = topic_request("t", 3);
         let one = request.topics[0].clone();
         request.topics = (0..25)
-            .map(|n| crate::wire::create_topics_request::CreatableTopic {
+            .map(|n| trialog_wire::create_topics_request::CreatableTopic {
                 name: format!("t{nth}-{n}").into(),
                 ..one.clone()
             })
@@ -224,7 +225,7 @@ fn metadata_of_many_topics_is_built_in_chunks_with_the_same_result() {
     }
     names.sort_unstable();
     for version in 0..=13 {
-        let by_name = |name: &crate::wire::Str| MetadataRequestTopic {
+        let by_name = |name: &trialog_wire::Str| MetadataRequestTopic {
             name: Some(name.clone()),
             ..Default::default()
         };
@@ -344,9 +345,9 @@ fn a_partition_that_opens_is_not_led_yet() {
     let waits = world.send(other, 13, &produce(-1, topic, 0, &["a"]));
     world.waiting.extend(held);
     world.settle();
-    let response = world.receive::<crate::wire::ProduceRequest>(other, waits);
+    let response = world.receive::<trialog_wire::ProduceRequest>(other, waits);
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
-    world.receive::<crate::wire::CreateTopicsRequest>(conn, creating);
+    world.receive::<trialog_wire::CreateTopicsRequest>(conn, creating);
     let now = world.call(other, 8, &end());
     assert_eq!(now.topics[0].partitions[0].offset, 1);
 }

@@ -1,13 +1,14 @@
 //! Creations that take more than one batch of the metadata log: what others see meanwhile, and what is left when the node dies in the middle.
 
-use super::clients::{create_topic, topic_request};
-use super::world::World;
-use crate::ids::ConnId;
-use crate::log::Sizes;
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{
+use trialog_log::Sizes;
+use trialog_wire::ids::ConnId;
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::{
     CreateTopicsRequest, ErrorCode, InitProducerIdRequest, MetadataRequest, ProduceRequest,
 };
+
+use super::clients::{create_topic, topic_request};
+use super::world::World;
 
 /// A node whose batches of metadata hold so many records.
 fn batches_of(metadata_records: usize) -> World {
@@ -87,7 +88,7 @@ fn a_node_that_dies_in_a_large_creation_has_all_of_it_or_nothing() {
                 .next_wakeup()
                 .is_some_and(|(due, _)| due <= world.now.mono)
             {
-                world.step(crate::io::Input::Wakeup);
+                world.step(trialog_base::io::Input::Wakeup);
             }
         }
         let has_responded = world.has_response(conn);

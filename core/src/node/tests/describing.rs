@@ -1,14 +1,15 @@
 //! DescribeConfigs that takes many steps, and requests on the controller listener.
 
+use trialog_base::event::Event;
+use trialog_base::io::Input;
+use trialog_metadata::Resource;
+use trialog_wire::describe_configs_request::DescribeConfigsResource;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::*;
+
 use super::clients::{create_topic, topic_request};
 use super::world::World;
-use crate::event::Event;
-use crate::ids::{ConnId, ListenerId};
-use crate::io::Input;
-use crate::metadata::Resource;
 use crate::node::Phase;
-use crate::wire::describe_configs_request::DescribeConfigsResource;
-use crate::wire::*;
 
 fn of(kind: i8, names: &[Str]) -> DescribeConfigsRequest {
     let resources = names.iter().map(|name| DescribeConfigsResource {

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::ids::{DirId, FileId};
-use crate::io::{DiskDone, DiskError, DiskOp, Entry, Name};
+use trialog_base::io::{DiskDone, DiskError, DiskOp, Entry, Name};
+use trialog_wire::ids::{DirId, FileId};
 
 #[derive(Clone, Debug)]
 enum Inode {

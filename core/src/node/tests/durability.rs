@@ -3,20 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::clients::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
-use super::world::{ROUND_PAUSE, World, batch};
-use crate::ids::{PartitionIndex, ProducerId, Uuid};
-use crate::io::{Halt, Input};
-use crate::log::Sizes;
-use crate::mark::Mark;
-use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{
+use trialog_base::io::{Halt, Input};
+use trialog_log::Sizes;
+use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::ids::{PartitionIndex, ProducerId, Uuid};
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::{
     CreateTopicsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, MetadataRequest,
     ProduceRequest,
 };
+
+use super::clients::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
+use super::world::{ROUND_PAUSE, World, batch};
 
 /// A batch of an idempotent producer.
 pub fn sequenced(topic: Uuid, sequence: i32, value: &'static str) -> ProduceRequest {
@@ -205,7 +204,7 @@ fn a_duplicate_gets_the_original_response_and_no_sooner() {
     world.settle();
     let two = world.send(again, 13, &sequenced(topic, 0, "b"));
     world.settle();
-    assert!(world.marked(Mark::DuplicateBatch));
+    assert!(world.marked(trialog_log::Mark::DuplicateBatch));
     assert!(!world.has_response(first) && !world.has_response(again));
     world.hold_syncs = false;
     world.settle();
@@ -249,9 +248,9 @@ fn acknowledged_records_survive_a_restart() {
             2,
             "incarnation {incarnation} knows the producer"
         );
-        assert!(world.marked(Mark::DuplicateBatch));
+        assert!(world.marked(trialog_log::Mark::DuplicateBatch));
     }
-    assert!(world.marked(Mark::UncleanStart));
+    assert!(world.marked(trialog_log::Mark::UncleanStart));
 }
 
 #[test]
@@ -269,7 +268,7 @@ fn a_graceful_stop_completes_its_requests_and_leaves_a_clean_disk() {
     let response = world.receive::<ProduceRequest>(conn, id);
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     world.restart();
-    assert!(world.marked(Mark::CleanStart));
+    assert!(world.marked(trialog_log::Mark::CleanStart));
     let conn = world.connect();
     let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 1);
@@ -292,7 +291,7 @@ fn appends_that_wait_for_the_same_disk_share_a_sync() {
         let response = world.receive::<ProduceRequest>(conn, id);
         assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     }
-    assert!(world.marked(Mark::GroupCommit));
+    assert!(world.marked(trialog_log::Mark::GroupCommit));
 }
 
 #[test]
@@ -439,7 +438,7 @@ fn a_stop_does_not_wait_for_disk_space() {
     world.full = true;
     world.send(blocked, 7, &topic_request("u", 1));
     world.settle();
-    assert!(world.marked(Mark::DiskFull) && !world.has_response(blocked));
+    assert!(world.marked(trialog_log::Mark::DiskFull) && !world.has_response(blocked));
     world.step(Input::Shutdown);
     world.settle();
     assert_eq!(world.halted, Some(Halt::Clean), "{:?}", world.events);

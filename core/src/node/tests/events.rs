@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use trialog_base::event::{CompletedRequest, Event, Flow};
+use trialog_wire::create_topics_request::CreatableTopicConfig;
+use trialog_wire::ids::ListenerId;
+use trialog_wire::{ApiKey, ErrorCode, InitProducerIdRequest};
+
 use super::clients::{create_topic, fetch, produce, topic_request};
 use super::world::{World, batch};
-use crate::event::{CompletedRequest, Event, Flow};
-use crate::ids::ListenerId;
 use crate::node::api_table;
-use crate::wire::create_topics_request::CreatableTopicConfig;
-use crate::wire::{ApiKey, ErrorCode, InitProducerIdRequest};
 
 fn take_completed(world: &mut World) -> Vec<CompletedRequest> {
     let completed = world.events.drain(..).filter_map(|event| match event {

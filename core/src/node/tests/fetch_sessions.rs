@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use trialog_base::io::{DiskOp, Effect};
+use trialog_log::Sizes;
+use trialog_wire::delete_topics_request::DeleteTopicState;
+use trialog_wire::fetch_request::{FetchPartition, ForgottenTopic};
+use trialog_wire::ids::{ConnId, Uuid};
+use trialog_wire::{DeleteTopicsRequest, ErrorCode, FetchRequest};
+
 use super::clients::{bytes, create_topic, fetch, fetched, produce, produced};
 use super::world::World;
-use crate::ids::{ConnId, Uuid};
-use crate::io::{DiskOp, Effect};
-use crate::log::Sizes;
-use crate::wire::delete_topics_request::DeleteTopicState;
-use crate::wire::fetch_request::{FetchPartition, ForgottenTopic};
-use crate::wire::{DeleteTopicsRequest, ErrorCode, FetchRequest};
 
 fn delete_topic(topic_id: Uuid) -> DeleteTopicsRequest {
     DeleteTopicsRequest {
@@ -222,7 +223,7 @@ fn a_rejection_by_the_log_includes_the_log_start_offset() {
     assert_eq!(outcome(damaged.into()), (ErrorCode::CORRUPT_MESSAGE, -1));
     let mut empty = good.to_vec();
     empty[57..61].copy_from_slice(&0_i32.to_be_bytes());
-    let crc = crate::wire::batch::checksum(&empty);
+    let crc = trialog_wire::batch::checksum(&empty);
     empty[17..21].copy_from_slice(&crc.to_be_bytes());
     assert_eq!(outcome(empty.into()), (ErrorCode::INVALID_RECORD, 0));
 }

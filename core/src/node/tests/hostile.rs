@@ -1,20 +1,20 @@
 //! Hostile input. A frame may cost its sender the connection, but must never break the node.
 
 use bytes::Bytes;
+use trialog_base::rng::keyed;
+use trialog_log::Sizes;
+use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::ids::Uuid;
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use trialog_wire::*;
 
 use super::clients::{create_topic, fetch, produce};
 use super::world::World;
-use crate::ids::Uuid;
-use crate::log::Sizes;
 use crate::node::api_table;
-use crate::rng::keyed;
-use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use crate::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use crate::wire::*;
 
 /// Mutated frames in all. Each costs a few steps.
 const FRAMES: u64 = 6000;
@@ -39,7 +39,7 @@ fn sensible(topic: Uuid) -> Vec<Bytes> {
     records.topic_data[0].name = "t".into();
     frame(all, &records);
     let options = BatchOptions {
-        producer_id: crate::ids::ProducerId(1),
+        producer_id: trialog_wire::ids::ProducerId(1),
         producer_epoch: 0,
         base_sequence: 0,
         ..Default::default()

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use trialog_wire::ids::{ConnId, Uuid};
+use trialog_wire::{ErrorCode, ProduceRequest};
+
 use super::clients::{produce, produced, topic_request};
 use super::durability::sequenced;
 use super::world::World;
-use crate::ids::{ConnId, Uuid};
-use crate::wire::{ErrorCode, ProduceRequest};
 
 const REJECTED: (ErrorCode, i64) = (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1);
 

@@ -1,18 +1,19 @@
 //! A partition whose log is offline returns KAFKA_STORAGE_ERROR, which makes clients look for another leader.
 
-use super::clients::{create_topic, fetch, produce, produced};
-use super::world::World;
-use crate::event::Event;
-use crate::ids::{ConnId, Uuid};
-use crate::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::offset_for_leader_epoch_request::{
+use trialog_base::event::Event;
+use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_wire::ids::{ConnId, Uuid};
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::wire::{
+use trialog_wire::{
     ApiKey, DeleteRecordsRequest, ErrorCode, FetchRequest, ListOffsetsRequest,
     OffsetForLeaderEpochRequest, ProduceRequest,
 };
+
+use super::clients::{create_topic, fetch, produce, produced};
+use super::world::World;
 
 const OFFLINE: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 
@@ -37,7 +38,7 @@ fn damaged() -> (World, ConnId, Uuid) {
 }
 
 /// The error codes of both partitions in every version that is served.
-fn error_codes<R: crate::wire::Request>(
+fn error_codes<R: trialog_wire::Request>(
     world: &mut World,
     conn: ConnId,
     api: ApiKey,

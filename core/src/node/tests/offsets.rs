@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use super::clients::create_topic;
-use super::world::World;
-use crate::ids::{ConnId, LogId, PartitionIndex};
-use crate::io::{Cx, Effects, Input};
-use crate::log::Sizes;
-use crate::mutant::Mutants;
-use crate::rng::Rng;
-use crate::wire::find_coordinator_request::FindCoordinatorRequest;
-use crate::wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use crate::wire::update_features_request::FeatureUpdateKey;
-use crate::wire::{
+use trialog_base::io::{Cx, Effects, Input};
+use trialog_base::mutant::Mutants;
+use trialog_base::rng::Rng;
+use trialog_log::Sizes;
+use trialog_wire::find_coordinator_request::FindCoordinatorRequest;
+use trialog_wire::ids::{ConnId, LogId, PartitionIndex};
+use trialog_wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use trialog_wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use trialog_wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::{
     ConsumerGroupHeartbeatRequest, DeleteTopicsRequest, DescribeGroupsRequest, ErrorCode,
     OffsetCommitRequest, OffsetFetchRequest, Str, UpdateFeaturesRequest,
 };
+
+use super::clients::create_topic;
+use super::world::World;
 
 const PARTITIONS: i32 = 8;
 

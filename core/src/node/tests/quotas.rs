@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use super::clients::{bytes, create_topic, fetch, fetched, produce, topic_request};
-use super::world::World;
-use crate::config::quotas::QuotaKind;
-use crate::event::Event;
-use crate::ids::{ConnId, ListenerId};
-use crate::io::CloseWhy;
-use crate::wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use crate::wire::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::describe_client_quotas_request::ComponentData;
-use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{
+use trialog_base::config::quotas::QuotaKind;
+use trialog_base::event::Event;
+use trialog_base::io::CloseWhy;
+use trialog_wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use trialog_wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_wire::describe_client_quotas_request::ComponentData;
+use trialog_wire::ids::{ConnId, ListenerId};
+use trialog_wire::metadata_request::MetadataRequestTopic;
+use trialog_wire::{
     AlterClientQuotasRequest, ApiVersionsRequest, BrokerHeartbeatRequest, CreatePartitionsRequest,
     DeleteTopicsRequest, DescribeClientQuotasRequest, ErrorCode, F64Bits, FetchRequest,
     MetadataRequest, ProduceRequest,
 };
+
+use super::clients::{bytes, create_topic, fetch, fetched, produce, topic_request};
+use super::world::World;
 
 type Entity = &'static [(&'static str, Option<&'static str>)];
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use trialog_base::io::Input;
+use trialog_metadata::Partition;
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
+
 use super::clients::{bytes, fetch, fetched, produce, produced};
 use super::cluster::Cluster;
 use super::world::batch;
-use crate::ids::{NodeId, Offset, PartitionIndex, Uuid};
-use crate::io::Input;
-use crate::mark::Mark;
-use crate::metadata::Partition;
-use crate::wire::ErrorCode;
+use crate::instrumentation::Mark;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -172,7 +173,7 @@ fn all_machines_lose_power_and_nothing_is_lost() {
         assert!(
             marks
                 .clone()
-                .all(|marks| marks.contains(&Mark::NothingLost))
+                .all(|marks| marks.contains(&Mark::NothingLost.into()))
         );
     }
 }
@@ -212,5 +213,5 @@ fn a_new_disk_is_filled_from_the_others() {
     assert_eq!(cluster.read(leader, topic), batch(&["a", "b"]).len());
     cluster.copied(first, topic, 2);
     let member = &cluster.members[first];
-    assert!(member.marks.contains(&Mark::MayHaveLost));
+    assert!(member.marks.contains(&Mark::MayHaveLost.into()));
 }

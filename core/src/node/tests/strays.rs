@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use trialog_base::event::Event;
+use trialog_wire::ErrorCode;
+
 use super::clients::{create_topic, fetch, fetched, produce, produced};
 use super::world::{World, batch};
-use crate::event::Event;
-use crate::wire::ErrorCode;
 
 /// A metadata log that is lost, or older than the topics, costs no records: their logs are set aside until the right one is back.
 #[test]

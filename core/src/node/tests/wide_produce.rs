@@ -1,12 +1,13 @@
 //! Produce requests of more partitions than one step appends to.
 
+use trialog_base::io::{DiskOp, Effect, Input};
+use trialog_log::Sizes;
+use trialog_wire::ids::Uuid;
+use trialog_wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::{ErrorCode, ProduceRequest};
+
 use super::clients::{create_topic, fetch, fetched};
 use super::world::{ROUND_PAUSE, World, batch};
-use crate::ids::Uuid;
-use crate::io::{DiskOp, Effect, Input};
-use crate::log::Sizes;
-use crate::wire::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::wire::{ErrorCode, ProduceRequest};
 
 const PARTITIONS: i32 = 7;
 

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::disk::Disk;
-use crate::config::Config;
-use crate::event::Event;
-use crate::ids::{ConnId, DirId, ListenerId};
-use crate::io::{
+use trialog_base::config::Config;
+use trialog_base::event::Event;
+use trialog_base::io::{
     Boot, CloseReason, CloseWhy, DiskError, DiskOp, Effect, Effects, Halt, Input, ListenerBoot,
     LogDirBoot, Name,
 };
-use crate::log::Sizes;
-use crate::mark::Mark;
+use trialog_base::mark::MarkId;
+use trialog_base::time::{Instant, Now, WallMs};
+use trialog_base::work;
+use trialog_log::Sizes;
+use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::ids::{ConnId, DirId, ListenerId};
+use trialog_wire::{FetchRequest, FrameDecoder, Request, decode_response, request_frame};
+
+use super::disk::Disk;
 use crate::node::Node;
-use crate::time::{Instant, Now, WallMs};
-use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use crate::wire::{FetchRequest, FrameDecoder, Request, decode_response, request_frame};
-use crate::work;
 
 /// The one log directory.
 /// A sync that nothing waits for may start this much later.
@@ -30,7 +30,7 @@ const ROOT: DirId = DirId(1);
 pub struct World {
     pub node: Node,
     pub now: Now,
-    pub marks: Vec<Mark>,
+    pub marks: Vec<MarkId>,
     pub events: Vec<Event>,
     pub halted: Option<Halt>,
     /// Effects on the disk and work that have not happened yet.
@@ -389,8 +389,8 @@ impl World {
     }
 
     /// Has the node emitted `mark`?
-    pub fn marked(&self, mark: Mark) -> bool {
-        self.marks.contains(&mark)
+    pub fn marked(&self, mark: impl Into<MarkId>) -> bool {
+        self.marks.contains(&mark.into())
     }
 }
 

@@ -106,6 +106,8 @@ fn an_isolated_controller_rejects_nothing() {
     let exists = "TOPIC_ALREADY_EXISTS".to_owned();
     let responses = responses_of_former_controller(None);
     assert!(!responses.contains(&exists), "{responses:?}");
-    let broken = responses_of_former_controller(Some(Mutant::AnswerUnconfirmed));
+    let broken = responses_of_former_controller(Some(
+        const { trialog_core::mutant::named("AnswerUnconfirmed") },
+    ));
     assert!(broken.contains(&exists), "{broken:?}");
 }

@@ -13,30 +13,29 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
+use trialog_base::acl::{AclCache, Operation};
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_log::{ReadError, ReadId, Records};
+use trialog_partition::LocalLogs;
+use trialog_partition::fetch::FetchResult;
+use trialog_partition::fetch::session::{FetchContext, NO_SESSION, Sessions};
+use trialog_partition::selector::{Location, preferred_read_replica};
+use trialog_wire::ids::RequestId;
+use trialog_wire::{ErrorCode, FetchRequest};
+
+use crate::api::authorization::{DENIED_ENTRIES_MAX, TooManyErrors};
+use crate::api::connection::{Connections, FetchAllowance};
+use crate::api::context::RequestContext;
+use crate::api::delayed::Delayed;
+use crate::instrumentation::{Mark, Mutant};
 use permission::ReadPermission;
 use reader::Reader;
 pub use request::PendingFetch;
 use slot::Slot;
 use throttling::LeaderThrottle;
-
-use crate::acl::{AclCache, Operation};
-use crate::api::authorization::{DENIED_ENTRIES_MAX, TooManyErrors};
-use crate::api::connection::{Connections, FetchAllowance};
-use crate::api::context::RequestContext;
-use crate::api::delayed::Delayed;
-use crate::config::Config;
-use crate::fetch::FetchResult;
-use crate::fetch::session::{FetchContext, NO_SESSION, Sessions};
-use crate::ids::RequestId;
-use crate::io::Cx;
-use crate::log::{ReadError, ReadId, Records};
-use crate::mark::Mark;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::partition::selector::{Location, preferred_read_replica};
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{ErrorCode, FetchRequest};
 
 /// The fetch sessions and the pending fetches.
 #[derive(Clone, Debug)]

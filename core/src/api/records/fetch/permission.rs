@@ -1,15 +1,16 @@
 //! Authorizes the partitions of a fetch. This happens on every read, because a session or a long poll may outlive a permission.
 
+use trialog_base::acl::{AclCache, Operation};
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_metadata::Image;
+use trialog_partition::fetch::TopicRef;
+use trialog_wire::{ErrorCode, Str};
+
 use super::reader::Reader;
-use crate::acl::{AclCache, Operation};
 use crate::api::authorization::Gate;
 use crate::api::context::RequestContext;
-use crate::config::Config;
-use crate::fetch::TopicRef;
-use crate::io::Cx;
-use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::wire::{ErrorCode, Str};
+use crate::instrumentation::Mutant;
 
 pub(super) struct ReadPermission<'a> {
     gate: Gate<'a>,

@@ -1,11 +1,12 @@
 //! The sender of a fetch: a consumer, or a follower, which also reads uncommitted records (KIP-903).
 
+use trialog_partition::LocalLogs;
+use trialog_partition::fetch::FetchPosition;
+use trialog_partition::read::Isolation;
+use trialog_wire::ids::{LogId, NodeId};
+use trialog_wire::{ErrorCode, FetchRequest};
+
 use crate::api::records::READ_COMMITTED;
-use crate::fetch::FetchPosition;
-use crate::ids::{LogId, NodeId};
-use crate::partition::LocalLogs;
-use crate::partition::read::Isolation;
-use crate::wire::{ErrorCode, FetchRequest};
 
 /// The first version in which consumers read followers, too. KIP-392.
 const ANY_REPLICA_SINCE: i16 = 11;

@@ -2,21 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::io::Cx;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_partition::LocalLogs;
+use trialog_partition::fetch::session::{
+    FetchContext, NO_SESSION, PARTITIONS_PER_FETCH, SessionRequest,
+};
+use trialog_partition::fetch::{FetchKey, FetchPosition, TopicRef};
+use trialog_partition::in_sync::FollowerState;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
+use trialog_wire::{ErrorCode, FetchRequest, Str};
+
 use super::reader::Reader;
 use super::slot::Slot;
 use super::throttling::Fetcher;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
-use crate::fetch::session::{FetchContext, NO_SESSION, PARTITIONS_PER_FETCH, SessionRequest};
-use crate::fetch::{FetchKey, FetchPosition, TopicRef};
-use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::partition::in_sync::FollowerState;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::wire::{ErrorCode, FetchRequest, Str};
+use crate::instrumentation::Mutant;
 
 /// The first version that names topics by id. KIP-516.
 const TOPIC_IDS_SINCE: i16 = 13;

@@ -1,19 +1,20 @@
 //! Builds Fetch responses. They share the record bytes with the log.
 
-use super::reader::Reader;
-use crate::api::cluster::leader::Leader;
-use crate::api::context::RequestContext;
-use crate::event::{Event, Flow};
-use crate::fetch::session::NO_SESSION;
-use crate::fetch::{FetchResult, TopicRef};
-use crate::ids::Uuid;
-use crate::io::Cx;
-use crate::partition::LocalLogs;
-use crate::wire::fetch_response::{
+use trialog_base::event::{Event, Flow};
+use trialog_base::io::Cx;
+use trialog_partition::LocalLogs;
+use trialog_partition::fetch::session::NO_SESSION;
+use trialog_partition::fetch::{FetchResult, TopicRef};
+use trialog_wire::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
 };
-use crate::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str};
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str};
+
+use super::reader::Reader;
+use crate::api::cluster::leader::Leader;
+use crate::api::context::RequestContext;
 
 /// The first version whose errors name the current leader. KIP-951.
 const LEADER_SINCE: i16 = 16;

@@ -1,14 +1,15 @@
 //! One partition of a fetch: finding its log, and reading it.
 
+use trialog_base::io::{Component, Cx};
+use trialog_log::{ReadId, ReadOutcome, Records};
+use trialog_partition::LocalLogs;
+use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
+use trialog_partition::read::{Isolation, ReadRequest, read};
+use trialog_wire::ids::{LogId, PartitionIndex};
+use trialog_wire::{ErrorCode, Parts, Str};
+
 use super::reader::Reader;
-use crate::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
-use crate::ids::{LogId, PartitionIndex};
-use crate::io::{Component, Cx};
-use crate::log::{ReadId, ReadOutcome, Records};
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::partition::read::{Isolation, ReadRequest, read};
-use crate::wire::{ErrorCode, Parts, Str};
+use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug)]
 pub(super) struct Slot {

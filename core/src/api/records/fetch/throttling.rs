@@ -1,21 +1,22 @@
 //! The leader's replication throttle. A held partition returns no records and is not due in its session, so it neither completes a long
 //! poll nor delays other partitions. It waits in a queue, and is woken like a partition with new records.
 
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Flow};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_metadata::{Delta, Image};
+use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
+use trialog_partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
+use trialog_partition::{LocalLogs, Partitions};
+use trialog_wire::ids::{LogId, NodeId, RequestId};
+
 use super::Fetches;
 use super::reader::Reader;
 use super::request::PendingFetch;
 use super::slot::Slot;
 use crate::api::connection::Connections;
-use crate::config::Config;
-use crate::event::{Event, Flow};
-use crate::fetch::session::PARTITIONS_PER_FETCH;
-use crate::ids::{LogId, NodeId, RequestId};
-use crate::io::Cx;
-use crate::metadata::{Delta, Image};
-use crate::mutant::Mutant;
-use crate::partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
-use crate::partition::{LocalLogs, Partitions};
-use crate::time::Instant;
+use crate::instrumentation::Mutant;
 
 /// The waiter to wake when a held partition may continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

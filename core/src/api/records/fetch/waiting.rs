@@ -1,19 +1,19 @@
 //! The long poll: a fetch with too little data waits for its partitions, its session or its timeout.
 
+use trialog_base::io::Cx;
+use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
+use trialog_partition::fetch::{FetchKey, TopicRef};
+use trialog_partition::{LocalLogs, Wakeups};
+use trialog_wire::Parts;
+use trialog_wire::ids::{LogId, RequestId};
+
 use super::Fetches;
 use super::permission::ReadPermission;
 use super::request::{PendingFetch, Watch};
 use super::slot::Slot;
 use super::throttling::Fetcher;
 use crate::api::connection::{Connections, Response};
-use crate::fetch::session::PARTITIONS_PER_FETCH;
-use crate::fetch::{FetchKey, TopicRef};
-use crate::ids::{LogId, RequestId};
-use crate::io::Cx;
-use crate::mark::Mark;
-use crate::mutant::Mutant;
-use crate::partition::{LocalLogs, Wakeups};
-use crate::wire::Parts;
+use crate::instrumentation::{Mark, Mutant};
 
 impl Fetches {
     pub(super) fn await_data(

@@ -1,15 +1,15 @@
 //! Appends one validated batch, and maps each failure to the fields that Kafka returns for it.
 
-use crate::event::{Event, Flow};
-use crate::ids::{LogId, Offset};
-use crate::io::{Cx, Token};
-use crate::log::Origin;
-use crate::mark::Mark;
-use crate::mutant::Mutant;
-use crate::partition::append::{AppendRejection, append};
-use crate::partition::{Acks, LocalLogs};
-use crate::wire::ErrorCode;
-use crate::work::{RecordsFault, RecordsFaultKind, ValidBatch};
+use trialog_base::event::{Event, Flow};
+use trialog_base::io::{Cx, Token};
+use trialog_base::work::{RecordsFault, RecordsFaultKind, ValidBatch};
+use trialog_log::Origin;
+use trialog_partition::append::{AppendRejection, append};
+use trialog_partition::{Acks, LocalLogs};
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::{LogId, Offset};
+
+use crate::instrumentation::Mutant;
 
 /// The progress of one partition of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ fn try_append(
         })
     })?;
     if appended.duplicate {
-        cx.out.mark(Mark::DuplicateBatch);
+        cx.out.mark(trialog_log::Mark::DuplicateBatch);
     } else if let Some(partition) = logs.partitions.of(log) {
         cx.out.event(Event::Traffic {
             topic: partition.topic.clone(),

@@ -11,27 +11,25 @@ mod transactional;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use append::{Outcome, State};
-use producer_limits::ProducerLimits;
-use request::{PendingProduce, Validation};
-pub use request::{TOPIC_IDS_SINCE, has_transactions};
+use trialog_base::io::{Component, Cx, Token};
+use trialog_base::pending::Pending;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_base::work::JobResult;
+use trialog_log::Sizes;
+use trialog_partition::{Acks, LocalLogs, Waiter};
+use trialog_txn::verification::{Rejections, Verification};
+use trialog_wire::ids::{ConnId, LogId, Offset, RequestId};
+use trialog_wire::{ErrorCode, ProduceRequest};
 
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
-use crate::coordinator;
-use crate::ids::{ConnId, LogId, Offset, RequestId};
-use crate::io::{Component, Cx, Token};
-use crate::log::Sizes;
-use crate::mark::Mark;
-use crate::mutant::Mutant;
-use crate::partition::{Acks, LocalLogs, Waiter};
-use crate::pending::Pending;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::txn::verification::{Rejections, Verification};
-use crate::wire::{ErrorCode, ProduceRequest};
-use crate::work::JobResult;
+use crate::instrumentation::Mutant;
+use append::{Outcome, State};
+use producer_limits::ProducerLimits;
+use request::{PendingProduce, Validation};
+pub use request::{TOPIC_IDS_SINCE, has_transactions};
 
 /// The pending Produce requests.
 #[derive(Clone, Debug)]
@@ -48,7 +46,7 @@ pub struct Produces {
     /// Connections whose first request waits for a log to be created.
     opening: BTreeSet<(LogId, ConnId)>,
     /// Verifications for the node to start. Each holds up its connection, so that batches keep their order.
-    verifications: VecDeque<(coordinator::Waiter, Verification)>,
+    verifications: VecDeque<(trialog_coordinator::Waiter, Verification)>,
 }
 
 impl Default for Produces {
@@ -95,7 +93,7 @@ impl Produces {
             return;
         };
         let Some(validation) = self.validations.complete(token, cx.mutants) else {
-            cx.out.mark(Mark::StaleCompletion);
+            cx.out.mark(trialog_log::Mark::StaleCompletion);
             return;
         };
         let Some(produce) = self.requests.get_mut(validation.request) else {
@@ -174,7 +172,7 @@ impl Produces {
         !self.verifications.is_empty()
     }
 
-    pub fn next_verification(&mut self) -> Option<(coordinator::Waiter, Verification)> {
+    pub fn next_verification(&mut self) -> Option<(trialog_coordinator::Waiter, Verification)> {
         self.verifications.pop_front()
     }
 

@@ -4,16 +4,17 @@
 
 use std::time::Duration;
 
+use trialog_base::config::limits::Limit;
+use trialog_base::event::Event;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_partition::LocalLogs;
+use trialog_wire::ErrorCode;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::LogId;
+
 use super::append::Outcome;
-use crate::config::limits::Limit;
-use crate::event::Event;
-use crate::ids::LogId;
-use crate::io::Cx;
-use crate::mutant::Mutant;
-use crate::partition::LocalLogs;
-use crate::time::Instant;
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchHeader;
+use crate::instrumentation::Mutant;
 
 /// Counting visits every log, so a count is used for this long.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);

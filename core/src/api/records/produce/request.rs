@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_base::io::{Cx, Effect};
+use trialog_base::pending::Pending;
+use trialog_base::situation::Situation;
+use trialog_base::time::Instant;
+use trialog_base::work::{Job, RecordsFault, RecordsFaultKind};
+use trialog_controller::is_internal_topic;
+use trialog_partition::{Acks, LocalLogs, Waiter};
+use trialog_txn::verification::{Guard, Verification};
+use trialog_wire::batch::{BatchHeader, Compression};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, RequestId, Uuid};
+use trialog_wire::{ErrorCode, ProduceRequest, Str};
 
 use super::append::{Outcome, State, append_batch};
 use super::producer_limits::ProducerLimits;
 use super::transactional::Transaction;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
-use crate::controller::is_internal_topic;
-use crate::ids::{LogId, Offset, PartitionIndex, RequestId, Uuid};
-use crate::io::{Cx, Effect};
-use crate::partition::{Acks, LocalLogs, Waiter};
-use crate::pending::Pending;
-use crate::situation::Situation;
-use crate::time::Instant;
-use crate::txn::verification::{Guard, Verification};
-use crate::wire::batch::{BatchHeader, Compression};
-use crate::wire::{ErrorCode, ProduceRequest, Str};
-use crate::work::{Job, RecordsFault, RecordsFaultKind};
 
 /// The client id whose holder may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -229,7 +229,7 @@ impl PendingProduce {
         logs: &mut LocalLogs,
         producer_limits: &mut ProducerLimits,
         limit: usize,
-    ) -> Option<(crate::coordinator::Waiter, Verification)> {
+    ) -> Option<(trialog_coordinator::Waiter, Verification)> {
         let mut left = limit;
         while left > 0 && !self.is_appended() {
             if let Some(verification) = self.verify_next(cx, logs) {

@@ -1,18 +1,19 @@
 //! Builds the response to a Produce request.
 
+use trialog_base::event::{Event, Flow};
+use trialog_base::io::{CloseWhy, Cx};
+use trialog_partition::{Acks, LocalLogs};
+use trialog_wire::ids::PartitionIndex;
+use trialog_wire::produce_response::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    TopicProduceResponse,
+};
+use trialog_wire::{ErrorCode, ProduceResponse, Str};
+
 use super::append::{Outcome, State};
 use super::request::{PendingProduce, TOPIC_IDS_SINCE};
 use crate::api::cluster::leader::Leader;
 use crate::api::connection::{Connections, Response};
-use crate::event::{Event, Flow};
-use crate::ids::PartitionIndex;
-use crate::io::{CloseWhy, Cx};
-use crate::partition::{Acks, LocalLogs};
-use crate::wire::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    TopicProduceResponse,
-};
-use crate::wire::{ErrorCode, ProduceResponse, Str};
 
 /// The first version whose errors name the current leader. KIP-951.
 const LEADER_SINCE: i16 = 10;

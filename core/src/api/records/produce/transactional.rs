@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::io::Cx;
+use trialog_coordinator::Waiter;
+use trialog_partition::LocalLogs;
+use trialog_txn::verification::{self, Admission, Protocol, ROUNDS_MAX, Rejections, Verification};
+use trialog_txn::{Producer, TopicPartition};
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::{ErrorCode, Str};
+
 use super::append::{Outcome, State};
 use super::request::{PendingProduce, Slot};
 use crate::api::transactions::split::is_valid_id;
-use crate::coordinator::Waiter;
-use crate::ids::{LogId, Offset};
-use crate::io::Cx;
-use crate::partition::LocalLogs;
-use crate::txn::verification::{self, Admission, Protocol, ROUNDS_MAX, Rejections, Verification};
-use crate::txn::{Producer, TopicPartition};
-use crate::wire::batch::BatchHeader;
-use crate::wire::{ErrorCode, Str};
 
 /// The verification state of a request with a transactional id.
 #[derive(Clone, Debug)]

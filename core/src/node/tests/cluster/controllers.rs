@@ -259,7 +259,7 @@ fn a_controller_that_is_far_behind_fetches_a_snapshot() {
     assert!(
         cluster.members[behind]
             .marks
-            .contains(&Mark::SnapshotCopied)
+            .contains(&trialog_quorum::Mark::SnapshotCopied.into())
     );
     let names = |cluster: &mut Cluster, at| cluster.topics(at).into_keys().collect::<Vec<_>>();
     assert_eq!(

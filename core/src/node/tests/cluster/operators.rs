@@ -1,16 +1,17 @@
 //! The requests of operators and partition leaders to the controller about replicas, sent through every node.
 
-use super::*;
-use crate::wire::alter_partition_reassignments_request::{
+use trialog_wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
-use crate::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
-use crate::wire::elect_leaders_request::TopicPartitions;
-use crate::wire::{
+use trialog_wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use trialog_wire::describe_topic_partitions_request::{Cursor, TopicRequest};
+use trialog_wire::elect_leaders_request::TopicPartitions;
+use trialog_wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, DescribeLogDirsRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
 };
+
+use super::*;
 
 /// The listener of controllers.
 const CONTROLLER: ListenerId = ListenerId(1);
@@ -35,7 +36,7 @@ impl Cluster {
         response.topics[0].topic_id
     }
 
-    fn partition(&self, id: Uuid) -> crate::metadata::Partition {
+    fn partition(&self, id: Uuid) -> trialog_metadata::Partition {
         let node = self.members[0].node.as_ref().expect("it runs");
         let partition = node.image().topics.partition(id, 0);
         partition.expect("created").clone()
@@ -239,8 +240,8 @@ fn partitions_are_described_in_pages_of_bounded_size() {
 
 #[test]
 fn a_broker_rejects_invalid_properties_whichever_node_is_the_controller() {
-    use crate::wire::IncrementalAlterConfigsRequest;
-    use crate::wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    use trialog_wire::IncrementalAlterConfigsRequest;
+    use trialog_wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let mut cluster = Cluster::new();
     cluster.all_ready();
     for at in 0..3 {

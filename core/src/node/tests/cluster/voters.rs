@@ -1,13 +1,14 @@
 //! Changes of the voter set (KIP-853).
 
-use super::*;
-use crate::format::{Format, InitialVoters};
-use crate::quorum::Quorum;
-use crate::wire::update_features_request::FeatureUpdateKey;
-use crate::wire::{
+use trialog_quorum::Quorum;
+use trialog_wire::update_features_request::FeatureUpdateKey;
+use trialog_wire::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterControllerRequest,
     UpdateFeaturesRequest, add_raft_voter_request,
 };
+
+use super::*;
+use crate::format::{Format, InitialVoters};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -232,7 +233,11 @@ fn controllers_join_by_themselves_also_from_a_snapshot() {
     cluster.replace_disk(2, InitialVoters::None);
     cluster.start(2);
     cluster.await_voters(&[1, 2, 3]);
-    assert!(cluster.members[2].marks.contains(&Mark::SnapshotCopied));
+    assert!(
+        cluster.members[2]
+            .marks
+            .contains(&trialog_quorum::Mark::SnapshotCopied.into())
+    );
 }
 
 #[test]

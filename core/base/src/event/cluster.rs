@@ -1,0 +1,152 @@
+//! Events of partitions, brokers, the metadata quorum and the connections between nodes.
+
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use trialog_wire::{ApiKey, Str};
+
+/// A change in the cluster, as this node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterEvent {
+    /// A partition with a replica on this broker has another leader.
+    LeaderChanged {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The new leader, or [`NodeId::NONE`].
+        leader: NodeId,
+        /// The previous leader, or [`NodeId::NONE`].
+        previous: NodeId,
+        /// The new leader epoch.
+        epoch: LeaderEpoch,
+    },
+    /// The ISR of a partition that this broker leads has changed in the committed metadata.
+    IsrChanged {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The new ISR.
+        isr: Vec<NodeId>,
+        /// The previous ISR.
+        previous: Vec<NodeId>,
+    },
+    /// This node, as the active controller, elected a leader that may lack committed records.
+    UncleanElection {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The new leader.
+        leader: NodeId,
+    },
+    /// The committed metadata shows a broker in another state.
+    BrokerChanged {
+        /// The broker.
+        broker: NodeId,
+        /// Its new state.
+        state: BrokerState,
+    },
+    /// This node is a candidate in a controller election.
+    ElectionStarted {
+        /// The epoch that it wants to lead.
+        epoch: LeaderEpoch,
+    },
+    /// This node has learned of a new active controller.
+    ControllerElected {
+        /// The active controller, which may be this node.
+        leader: NodeId,
+        /// Its epoch.
+        epoch: LeaderEpoch,
+    },
+    /// The latest voter set in this node's metadata log is committed.
+    VotersChanged {
+        /// The voters.
+        voters: Vec<NodeId>,
+        /// The offset of their record.
+        offset: Offset,
+    },
+    /// This node has known no active controller for longer than an election takes. Repeats while that lasts.
+    QuorumUnavailable {
+        /// For how long.
+        seconds: u64,
+        /// The visible cause and the advice for the operator, in complete sentences.
+        cause: String,
+    },
+    /// A connection to another node failed while a request needed it.
+    PeerFailed {
+        /// The other node.
+        peer: NodeId,
+        /// `host:port`.
+        address: String,
+        /// The failure.
+        cause: PeerFailure,
+        /// Consecutive failures of this connection, including this one.
+        failures: u32,
+    },
+    /// Another node's authorizer denied a request of this node. The sender retries.
+    PeerDenied {
+        /// The other node.
+        peer: NodeId,
+        /// The request's API.
+        api: ApiKey,
+    },
+    /// A connection works again after [`ClusterEvent::PeerFailed`].
+    PeerRecovered {
+        /// The other node.
+        peer: NodeId,
+    },
+}
+
+/// A broker's state in the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerState {
+    /// Unfenced: it may lead partitions.
+    Active,
+    /// In controlled shutdown.
+    ShuttingDown,
+    /// Fenced after a controlled shutdown, or unregistered.
+    Stopped,
+    /// Fenced without a controlled shutdown.
+    Fenced,
+}
+
+/// Why a connection to another node failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PeerFailure {
+    /// Nothing listens at the address.
+    ConnectionRefused,
+    /// The connection was not established in time.
+    ConnectTimeout,
+    /// The host name has no address.
+    UnresolvedHost,
+    /// Any other error while connecting.
+    Unreachable,
+    /// The peer or the network closed the connection.
+    Disconnected,
+    /// A response did not arrive in time.
+    RequestTimeout,
+    /// A frame was not the expected response.
+    InvalidResponse,
+    /// The TLS handshake failed.
+    TlsHandshake,
+    /// The SASL login failed.
+    Login,
+}
+
+impl PeerFailure {
+    /// The value for log fields and metric labels.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            PeerFailure::ConnectionRefused => "connection_refused",
+            PeerFailure::ConnectTimeout => "connect_timeout",
+            PeerFailure::UnresolvedHost => "unresolved_host",
+            PeerFailure::Unreachable => "unreachable",
+            PeerFailure::Disconnected => "disconnected",
+            PeerFailure::RequestTimeout => "request_timeout",
+            PeerFailure::InvalidResponse => "invalid_response",
+            PeerFailure::TlsHandshake => "tls_handshake",
+            PeerFailure::Login => "login",
+        }
+    }
+}

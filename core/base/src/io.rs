@@ -1,0 +1,688 @@
+//! The boundary between the core and its driver.
+//!
+//! # The contract
+//! A driver owns connections, files and clocks. It calls `Node::step` with one [`Input`] and carries out the
+//! [`Effect`]s in list order. The core makes every decision: the driver never retries, reorders a connection's bytes, interprets a frame, or
+//! drops an effect.
+//!
+//! **Connections.** The driver gives each connection a [`ConnId`] that it never reuses, listens on the listeners of [`Boot`], and splits bytes
+//! into frames with [`wire::frame`](trialog_wire::frame), up to the limit that the core has set (initially [`FRAME_LIMIT_UNTRUSTED`]). After
+//! [`Effect::Pause`] it delivers no frame of that connection, not even one already decoded, until [`Effect::Resume`]. If a paused connection
+//! ends by itself, those frames are delivered right before its [`Input::Closed`]. A connection's [`Effect::Send`]s are written in order and
+//! completely; [`Input::Sent`] reports the bytes that have reached the operating system. After [`Effect::Close`] the driver writes the earlier
+//! sends, closes the connection, and delivers one [`Input::Closed`]. A connection that ends by itself also yields one `Closed`. No input of a
+//! connection follows its `Closed`.
+//!
+//! **Disk.** The core chooses the ids of files and directories. Every [`DiskOp`] completes with exactly one [`Input::Disk`] that carries its
+//! [`Token`], in any order; the core issues a dependent operation only after that completion. Operations on the entries of one directory take
+//! effect in the order of issue. An id follows its file through renames.
+//! - [`DiskDone::Written`]: the data survives a process crash, and reads issued afterwards see it.
+//! - [`DiskDone::Synced`]: the data survives power loss.
+//! - [`DiskOp::Sync`] covers the writes, truncations and size changes of its files that *completed before it was issued*.
+//! - A `Sync` does not cover the files' directory entries, blocks no other operation, and is not atomic.
+//! - [`DiskOp::SyncDir`] makes the directory's entries durable as of its issue: creations, renames, removals.
+//! - Overwriting synced bytes leaves each 512-byte sector either old or new after power loss.
+//! - Neither side ever retries a failed sync.
+//! - Operations on a [background file](FileId::in_background) may yield to others, but they always make progress.
+//!
+//! **Work.** [`Effect::Work`] is a pure job over payload bytes. The driver calls [`work::run`](crate::work::run), inline or on another thread,
+//! and returns the result with [`Input::Worked`], in any order.
+//!
+//! **Security.** The driver runs TLS, and reports a client's certificate with [`Input::Certified`] before the connection's first frame. It also
+//! holds the secrets and the randomness of SASL: each [`Effect::Sasl`] gets one [`Input::Sasl`], even after the connection's `Closed`.
+//!
+//! **Time.** Each step receives [`Now`]. After each step the driver reads `Node::next_wakeup` and sends
+//! [`Input::Wakeup`] at that time or soon after, unless an earlier input has changed it.
+//!
+//! **Shutdown.** [`Input::Shutdown`] requests a graceful stop. The core ends with [`Effect::Halt`] and accepts no step after it.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use trialog_sasl::{Mechanism, Outcome, Step};
+use trialog_wire::ids::{ConnId, DirId, FileId, ListenerId};
+
+use crate::config::Channel;
+pub use crate::event::CloseWhy;
+use crate::event::Event;
+use crate::mark::MarkId;
+use crate::mutant::Mutants;
+use crate::rng::Rng;
+use crate::time::{Now, WallMs};
+use crate::work::{Job, JobResult};
+pub use trialog_wire::Parts;
+
+/// The frame limit of a connection that has not authenticated: 64 KiB.
+pub const FRAME_LIMIT_UNTRUSTED: u32 = 64 * 1024;
+
+/// The component of the core that waits for a completion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Component {
+    /// The log store.
+    Log,
+    /// The metadata quorum.
+    Quorum,
+    /// The handlers of client requests.
+    Api,
+    /// The group coordinator.
+    Group,
+    /// The broker lifecycle: registration, heartbeats and shutdown.
+    Broker,
+    /// Client requests that are forwarded to the active controller.
+    Forward,
+    /// The replica fetchers.
+    Follow,
+    /// The transaction coordinator, and requests to other brokers for transactions.
+    Transaction,
+}
+
+impl Component {
+    /// The kind of connections that this component opens, which selects their security settings.
+    #[must_use]
+    pub fn channel(self) -> Channel {
+        match self {
+            Component::Follow | Component::Transaction => Channel::InterBroker,
+            Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
+            Component::Log | Component::Api | Component::Group => {
+                unreachable!("{self:?} opens no connections")
+            }
+        }
+    }
+}
+
+/// This node's side of a SASL exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaslRole {
+    /// It authenticates a client of a listener.
+    Server(ListenerId, Mechanism),
+    /// It logs in to another node.
+    Client(Channel),
+}
+
+/// Identifies one operation in flight. `slot` is reused, but the pair (`slot`, `generation`) never is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Token {
+    /// The component that receives the completion.
+    pub component: Component,
+    /// The index in the component's [`Pending`](crate::pending::Pending).
+    pub slot: u32,
+    /// How often the slot was used before.
+    pub generation: u32,
+}
+
+/// The startup parameters of a node, besides its configuration and seed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Boot {
+    /// The kernel's boot id. It changes with every reboot, which loses the page cache. All zero if unknown.
+    pub boot_id: [u8; 16],
+    /// The log directories, in the order of `log.dirs`. Each exists; the core discovers its content.
+    pub log_dirs: Vec<LogDirBoot>,
+    /// The listeners that the driver has bound, in the order of `listeners`.
+    pub listeners: Vec<ListenerBoot>,
+}
+
+/// One of `log.dirs`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDirBoot {
+    /// The id of the directory itself.
+    pub dir: DirId,
+    /// Its absolute path, for messages and the admin APIs.
+    pub path: String,
+    /// Survives reboots and renames, but changes when the directory's files are copied. 0 if unknown.
+    pub fingerprint: u64,
+    /// The file system shows that files of the node were replaced by copies.
+    pub copied: bool,
+}
+
+/// One bound listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenerBoot {
+    /// `PLAINTEXT`, `CONTROLLER`, … as in `listeners`.
+    pub name: String,
+    /// The host that it is bound to, as configured (empty: loopback).
+    pub host: String,
+    /// The port that it is really bound to, never 0.
+    pub port: u16,
+}
+
+/// An event that the driver passes to the core.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Input {
+    /// The node starts: the first input, once.
+    Start,
+    /// A peer opened a connection to `listener`.
+    Opened {
+        /// The id of the new connection.
+        conn: ConnId,
+        /// The listener that accepted it.
+        listener: ListenerId,
+        /// The peer's address and port as text (`10.0.0.1:5000`, `[2001:db8::5]:5000`), for messages, quotas and ACLs.
+        peer: String,
+    },
+    /// The client of an accepted connection has shown a trusted certificate.
+    Certified {
+        /// The connection.
+        conn: ConnId,
+        /// The user's name, after `ssl.principal.mapping.rules`.
+        principal: String,
+    },
+    /// The step of an [`Effect::Sasl`] is done.
+    Sasl {
+        /// The connection.
+        conn: ConnId,
+        /// The step's result.
+        outcome: Outcome,
+    },
+    /// An [`Effect::Connect`] has succeeded.
+    Connected {
+        /// The effect's token.
+        token: Token,
+        /// The id of the new connection.
+        conn: ConnId,
+    },
+    /// An [`Effect::Connect`] has failed.
+    ConnectFailed {
+        /// The effect's token.
+        token: Token,
+        /// The cause, for logging.
+        reason: ConnectError,
+    },
+    /// A complete frame arrived. The length prefix is removed.
+    Frame {
+        /// The connection.
+        conn: ConnId,
+        /// Header and body.
+        frame: Bytes,
+    },
+    /// Bytes of earlier [`Effect::Send`]s reached the operating system.
+    Sent {
+        /// The connection.
+        conn: ConnId,
+        /// The number of bytes since the previous `Sent`.
+        bytes: u64,
+    },
+    /// The connection has ended; its id never appears again.
+    Closed {
+        /// The connection.
+        conn: ConnId,
+        /// The cause.
+        reason: CloseReason,
+    },
+    /// A disk operation completed.
+    Disk {
+        /// The effect's token.
+        token: Token,
+        /// The operation's result.
+        result: Result<DiskDone, DiskError>,
+    },
+    /// A job of [`Effect::Work`] is done.
+    Worked {
+        /// The effect's token.
+        token: Token,
+        /// The job's result.
+        result: JobResult,
+    },
+    /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
+    DiskUsage {
+        /// The index in [`Boot::log_dirs`].
+        dir: u32,
+        /// The size of the file system.
+        total_bytes: u64,
+        /// The free space that the node's user may fill.
+        usable_bytes: u64,
+    },
+    /// The time of `Node::next_wakeup` is reached.
+    Wakeup,
+    /// The operator requests a graceful stop.
+    Shutdown,
+}
+
+/// Why an outgoing connection failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectError {
+    /// No process listens at that address.
+    ConnectionRefused,
+    /// The peer did not respond in time.
+    TimedOut,
+    /// The host name does not resolve.
+    Unresolved,
+    /// The TLS handshake failed.
+    Tls,
+    /// Anything else.
+    Other,
+}
+
+/// Why a connection ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseReason {
+    /// The peer closed its side.
+    PeerClosed,
+    /// Reset, or another error of the transport.
+    Failed,
+    /// A frame's length was negative or above the limit.
+    FrameLimit,
+    /// The core closed it with [`Effect::Close`].
+    CoreClosed,
+}
+
+/// An action that the driver must carry out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Open a connection to a peer, with the TLS settings of the token's [`Component::channel`]. Completes with `Connected` or `ConnectFailed`.
+    Connect {
+        /// Returned with the completion.
+        token: Token,
+        /// The host name or IP address.
+        host: String,
+        /// The TCP port.
+        port: u16,
+        /// The attempt fails if it takes longer than this.
+        timeout: Duration,
+    },
+    /// Send one complete frame, with its length prefix, after all earlier sends on that connection.
+    Send {
+        /// The connection.
+        conn: ConnId,
+        /// The frame's bytes.
+        parts: Parts,
+    },
+    /// Stop reading the connection and delivering its frames, until it is resumed or ends.
+    Pause {
+        /// The connection.
+        conn: ConnId,
+    },
+    /// Deliver frames again.
+    Resume {
+        /// The connection.
+        conn: ConnId,
+    },
+    /// Finish the earlier sends, then close the connection.
+    Close {
+        /// The connection.
+        conn: ConnId,
+        /// The reason, for logging.
+        why: CloseWhy,
+    },
+    /// Set the connection's maximum frame size, in bytes.
+    FrameLimit {
+        /// The connection.
+        conn: ConnId,
+        /// `socket.request.max.bytes` once the peer is trusted.
+        limit: u32,
+    },
+    /// Run a disk operation. Completes with [`Input::Disk`].
+    Disk {
+        /// Returned with the completion.
+        token: Token,
+        /// The operation.
+        op: DiskOp,
+    },
+    /// Run a job over payload bytes. Completes with [`Input::Worked`].
+    Work {
+        /// Returned with the completion.
+        token: Token,
+        /// The job.
+        job: Job,
+    },
+    /// Run one step of a SASL exchange; the result is [`Input::Sasl`]. A connection has at most one in flight.
+    Sasl {
+        /// The connection.
+        conn: ConnId,
+        /// Selects the credentials.
+        role: SaslRole,
+        /// The step's input.
+        step: Box<Step>,
+    },
+    /// The node has ended; the driver closes everything and stops.
+    Halt {
+        /// Whether the stop is clean or fatal.
+        halt: Halt,
+    },
+}
+
+/// How a node ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// After [`Input::Shutdown`]: everything is synced, the clean-shutdown markers are written.
+    Clean,
+    /// The node cannot continue. The message gives the problem, its cause and the remedy. Exit code 1.
+    Fatal(String),
+}
+
+/// One component of a path: not empty, at most 255 bytes, neither `.` nor `..`, without `/` and NUL.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Name(String);
+
+impl Name {
+    /// Validates `name`; `None` if it is not a single path component.
+    #[must_use]
+    pub fn new(name: impl Into<String>) -> Option<Name> {
+        let name = name.into();
+        let fits = !name.is_empty() && name.len() <= 255 && name != "." && name != "..";
+        (fits && !name.contains(['/', '\0'])).then_some(Name(name))
+    }
+
+    /// The component.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// One operation on a log directory. Each variant's comment names its completion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskOp {
+    /// Create the directory `name` in `parent` and open it as `dir`. [`DiskDone::Done`], or [`DiskError::Exists`].
+    MakeDir {
+        /// The parent directory.
+        parent: DirId,
+        /// The new directory's name.
+        name: Name,
+        /// The id to give it.
+        dir: DirId,
+    },
+    /// Open an existing directory as `dir`. [`DiskDone::Done`], or [`DiskError::NotFound`].
+    OpenDir {
+        /// The parent directory.
+        parent: DirId,
+        /// The directory's name.
+        name: Name,
+        /// The id to give it.
+        dir: DirId,
+    },
+    /// Release the id of a directory. [`DiskDone::Done`].
+    CloseDir {
+        /// The directory.
+        dir: DirId,
+    },
+    /// Remove an empty directory; open ids of it stay valid for closing only. [`DiskDone::Done`].
+    RemoveDir {
+        /// The parent directory.
+        parent: DirId,
+        /// The directory's name.
+        name: Name,
+    },
+    /// One page of entries, in byte order of their names. [`DiskDone::Listed`].
+    List {
+        /// The directory.
+        dir: DirId,
+        /// Start after this name; `None` starts at the first entry.
+        after: Option<Name>,
+        /// The maximum number of entries.
+        limit: u32,
+    },
+    /// Create an empty file and open it as `file`. [`DiskDone::Done`], or [`DiskError::Exists`].
+    Create {
+        /// The parent directory.
+        dir: DirId,
+        /// The new file's name.
+        name: Name,
+        /// The id to give it.
+        file: FileId,
+    },
+    /// Open an existing file as `file` for reading and writing. [`DiskDone::Opened`], or [`DiskError::NotFound`].
+    Open {
+        /// The parent directory.
+        dir: DirId,
+        /// The file's name.
+        name: Name,
+        /// The id to give it.
+        file: FileId,
+    },
+    /// Release the id of a file, without any guarantee of durability. [`DiskDone::Done`].
+    Close {
+        /// The file.
+        file: FileId,
+    },
+    /// Rename a file or directory within `dir`, replacing a file that has the new name. [`DiskDone::Done`].
+    Rename {
+        /// The parent directory.
+        dir: DirId,
+        /// The old name.
+        from: Name,
+        /// The new name.
+        to: Name,
+    },
+    /// Remove a file's entry; open ids stay valid. [`DiskDone::Done`], or [`DiskError::NotFound`].
+    Unlink {
+        /// The parent directory.
+        dir: DirId,
+        /// The file's name.
+        name: Name,
+    },
+    /// Make the entries of `dir` durable. [`DiskDone::Synced`].
+    SyncDir {
+        /// The directory.
+        dir: DirId,
+    },
+    /// Write all of `data` at byte `at`, growing the file as needed. [`DiskDone::Written`].
+    Write {
+        /// The file.
+        file: FileId,
+        /// Byte position.
+        at: u64,
+        /// The bytes to write.
+        data: Parts,
+    },
+    /// Read up to `len` bytes at `at`; short at the end of the file. [`DiskDone::Read`].
+    Read {
+        /// The file.
+        file: FileId,
+        /// Byte position.
+        at: u64,
+        /// The maximum number of bytes.
+        len: u32,
+    },
+    /// Set the file's length; a longer one is filled with zeros. [`DiskDone::Done`].
+    Truncate {
+        /// The file.
+        file: FileId,
+        /// New length in bytes.
+        len: u64,
+    },
+    /// Reserve disk space for the first `len` bytes without changing the file's length. [`DiskDone::Done`], even if the file system does not
+    /// support that, or [`DiskError::Full`].
+    Allocate {
+        /// The file.
+        file: FileId,
+        /// The number of bytes to reserve.
+        len: u64,
+    },
+    /// Set the file's modification time. [`DiskDone::Done`], also on a disk that keeps no times.
+    SetModified {
+        /// The file.
+        file: FileId,
+        /// The new time.
+        time: WallMs,
+    },
+    /// Make the completed changes to these files of one log directory durable. [`DiskDone::Synced`]. A driver may sync more.
+    Sync {
+        /// The log directory that they are in: an id of [`Boot::log_dirs`].
+        root: DirId,
+        /// The files, without duplicates.
+        files: Vec<FileId>,
+    },
+}
+
+/// The result of a successful disk operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskDone {
+    /// It took effect.
+    Done,
+    /// The bytes are in the file, and survive a process crash.
+    Written,
+    /// Everything that it covers survives power loss.
+    Synced,
+    /// The file is open.
+    Opened {
+        /// Its length in bytes.
+        len: u64,
+    },
+    /// The bytes that were read.
+    Read(Bytes),
+    /// A page of a directory.
+    Listed {
+        /// Entries, in byte order of their names.
+        entries: Vec<Entry>,
+        /// More entries follow this page.
+        more: bool,
+    },
+}
+
+/// One entry of a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its name. The driver omits an entry whose name is not a valid [`Name`] (not UTF-8).
+    pub name: Name,
+    /// Is it a directory?
+    pub dir: bool,
+    /// A file's length in bytes; 0 for a directory.
+    pub len: u64,
+    /// When a file was last written; `None` for a directory, and on a disk that keeps no times.
+    pub modified: Option<WallMs>,
+}
+
+/// Why a disk operation failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskError {
+    /// No such entry.
+    NotFound,
+    /// The entry already exists.
+    Exists,
+    /// No space is left.
+    Full,
+    /// The directory to remove has entries.
+    NotEmpty,
+    /// The open file limit of the process or machine is reached. The operation had no effect.
+    TooManyOpen,
+    /// Permission is denied. The operation had no effect.
+    Denied,
+    /// EIO or any other error. The content on disk is unknown.
+    Failed,
+}
+
+impl fmt::Display for DiskError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            DiskError::NotFound => "no such file or directory",
+            DiskError::Exists => "file exists",
+            DiskError::Full => "no space left on the device",
+            DiskError::NotEmpty => "the directory is not empty",
+            DiskError::TooManyOpen => "too many files are open",
+            DiskError::Denied => "permission denied",
+            DiskError::Failed => "the device or file system reported an error",
+        })
+    }
+}
+
+impl DiskError {
+    /// The advice for the operator.
+    #[must_use]
+    pub fn remedy(self) -> &'static str {
+        match self {
+            DiskError::Full => "Free some disk space",
+            DiskError::TooManyOpen => "Raise the open file limit (ulimit -n)",
+            DiskError::Denied => "Give the node's user read and write access",
+            DiskError::NotFound | DiskError::Exists | DiskError::NotEmpty | DiskError::Failed => {
+                "Check the disk"
+            }
+        }
+    }
+}
+
+/// The output of one step. A driver reuses one value and drains it after each step.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// To be carried out, in this order.
+    pub effects: Vec<Effect>,
+    /// Events for logs, metrics, traces and coverage. They require no action.
+    pub events: Vec<Event>,
+}
+
+impl Effects {
+    /// Adds an effect.
+    #[inline]
+    pub fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    /// Adds a disk operation.
+    #[inline]
+    pub fn disk(&mut self, token: Token, op: DiskOp) {
+        self.effects.push(Effect::Disk { token, op });
+    }
+
+    /// Emits an event.
+    #[inline]
+    pub fn event(&mut self, event: Event) {
+        self.events.push(event);
+    }
+
+    /// Records that a rare branch was reached.
+    #[inline]
+    pub fn mark(&mut self, mark: impl Into<MarkId>) {
+        self.events.push(Event::Mark(mark.into()));
+    }
+}
+
+/// The context that `Node::step` passes to a component: the time, the output, the keyed randomness and the active
+/// mutant, if any. Borrowed for one call, never stored.
+#[derive(Debug)]
+pub struct Cx<'a> {
+    /// Both clocks at this step.
+    pub now: Now,
+    /// Collects effects and events.
+    pub out: &'a mut Effects,
+    /// The node's randomness.
+    pub rng: &'a Rng,
+    /// The active mutant; none outside the simulator's mutant runs.
+    pub mutants: &'a mut Mutants,
+}
+
+/// The reason for a wakeup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Wake {
+    /// The next chunk of long-running work is due now.
+    Continue,
+    /// A delayed fetch expires.
+    DelayedFetch,
+    /// A delayed produce expires.
+    DelayedProduce,
+    /// Appends wait for a sync round.
+    SyncRound,
+    /// A log is due for a time-based roll, flush or retention.
+    LogMaintenance,
+    /// Connections are due for the idle check, or a login has reached its deadline.
+    IdleConnections,
+    /// A quota's delay is over, or its state is due for expiry.
+    Throttle,
+    /// Producer ids are due for expiry.
+    ProducerExpiry,
+    /// Checkpoints are due.
+    Checkpoint,
+    /// A controller request that waits for its commit times out.
+    ControllerTimeout,
+    /// A timer of a coordinator is due, such as a session, a rebalance or a transaction timeout.
+    Groups,
+    /// A timer of the metadata quorum is due: an election, a fetch, or the leader's check of its followers.
+    Quorum,
+    /// A timer of a connection or request to another node is due.
+    Peers,
+    /// A broker heartbeat is due, or a broker's session expires.
+    Broker,
+    /// A replica fetch or an ISR check is due.
+    Replicas,
+}

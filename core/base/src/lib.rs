@@ -1,0 +1,23 @@
+//! What all packages of the core share: the boundary to the driver ([`io`]), events, configuration, jobs, and the client for other nodes.
+//!
+//! Every other package is rebuilt when this one changes, so code that only one of them uses does not belong here.
+#![forbid(unsafe_code)]
+
+pub mod acl;
+pub mod config;
+pub mod escape;
+pub mod event;
+mod instrumentation;
+pub mod io;
+pub mod keyring;
+pub mod mark;
+pub mod metadata_log;
+pub mod mutant;
+pub mod peer;
+pub mod pending;
+pub mod rng;
+pub mod situation;
+pub mod time;
+pub mod work;
+
+pub use instrumentation::Mutant;

@@ -1,0 +1,326 @@
+//! The controller: pure decisions over the metadata. A request yields records and a response; the state is the replay of the records. KIP-500,
+//! KIP-631.
+//!
+//! The state includes uncommitted records, so a response must wait until its records are committed. Never writes to a log, never waits, and
+//! never sends a response itself.
+#![forbid(unsafe_code)]
+
+mod acls;
+mod alter_partition;
+mod assign_directories;
+mod balance;
+mod brokers;
+mod changes;
+mod configs;
+mod controllers;
+mod cordons;
+mod creation;
+mod directories;
+mod elect_leaders;
+mod election;
+mod eligible;
+mod features;
+mod instrumentation;
+mod names;
+mod partitions;
+mod placement;
+mod producer_ids;
+mod quotas;
+mod racks;
+mod reassignments;
+mod resources;
+mod scram;
+mod shutdown;
+mod startup;
+mod topics;
+mod unregister_broker;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use trialog_base::config::Config;
+use trialog_base::metadata_log::DEFAULT_BATCH_RECORDS;
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
+use trialog_metadata::features::record_version;
+use trialog_metadata::{Delta, Image, ReplayError, Topic};
+use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
+use trialog_wire::{ErrorCode, MetadataRecord, Str};
+
+pub use configs::{Alteration, Change, Operation};
+use creation::Creation;
+use directories::LostDirectories;
+pub use features::QuorumFeatures;
+pub use instrumentation::Mutant;
+pub use names::{check_topic_name, is_internal_topic};
+pub use producer_ids::{PRODUCER_ID_BLOCK, ProducerIdBlock};
+pub use reassignments::list_partition_reassignments;
+pub use scram::describe_scram_credentials;
+use startup::Job;
+pub use startup::{Registration, STARTUP_RECORDS_MAX};
+
+/// The most records that one request may produce, as in Kafka.
+const REQUEST_RECORDS_MAX: usize = 10_000;
+
+/// The most partitions of deleted topics that one step removes from the replica counts.
+const FORGOTTEN_PER_STEP: usize = 1_000;
+
+/// A record and the version to write it in.
+pub type VersionedRecord = (MetadataRecord, i16);
+
+/// The result of a request: records to append as one batch (none if nothing changes), and the response to send once they are committed. A large
+/// creation produces its records later ([`Controller::resume_creating`]), and its response waits for the last of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome<R> {
+    /// Already part of the controller's state.
+    pub records: Vec<VersionedRecord>,
+    /// For the client, once the records are committed.
+    pub response: R,
+}
+
+/// The error code and message with which a request, or a part of one, is rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiError {
+    /// The error code of the response.
+    pub code: ErrorCode,
+    /// The error message of the response, if Kafka gives one.
+    pub message: Option<String>,
+}
+
+impl ApiError {
+    /// An error with a message.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> ApiError {
+        ApiError {
+            code,
+            message: Some(message.into()),
+        }
+    }
+
+    /// An error without a message, for the cases in which Kafka sends none.
+    pub(crate) fn bare(code: ErrorCode) -> ApiError {
+        ApiError {
+            code,
+            message: None,
+        }
+    }
+
+    /// The message as a response carries it.
+    pub fn text(&self) -> Option<Str> {
+        self.message.clone().map(Str::sentence)
+    }
+}
+
+/// The active controller of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Controller {
+    /// The replay of everything that was written, committed or not.
+    image: Image,
+    /// `server.properties`.
+    file: Config,
+    /// `file` with the dynamic properties applied.
+    config: Config,
+    /// This node's registration; `None` unless the controller is active.
+    me: Option<Registration>,
+    jobs: VecDeque<Job>,
+    sessions: brokers::Sessions,
+    /// Brokers that have contacted this controller since it became active.
+    contacted: BTreeSet<i32>,
+    /// Restarted brokers that wait to register again, each with the epoch of its previous incarnation.
+    restarted: BTreeMap<i32, i64>,
+    /// When the next automatic leader rebalance is due.
+    balance_at: Option<Instant>,
+    /// A directory failure that is not fully handled yet.
+    lost: Option<LostDirectories>,
+    /// A creation that is being written in chunks.
+    creation: Option<Creation>,
+    /// The most records of a creation in one batch.
+    batch_records: usize,
+    /// The number of topic ids generated so far. It keys the random draw of the next one.
+    topic_ids: u64,
+    /// Topics whose names have `.` or `_`, by their name with every `.` as `_`: two such names would share metrics.
+    collisions: BTreeMap<String, BTreeSet<Str>>,
+    /// The number of replicas in each log directory.
+    replicas: BTreeMap<Uuid, u64>,
+    /// Deleted topics, with the partitions that `replicas` still counts.
+    removed: Vec<Topic>,
+}
+
+impl Controller {
+    /// A controller that has seen no record.
+    #[must_use]
+    pub fn new(config: &Config) -> Controller {
+        Controller {
+            image: Image::default(),
+            file: config.clone(),
+            config: config.clone(),
+            me: None,
+            jobs: VecDeque::new(),
+            sessions: brokers::Sessions::new(),
+            contacted: BTreeSet::new(),
+            restarted: BTreeMap::new(),
+            balance_at: None,
+            lost: None,
+            creation: None,
+            batch_records: DEFAULT_BATCH_RECORDS,
+            topic_ids: 0,
+            collisions: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            removed: Vec::new(),
+        }
+    }
+
+    /// Sets the most records of a creation in one batch. For the simulator.
+    pub fn resize(&mut self, batch_records: usize) {
+        self.batch_records = batch_records;
+    }
+
+    /// True while earlier decisions are still being written in chunks. No request may change the metadata meanwhile.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.is_creating() || !self.jobs.is_empty() || self.lost.is_some()
+    }
+
+    /// The state that decisions are taken on: at or ahead of the committed image.
+    #[must_use]
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Replays a batch of the metadata log that this controller has not written since it became active.
+    ///
+    /// # Errors
+    /// A record contradicts the records before it.
+    pub fn replay(
+        &mut self,
+        last: Offset,
+        epoch: LeaderEpoch,
+        records: impl IntoIterator<Item = MetadataRecord>,
+        mutants: &mut Mutants,
+    ) -> Result<(), ReplayError> {
+        let mut delta = Delta::default();
+        self.image
+            .replay(last, epoch, records, &mut delta, mutants)?;
+        self.index(delta);
+        Ok(())
+    }
+
+    /// Notes that the records of the last outcome were appended, the last of them at `last`.
+    pub fn appended(&mut self, last: Offset, epoch: LeaderEpoch) {
+        self.image.offset = last;
+        self.image.epoch = epoch;
+    }
+
+    /// Applies records that this controller has decided, and gives each its version.
+    ///
+    /// # Panics
+    /// If a record contradicts the state that it was made from, which is a bug in the controller.
+    fn write(&mut self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
+        let metadata_version = self.image.metadata_version();
+        let mut delta = Delta::default();
+        for record in &records {
+            if let Err(error) = self.image.apply(record.clone(), &mut delta) {
+                panic!(
+                    "the controller wrote a record that cannot follow its state: {error}; {record:?}"
+                );
+            }
+        }
+        self.index(delta);
+        let version = |record: MetadataRecord| {
+            let version = record_version(&record, metadata_version);
+            (record, version)
+        };
+        records.into_iter().map(version).collect()
+    }
+
+    /// Updates the derived state for the changes in `delta`.
+    fn index(&mut self, delta: Delta) {
+        if delta.configures_brokers() {
+            let dynamic = self.image.dynamic(self.file.node_id());
+            self.config = self.file.overlaid(dynamic);
+        }
+        for topic in &delta.topics_removed {
+            let unified = names::unified(&topic.name);
+            if let Some(names) = self.collisions.get_mut(&unified) {
+                names.remove(&topic.name);
+                if names.is_empty() {
+                    self.collisions.remove(&unified);
+                }
+            }
+        }
+        self.removed.extend(delta.topics_removed);
+        for id in &delta.topics_created {
+            if let Some(topic) = self
+                .image
+                .topics
+                .by_id(*id)
+                .filter(|topic| names::may_collide(&topic.name))
+            {
+                self.collisions
+                    .entry(names::unified(&topic.name))
+                    .or_default()
+                    .insert(topic.name.clone());
+            }
+        }
+        let single = delta.partitions_created.iter();
+        let single = single.filter_map(|(id, index)| self.image.topics.partition(*id, *index));
+        let in_runs = delta.runs.iter().flat_map(|(id, run)| {
+            let topic = self.image.topics.by_id(*id);
+            let partitions = topic.map(|topic| topic.partitions.range(run.clone()));
+            partitions
+                .into_iter()
+                .flatten()
+                .map(|(_, partition)| partition)
+        });
+        let mut left = Vec::new();
+        let mut created: BTreeMap<Uuid, u64> = BTreeMap::new();
+        for directory in single.chain(in_runs).flat_map(|new| &new.directories) {
+            *created.entry(*directory).or_default() += 1;
+        }
+        for (before, after) in delta.moved {
+            for directory in after {
+                *created.entry(directory).or_default() += 1;
+            }
+            left.extend(before);
+        }
+        for (directory, more) in created {
+            *self.replicas.entry(directory).or_default() += more;
+        }
+        for directory in left {
+            self.forget_replica(directory);
+        }
+    }
+
+    /// Removes one chunk of the deleted topics' replicas from the directory counts. Returns true if there were any.
+    pub fn forget_removed(&mut self) -> bool {
+        let mut forgotten = 0;
+        while let Some(topic) = self
+            .removed
+            .last_mut()
+            .filter(|_| forgotten < FORGOTTEN_PER_STEP)
+        {
+            forgotten += 1;
+            match topic.partitions.pop_first() {
+                Some((_, partition)) => {
+                    for directory in partition.directories {
+                        self.forget_replica(directory);
+                    }
+                }
+                None => {
+                    self.removed.pop();
+                }
+            }
+        }
+        forgotten > 0
+    }
+
+    fn forget_replica(&mut self, directory: Uuid) {
+        if let Some(count) = self.replicas.get_mut(&directory) {
+            *count -= 1;
+            if *count == 0 {
+                self.replicas.remove(&directory);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,164 @@
+//! Replica placement: chooses the brokers, and on each broker the log directory with the fewest replicas.
+//!
+//! Writes nothing.
+
+use std::collections::BTreeMap;
+
+use trialog_base::rng::Rng;
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, RegisterBrokerRecord};
+
+use super::racks::Racks;
+use super::{ApiError, Controller};
+
+/// Replicas and the directory of each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Placed {
+    pub(super) replicas: Vec<i32>,
+    pub(super) directories: Vec<Uuid>,
+}
+
+impl Controller {
+    /// Places `count` partitions with `factor` replicas each. The first replica of each is unfenced. For `extra`, see
+    /// [`in_directories`](Controller::in_directories).
+    pub(super) fn place_partitions(
+        &self,
+        count: i32,
+        factor: i16,
+        rng: &Rng,
+        extra: &mut BTreeMap<Uuid, u64>,
+    ) -> Result<Vec<Placed>, ApiError> {
+        let reject = |message: String| {
+            Err(ApiError::new(
+                ErrorCode::INVALID_REPLICATION_FACTOR,
+                message,
+            ))
+        };
+        if factor <= 0 {
+            return reject(format!(
+                "Invalid replication factor {factor}: the replication factor must be positive."
+            ));
+        }
+        let brokers = self.image.brokers.values();
+        let usable =
+            brokers.filter(|broker| !broker.in_controlled_shutdown && has_open_directory(broker));
+        let usable: Vec<(i32, Option<&str>, bool)> = usable
+            .map(|broker| (broker.broker_id, broker.rack.as_deref(), broker.fenced))
+            .collect();
+        if usable.iter().all(|(_, _, fenced)| *fenced) {
+            return reject(
+                "All brokers are currently fenced, or have all their log directories cordoned."
+                    .to_owned(),
+            );
+        }
+        let total = usable.len();
+        let factor = usize::from(factor.unsigned_abs());
+        if factor > total {
+            return reject(format!(
+                "The target replication factor of {factor} cannot be reached because only {total} broker(s) are registered or some brokers have all their log directories cordoned."
+            ));
+        }
+        let mut racks = Racks::new(usable.into_iter(), rng, self.topic_ids);
+        let placed = (0..count).map(|_| self.in_directories(racks.next_replicas(factor), extra));
+        Ok(placed.collect())
+    }
+
+    /// Assigns each replica to its broker's directory with the fewest replicas. `extra` counts those that this request has already placed. An
+    /// unknown broker, or one whose directories are all cordoned, gets [`Uuid::UNASSIGNED`] and chooses itself. A broker that has registered no
+    /// directories gets [`Uuid::ZERO`].
+    pub(super) fn in_directories(
+        &self,
+        replicas: Vec<i32>,
+        extra: &mut BTreeMap<Uuid, u64>,
+    ) -> Placed {
+        let load = |directory: &Uuid, extra: &BTreeMap<Uuid, u64>| {
+            let count = |map: &BTreeMap<Uuid, u64>| map.get(directory).copied().unwrap_or(0);
+            count(&self.replicas) + count(extra)
+        };
+        let directories = replicas.iter().map(|id| {
+            let Some(broker) = self.image.brokers.get(id) else {
+                return Uuid::UNASSIGNED;
+            };
+            let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
+            let open = broker
+                .log_dirs
+                .iter()
+                .filter(|directory| !cordoned.contains(directory));
+            let chosen = open
+                .min_by_key(|directory| load(directory, extra))
+                .copied()
+                .unwrap_or(match broker.log_dirs.is_empty() {
+                    true => Uuid::ZERO,
+                    false => Uuid::UNASSIGNED,
+                });
+            *extra.entry(chosen).or_default() += 1;
+            chosen
+        });
+        let directories = directories.collect();
+        Placed {
+            replicas,
+            directories,
+        }
+    }
+
+    /// Validates a manual assignment. `factor` is the replication factor of the topic's earlier partitions.
+    pub(super) fn check_replicas(
+        &self,
+        replicas: &[i32],
+        factor: Option<usize>,
+    ) -> Result<(), ApiError> {
+        let reject = |message: String| {
+            Err(ApiError::new(
+                ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+                message,
+            ))
+        };
+        if replicas.is_empty() {
+            return reject(
+                "The manual partition assignment includes an empty replica list.".to_owned(),
+            );
+        }
+        let mut sorted = replicas.to_vec();
+        sorted.sort_unstable();
+        for (at, id) in sorted.iter().enumerate() {
+            let Some(broker) = self.image.brokers.get(id) else {
+                return reject(format!(
+                    "The manual partition assignment includes broker {id}, but no such broker is registered."
+                ));
+            };
+            if !has_open_directory(broker) {
+                return reject(format!(
+                    "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
+                ));
+            }
+            if at > 0 && sorted[at - 1] == *id {
+                return reject(format!(
+                    "The manual partition assignment includes the broker {id} more than once."
+                ));
+            }
+        }
+        match factor {
+            Some(factor) if factor != replicas.len() => reject(format!(
+                "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with previous partitions, which have {factor} replica(s).",
+                replicas.len()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The initial ISR: the `replicas` whose brokers are active.
+    pub(super) fn first_isr(&self, replicas: &[i32]) -> Vec<i32> {
+        replicas
+            .iter()
+            .copied()
+            .filter(|id| self.image.is_active(*id))
+            .collect()
+    }
+}
+
+/// Whether the broker has a log directory that is not cordoned. One that has registered no directories is assumed to.
+fn has_open_directory(broker: &RegisterBrokerRecord) -> bool {
+    let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
+    let mut directories = broker.log_dirs.iter();
+    broker.log_dirs.is_empty() || directories.any(|directory| !cordoned.contains(directory))
+}

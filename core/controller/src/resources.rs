@@ -1,0 +1,231 @@
+//! Validates the complete set of properties of a topic, a broker, a group or a client-metrics subscription.
+//!
+//! Reads no other resource, and writes no record.
+
+use std::collections::BTreeMap;
+
+use trialog_base::config::log::{check_topic, inherited};
+use trialog_base::config::table::{self, Property};
+use trialog_base::config::{Config, Value};
+use trialog_metadata::Resource;
+use trialog_wire::ErrorCode;
+
+use super::{ApiError, check_topic_name};
+
+type Properties = BTreeMap<String, String>;
+
+/// Time between two pushes of a client's metrics, in ms.
+const PUSH_INTERVAL: std::ops::RangeInclusive<i64> = 100..=3_600_000;
+/// The client attributes that a client-metrics subscription can match on.
+const MATCHED: [&str; 6] = [
+    "client_id",
+    "client_instance_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+    "client_source_port",
+];
+
+/// Group properties, each with the broker properties for its minimum and maximum. They are checked in Kafka's order, and the first error is
+/// returned.
+const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
+    (
+        "consumer.heartbeat.interval.ms",
+        Some("group.consumer.min.heartbeat.interval.ms"),
+        "group.consumer.max.heartbeat.interval.ms",
+    ),
+    (
+        "consumer.session.timeout.ms",
+        Some("group.consumer.min.session.timeout.ms"),
+        "group.consumer.max.session.timeout.ms",
+    ),
+    (
+        "consumer.assignment.interval.ms",
+        Some("group.consumer.min.assignment.interval.ms"),
+        "group.consumer.max.assignment.interval.ms",
+    ),
+    (
+        "share.heartbeat.interval.ms",
+        Some("group.share.min.heartbeat.interval.ms"),
+        "group.share.max.heartbeat.interval.ms",
+    ),
+    (
+        "share.session.timeout.ms",
+        Some("group.share.min.session.timeout.ms"),
+        "group.share.max.session.timeout.ms",
+    ),
+    (
+        "share.record.lock.duration.ms",
+        Some("group.share.min.record.lock.duration.ms"),
+        "group.share.max.record.lock.duration.ms",
+    ),
+    (
+        "share.delivery.count.limit",
+        Some("group.share.min.delivery.count.limit"),
+        "group.share.max.delivery.count.limit",
+    ),
+    (
+        "share.partition.max.record.locks",
+        Some("group.share.min.partition.max.record.locks"),
+        "group.share.max.partition.max.record.locks",
+    ),
+    (
+        "share.assignment.interval.ms",
+        Some("group.share.min.assignment.interval.ms"),
+        "group.share.max.assignment.interval.ms",
+    ),
+    (
+        "streams.heartbeat.interval.ms",
+        Some("group.streams.min.heartbeat.interval.ms"),
+        "group.streams.max.heartbeat.interval.ms",
+    ),
+    (
+        "streams.session.timeout.ms",
+        Some("group.streams.min.session.timeout.ms"),
+        "group.streams.max.session.timeout.ms",
+    ),
+    (
+        "streams.num.standby.replicas",
+        None,
+        "group.streams.max.standby.replicas",
+    ),
+    (
+        "streams.assignment.interval.ms",
+        Some("group.streams.min.assignment.interval.ms"),
+        "group.streams.max.assignment.interval.ms",
+    ),
+];
+
+/// Validates `properties` as the complete set of overrides of `resource`.
+pub(super) fn check(
+    config: &Config,
+    resource: &Resource,
+    properties: &Properties,
+) -> Result<(), ApiError> {
+    let name = resource.name.as_str();
+    match resource.kind {
+        Resource::TOPIC if name.is_empty() => {
+            Err(malformed("Default topic resources are not allowed."))
+        }
+        Resource::TOPIC => {
+            check_topic_name(name)
+                .map_err(|why| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
+            check_topic(config, properties).map_err(|error| invalid(error.message))
+        }
+        Resource::BROKER if name.is_empty() => Ok(()),
+        Resource::BROKER => match name.parse::<i32>() {
+            Err(_) => Err(malformed(
+                "Unable to parse broker name as a base 10 number.",
+            )),
+            Ok(..0) => Err(malformed("Invalid negative broker ID.")),
+            Ok(_) => Ok(()),
+        },
+        Resource::CLIENT_METRICS if name.is_empty() => {
+            Err(malformed("Subscription name can't be empty"))
+        }
+        Resource::CLIENT_METRICS => check_client_metrics(properties),
+        Resource::GROUP if name.is_empty() => {
+            Err(malformed("Default group resources are not allowed."))
+        }
+        Resource::GROUP => check_group(config, properties),
+        Resource::BROKER_LOGGER => Err(malformed("Unknown resource type BROKER_LOGGER")),
+        kind => Err(malformed(format!("Unknown resource type {kind}"))),
+    }
+}
+
+fn malformed(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, why)
+}
+
+fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_CONFIG, why)
+}
+
+fn check_client_metrics(properties: &Properties) -> Result<(), ApiError> {
+    let row = |name: &str| {
+        table::position(&table::CLIENT_METRICS, name).map(|at| &table::CLIENT_METRICS[at])
+    };
+    if let Some(name) = properties.keys().find(|name| row(name).is_none()) {
+        let why = format!("Unknown client metrics configuration: {name}");
+        return Err(malformed(why));
+    }
+    for (name, text) in properties {
+        let Some(row) = row(name) else { continue };
+        match row.parse(text).map_err(|error| invalid(error.message))? {
+            Value::Int(interval) if !PUSH_INTERVAL.contains(&interval) => {
+                return Err(malformed(format!(
+                    "Invalid value {interval} for {name}, interval must be between 100 and 3600000 (1 hour)"
+                )));
+            }
+            Value::List(patterns) if name == "match" => {
+                if let Some(wrong) = patterns.iter().find(|pattern| !is_match(pattern)) {
+                    let why = format!("Illegal client matching pattern: {wrong}");
+                    return Err(invalid(why));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether `text` has a form such as `client_id=PATTERN`. The regular expression itself is not validated here.
+fn is_match(text: &str) -> bool {
+    let mut parts = text.trim_end_matches('=').split('=');
+    let what = parts
+        .next()
+        .is_some_and(|what| MATCHED.contains(&what.trim()));
+    what && parts.next().is_some() && parts.next().is_none()
+}
+
+fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError> {
+    let row = |name: &str| table::position(&table::GROUP, name).map(|at| &table::GROUP[at]);
+    if let Some(name) = properties.keys().find(|name| row(name).is_none()) {
+        return Err(invalid(format!("Unknown group config name: {name}")));
+    }
+    let mut values = BTreeMap::new();
+    for row in table::GROUP.iter() {
+        let value = match properties.get(row.name) {
+            Some(text) => row.parse(text).map_err(|error| invalid(error.message))?,
+            // The default may change later, and is bounded then.
+            None if row.name.ends_with(".assignment.interval.ms") => continue,
+            None => inherited(config, row),
+        };
+        if let Value::Int(number) = value {
+            values.insert(row.name, number);
+        }
+    }
+    for (name, min, max) in GROUP_BOUNDS {
+        let Some(value) = values.get(name) else {
+            continue;
+        };
+        if let Some(min) = min.filter(|min| *value < config.int(min)) {
+            let why = format!("{name} must be greater than or equal to {min}");
+            return Err(invalid(why));
+        }
+        if *value > config.int(max) {
+            let why = format!("{name} must be less than or equal to {max}");
+            return Err(invalid(why));
+        }
+    }
+    for groups in ["consumer", "share", "streams"] {
+        let session = format!("{groups}.session.timeout.ms");
+        let heartbeat = format!("{groups}.heartbeat.interval.ms");
+        if values.get(session.as_str()) <= values.get(heartbeat.as_str()) {
+            return Err(invalid(format!(
+                "{session} must be greater than {heartbeat}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The definition of a topic or broker property. Only these resources support APPEND and SUBTRACT.
+pub(super) fn row(kind: i8, name: &str) -> Option<&'static Property> {
+    let rows = match kind {
+        Resource::TOPIC => &table::TOPIC,
+        Resource::BROKER => &table::BROKER,
+        _ => return None,
+    };
+    table::position(rows, name).map(|at| &rows[at])
+}

@@ -1,0 +1,745 @@
+//! The coordinator runtime: one state machine for each partition of an internal topic, whose state is the replay of that partition.
+//!
+//! Loads a machine when this node becomes the partition's leader, and unloads it when the node loses leadership. Appends its records, holds its
+//! responses until those are committed, and reloads it if an append is lost. The work in one step is bounded. The runtime knows nothing of a
+//! machine's logic: groups and transactions both use it.
+//!
+//! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait: they use
+//! the committed state.
+#![forbid(unsafe_code)]
+
+mod committed;
+mod instrumentation;
+mod invariants;
+mod load;
+mod trace;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::Debug;
+use std::time::Duration;
+
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Component, Cx, Wake};
+use trialog_base::pending::Pending;
+use trialog_base::time::Instant;
+use trialog_base::work::ValidBatch;
+use trialog_log::{AppendError, Origin, ReadId};
+use trialog_partition::append::{AppendRejection, append};
+use trialog_partition::{Acks, LocalLogs, Partition};
+use trialog_wire::batch::{ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
+use trialog_wire::{ErrorCode, Str};
+
+use committed::{Committed, Write};
+pub use instrumentation::Mutant;
+use load::Load;
+pub use trace::{Cause, Trace, TraceEvent};
+pub use trialog_machine::{
+    ContextOf, CoordinatorContext, IdMap, Machine, Record, Timers, Usage, Waiter,
+};
+
+/// The most timers that a machine handles in one step.
+const TIMERS_PER_STEP: usize = 100;
+/// The delay before a failed load is retried.
+const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The state machines of all partitions of one internal topic that this node leads.
+#[derive(Clone, Debug)]
+pub struct Coordinator<M: Machine> {
+    topic: &'static str,
+    component: Component,
+    shards: BTreeMap<PartitionIndex, Shard<M>>,
+    by_log: BTreeMap<LogId, PartitionIndex>,
+    reads: BTreeMap<ReadId, PartitionIndex>,
+    /// The unpack jobs in flight.
+    jobs: Pending<LogId>,
+    /// Shards whose load can continue now.
+    loading: BTreeSet<PartitionIndex>,
+    timers: Timers<PartitionIndex>,
+    /// The deadline of the oldest held response of each shard.
+    write_timeouts: Timers<PartitionIndex>,
+    trace: Trace<M>,
+    /// Responses that are ready to be sent.
+    responses: VecDeque<(Waiter, M::Response)>,
+    /// Actions whose records are committed, with the partition and leader epoch of their machine.
+    actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
+    /// The number of random ids generated so far.
+    ids_generated: u64,
+    /// Set if leadership may have changed since the shards were last reconciled with the partitions.
+    needs_reconcile: bool,
+    stopped: bool,
+}
+
+/// The machine of one partition.
+#[derive(Clone, Debug, PartialEq)]
+struct Shard<M: Machine> {
+    log: LogId,
+    /// The leader epoch in which this node leads the partition.
+    epoch: LeaderEpoch,
+    /// The stage of the load; `None` once the machine serves requests.
+    load: Option<Load>,
+    machine: M,
+    /// `None` until the first load ends. Serves reads during a reload, which may wait for replication.
+    committed: Option<Committed<M>>,
+    /// The offset after the last record that `machine` has applied.
+    end: Offset,
+    /// Responses that wait for the high watermark, in offset order.
+    held: VecDeque<Held<M::Response>>,
+    /// Actions that wait for the high watermark to reach their offset, in offset order. They never time out.
+    held_actions: VecDeque<(Offset, M::Action)>,
+    /// Topics that were deleted during the load.
+    removed: Vec<Str>,
+}
+
+/// The responses of one call of the machine, which wait until the high watermark reaches `end`.
+#[derive(Clone, Debug, PartialEq)]
+struct Held<R> {
+    end: Offset,
+    deadline: Instant,
+    replies: Vec<(Waiter, R)>,
+}
+
+impl<M: Machine> Coordinator<M> {
+    /// A coordinator for `topic` that leads no partition yet. Completions of its reads and jobs are routed to `component`.
+    #[must_use]
+    pub fn new(topic: &'static str, component: Component) -> Coordinator<M> {
+        Coordinator {
+            topic,
+            component,
+            shards: BTreeMap::new(),
+            by_log: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            jobs: Pending::new(component),
+            loading: BTreeSet::new(),
+            timers: Timers::default(),
+            write_timeouts: Timers::default(),
+            trace: Trace::default(),
+            responses: VecDeque::new(),
+            actions: VecDeque::new(),
+            ids_generated: 0,
+            needs_reconcile: false,
+            stopped: false,
+        }
+    }
+
+    /// Passes a request to the machine of a partition. [`Coordinator::next_response`] returns the response.
+    pub fn submit(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        (partition, waiter): (PartitionIndex, Waiter),
+        context: M::RequestContext,
+        request: M::Request,
+    ) {
+        let shard = self.shards.get_mut(&partition);
+        let replica = shard
+            .as_ref()
+            .and_then(|shard| world.partitions.of(shard.log));
+        let high_watermark = replica.map_or(Offset(0), Partition::high_watermark);
+        self.trace.push_image(world.image);
+        self.trace.push(|| TraceEvent::Request {
+            partition,
+            high_watermark,
+            context: context.clone(),
+            request: request.clone(),
+        });
+        if let Some(shard) = shard
+            && let Some(committed) = &mut shard.committed
+            && M::is_read(&request)
+            && (shard.end <= high_watermark || !cx.mutants.has(Mutant::HoldGroupReads))
+        {
+            let visible = cx
+                .mutants
+                .instead(Mutant::ReadUncommittedGroups, high_watermark, || shard.end);
+            committed.advance(visible);
+            let latest = match shard.load {
+                None => &shard.machine,
+                Some(_) => &committed.machine,
+            };
+            let mut ctx = CoordinatorContext::new(
+                cx.now,
+                world.image,
+                world.config,
+                cx.mutants,
+                cx.out,
+                cx.rng,
+                &mut self.ids_generated,
+            );
+            committed.machine.read(latest, &mut ctx, context, request);
+            return self.responses.extend(ctx.replies);
+        }
+        let error = match self.shards.get(&partition) {
+            Some(shard) if shard.load.is_none() => None,
+            Some(_) if cx.mutants.has(Mutant::ServeWhileLoading) => None,
+            Some(_) => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            None => Some(ErrorCode::NOT_COORDINATOR),
+        };
+        match error {
+            Some(error) => self
+                .responses
+                .push_back((waiter, M::reject(&request, error))),
+            None => self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
+                machine.handle(ctx, context, request);
+            }),
+        }
+    }
+
+    /// The next response that is ready to be sent.
+    pub fn next_response(&mut self) -> Option<(Waiter, M::Response)> {
+        let Some((waiter, response)) = self.responses.pop_front() else {
+            // A request for very many groups must not leave its memory behind.
+            self.responses.shrink_to(1024);
+            return None;
+        };
+        self.trace
+            .push(|| TraceEvent::Response(waiter, response.clone()));
+        Some((waiter, response))
+    }
+
+    /// The next action to carry out, with the partition and leader epoch of its machine.
+    pub fn next_action(&mut self) -> Option<((PartitionIndex, LeaderEpoch), M::Action)> {
+        self.actions.pop_front()
+    }
+
+    /// Runs the machine of a partition with the result of an action, unless it is being loaded.
+    pub fn act(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        act: impl FnOnce(&mut M, &mut ContextOf<M>),
+    ) {
+        if self.is_serving(index) {
+            self.run_machine(cx, world, index, Cause::Action, act);
+        }
+    }
+
+    /// The epoch in which this node leads a partition, if it does.
+    #[must_use]
+    pub fn epoch(&self, index: PartitionIndex) -> Option<LeaderEpoch> {
+        Some(self.shards.get(&index)?.epoch)
+    }
+
+    /// True if this node leads the partition and has loaded it.
+    #[must_use]
+    pub fn is_serving(&self, index: PartitionIndex) -> bool {
+        let shard = self.shards.get(&index);
+        shard.is_some_and(|shard| shard.load.is_none())
+    }
+
+    /// The trace, which is off until the simulator enables it.
+    pub fn trace(&mut self) -> &mut Trace<M> {
+        &mut self.trace
+    }
+
+    /// The partitions that are loaded or loading.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionIndex> {
+        self.shards.keys().copied()
+    }
+
+    /// The loaded machines, each with its partition and the offset after the last record that it has applied.
+    pub fn machines(&self) -> impl Iterator<Item = (PartitionIndex, Offset, &M)> {
+        let serving = self.shards.iter().filter(|(_, shard)| shard.load.is_none());
+        serving.map(|(index, shard)| (*index, shard.end, &shard.machine))
+    }
+
+    /// Whether any partition is loading, or has responses that wait for a commit.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        let mut shards = self.shards.values();
+        shards.any(|shard| shard.load.is_some() || !shard.held.is_empty())
+    }
+
+    /// Calls `act` on a machine, then appends its records and holds its responses until they are committed.
+    fn run_machine(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        cause: Cause,
+        act: impl FnOnce(&mut M, &mut ContextOf<M>),
+    ) {
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        let mut ctx = CoordinatorContext::new(
+            cx.now,
+            world.image,
+            world.config,
+            cx.mutants,
+            cx.out,
+            cx.rng,
+            &mut self.ids_generated,
+        );
+        act(&mut shard.machine, &mut ctx);
+        self.trace
+            .push_decision(index, cause, &shard.machine, &mut ctx);
+        let (write, replies, actions) = ((ctx.records, ctx.producer), ctx.replies, ctx.actions);
+        match shard.machine.next_timer() {
+            Some(due) => self.timers.set(index, due),
+            None => {
+                self.timers.cancel(&index);
+            }
+        }
+        self.commit(cx, world, index, write, replies, actions);
+    }
+
+    fn commit(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        (records, producer): (Vec<Record>, Option<(ProducerId, i16)>),
+        replies: Vec<(Waiter, M::Response)>,
+        actions: Vec<M::Action>,
+    ) {
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        if !records.is_empty() {
+            let batch = Ok::<_, Never>(batch(&records, producer, cx.now.wall.0));
+            let (store, partitions) = (&mut *world.store, &*world.partitions);
+            // All transactional batches have sequence 0, so the log must not take one for a retry.
+            let origin = match producer {
+                Some(_) if cx.mutants.has(Mutant::DeduplicateOffsetBatches) => Origin::Client,
+                Some(_) | None => Origin::Coordinator,
+            };
+            match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
+                Ok(appended) => {
+                    let end = appended.last.next();
+                    shard.end = end;
+                    if let Some(committed) = &mut shard.committed {
+                        let producer = producer.map(|(id, _)| id);
+                        committed.appended(end, Write::Records(records, producer));
+                    }
+                    self.trace.push(|| TraceEvent::Appended {
+                        partition: index,
+                        end,
+                    });
+                }
+                Err(rejection) => {
+                    self.trace.push(|| TraceEvent::AppendFailed {
+                        partition: index,
+                        from: shard.end,
+                    });
+                    let error = append_error_code(&rejection);
+                    let replies = replies.into_iter();
+                    let failed =
+                        replies.map(|(waiter, response)| (waiter, M::fail(response, error)));
+                    self.responses.extend(failed);
+                    if !cx.mutants.has(Mutant::KeepRefusedState) {
+                        self.reload(cx, world, index);
+                    }
+                    return;
+                }
+            }
+        }
+        let partition = world.partitions.of_mut(shard.log);
+        let waits = partition.is_some_and(|partition| {
+            let waiter = trialog_partition::Waiter::Coordinator;
+            partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
+        });
+        for action in actions {
+            match waits && !cx.mutants.has(Mutant::ActBeforeCommit) {
+                true => shard.held_actions.push_back((shard.end, action)),
+                false => self.actions.push_back(((index, shard.epoch), action)),
+            }
+        }
+        if replies.is_empty() {
+            // No response to hold.
+        } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
+            let timeout_ms = world.config.int("offsets.commit.timeout.ms");
+            let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
+            shard.held.push_back(Held {
+                end: shard.end,
+                deadline,
+                replies,
+            });
+            self.schedule_write_timeout(index);
+        } else {
+            self.responses.extend(replies);
+        }
+    }
+
+    fn schedule_write_timeout(&mut self, index: PartitionIndex) {
+        match self.shards.get(&index).and_then(|shard| shard.held.front()) {
+            Some(oldest) => self.write_timeouts.set(index, oldest.deadline),
+            None => {
+                self.write_timeouts.cancel(&index);
+            }
+        }
+    }
+
+    /// Fails the responses that have waited for `offsets.commit.timeout.ms`.
+    fn time_out_writes(&mut self, cx: &mut Cx) {
+        while let Some(index) = self.write_timeouts.take_due(cx.now.mono) {
+            let Some(shard) = self.shards.get_mut(&index) else {
+                continue;
+            };
+            if cx.mutants.has(Mutant::NeverTimeOutGroupWrites) {
+                for held in &mut shard.held {
+                    held.deadline = cx.now.mono + Duration::from_secs(3600);
+                }
+            } else if let Some(held) = shard.held.pop_front() {
+                let replies = held.replies.into_iter();
+                self.responses
+                    .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));
+            }
+            self.schedule_write_timeout(index);
+        }
+    }
+
+    /// Applies a transaction marker that was appended to a log, which now ends at `end`. A loading machine reads the marker from the log
+    /// instead.
+    pub fn transaction_ended(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        (log, end): (LogId, Offset),
+        producer: ProducerId,
+        commit: bool,
+    ) {
+        let replica = world.partitions.of_mut(log);
+        let Some(replica) = replica.filter(|replica| replica.topic == self.topic) else {
+            return;
+        };
+        self.trace.push(|| TraceEvent::Marker {
+            partition: replica.index,
+            previous_epoch: world.store.epoch_at(log, Offset(end.0 - 2)),
+            epoch: replica.assignment().leader_epoch,
+            end,
+            producer,
+            commit,
+        });
+        // The state must follow the log if the marker is lost.
+        let waiter = trialog_partition::Waiter::Coordinator;
+        replica.await_acks(Acks::All, end, waiter, cx.mutants);
+        let Some(index) = self.by_log.get(&log).copied() else {
+            return;
+        };
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        if let Some(committed) = &mut shard.committed {
+            committed.appended(end, Write::Marker { producer, commit });
+        }
+        if shard.load.is_none() {
+            shard.machine.end_transaction(producer, commit);
+            shard.end = end;
+        }
+    }
+
+    /// Handles an advance of the high watermark: releases the responses and actions that waited for it, and resumes a waiting load.
+    pub fn on_committed(&mut self, cx: &mut Cx, partition: &Partition) {
+        let Some(index) = self.by_log.get(&partition.log) else {
+            return;
+        };
+        let Some(shard) = self.shards.get_mut(index) else {
+            return;
+        };
+        if let Some(committed) = &mut shard.committed {
+            committed.advance(partition.high_watermark());
+        }
+        while let Some(held) = shard.held.pop_front() {
+            if !partition.is_acknowledged(Acks::All, held.end, cx.mutants) {
+                shard.held.push_front(held);
+                break;
+            }
+            self.responses.extend(held.replies);
+            let next = shard.held.front();
+            let is_ready = next.is_some_and(|held| held.end <= partition.high_watermark());
+            if is_ready && cx.mutants.has(Mutant::AnswerOneAtATime) {
+                break;
+            }
+        }
+        let is_committed = |(end, _): &mut (Offset, _)| {
+            *end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()
+        };
+        while let Some((_, action)) = shard.held_actions.pop_front_if(is_committed) {
+            self.actions.push_back(((*index, shard.epoch), action));
+        }
+        if shard.load == Some(Load::AwaitingCommit) {
+            shard.load = Some(Load::Next);
+            self.loading.insert(*index);
+        }
+        self.schedule_write_timeout(*index);
+    }
+
+    /// Handles the loss of the appends at and after `from`: fails their responses, and reloads the state from the log.
+    pub fn on_lost(&mut self, cx: &mut Cx, world: &mut LocalLogs, log: LogId, from: Offset) {
+        let Some(index) = self.by_log.get(&log).copied() else {
+            return;
+        };
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        self.trace.push(|| TraceEvent::AppendFailed {
+            partition: index,
+            from,
+        });
+        if let Some(committed) = &mut shard.committed {
+            committed.truncate(from);
+        }
+        let lost = shard.held.partition_point(|held| held.end <= from);
+        let lost = shard.held.split_off(lost);
+        self.schedule_write_timeout(index);
+        let error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        let failed = lost.into_iter().flat_map(|held| held.replies);
+        self.responses
+            .extend(failed.map(|(waiter, response)| (waiter, M::fail(response, error))));
+        self.reload(cx, world, index);
+    }
+
+    /// Discards the machine's state, and loads it again from the log.
+    fn reload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+        self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
+        if let Some(shard) = self.shards.get_mut(&index) {
+            shard.machine = M::default();
+            shard.held_actions.clear();
+            shard.load = Some(Load::First);
+            self.loading.insert(index);
+        }
+    }
+
+    /// Fails the requests that wait inside the machine with `error`, and cancels its timer.
+    fn release(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        error: ErrorCode,
+    ) {
+        self.timers.cancel(&index);
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        let mut ctx = CoordinatorContext::new(
+            cx.now,
+            world.image,
+            world.config,
+            cx.mutants,
+            cx.out,
+            cx.rng,
+            &mut self.ids_generated,
+        );
+        shard.machine.release(&mut ctx, error);
+        self.responses.extend(ctx.replies);
+    }
+
+    /// Notes that a partition's leader may have changed, or that its log was opened or removed.
+    pub fn mark_stale(&mut self) {
+        self.needs_reconcile = true;
+    }
+
+    /// Loads the partitions that this node now leads, and unloads those that it no longer leads. Returns true if anything changed.
+    pub fn reconcile(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
+        if !std::mem::take(&mut self.needs_reconcile) || self.stopped {
+            return false;
+        }
+        let topic = world.image.topics.by_name(self.topic);
+        let mut led = BTreeMap::new();
+        for index in topic.iter().flat_map(|topic| topic.partitions.keys()) {
+            let index = PartitionIndex(*index);
+            let partition = topic.and_then(|topic| world.partitions.find(topic.id, index));
+            if let Some(partition) = partition.filter(|partition| partition.usable(None).is_ok()) {
+                led.insert(index, (partition.log, partition.assignment().leader_epoch));
+            }
+        }
+        let ended = self.shards.iter().filter(|(index, shard)| {
+            let now = led.get(index);
+            now != Some(&(shard.log, shard.epoch))
+        });
+        let ended: Vec<PartitionIndex> = ended.map(|(index, _)| *index).collect();
+        let mut changed = !ended.is_empty();
+        for index in ended {
+            self.unload(cx, world, index);
+        }
+        for (index, (log, epoch)) in led {
+            if self.shards.contains_key(&index) {
+                continue;
+            }
+            changed = true;
+            let shard = Shard {
+                log,
+                epoch,
+                load: Some(Load::First),
+                machine: M::default(),
+                committed: None,
+                end: Offset(0),
+                held: VecDeque::new(),
+                held_actions: VecDeque::new(),
+                removed: Vec::new(),
+            };
+            self.trace.push_image(world.image);
+            self.trace.push(|| TraceEvent::Elected {
+                partition: index,
+                log,
+                epoch,
+            });
+            self.shards.insert(index, shard);
+            self.by_log.insert(log, index);
+            self.loading.insert(index);
+        }
+        changed
+    }
+
+    /// Unloads a partition that this node no longer leads. Its waiting requests fail with NOT_COORDINATOR.
+    fn unload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+        let error = ErrorCode::NOT_COORDINATOR;
+        self.release(cx, world, index, error);
+        self.loading.remove(&index);
+        self.write_timeouts.cancel(&index);
+        self.trace
+            .push(|| TraceEvent::Resigned { partition: index });
+        if let Some(shard) = self.shards.remove(&index) {
+            self.by_log.remove(&shard.log);
+            let held = shard.held.into_iter().flat_map(|held| held.replies);
+            self.responses
+                .extend(held.map(|(waiter, response)| (waiter, M::fail(response, error))));
+        }
+    }
+
+    /// Unloads all partitions for a shutdown. None is loaded afterwards.
+    pub fn stop(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
+        self.stopped = true;
+        while let Some(index) = self.shards.keys().next().copied() {
+            self.unload(cx, world, index);
+        }
+    }
+
+    /// Notifies the machines of the topics that committed metadata has changed or removed.
+    pub fn on_topics(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        changed: &[Str],
+        removed: &[Str],
+    ) {
+        let all: Vec<PartitionIndex> = self.partitions().collect();
+        if !all.is_empty() && !removed.is_empty() {
+            self.trace
+                .push(|| TraceEvent::TopicsDeleted(removed.to_vec()));
+        }
+        for index in all {
+            match self.shards.get_mut(&index) {
+                Some(shard) if shard.load.is_some() => shard.removed.extend_from_slice(removed),
+                Some(_) => self.run_machine(cx, world, index, Cause::Topics, |machine, ctx| {
+                    machine.on_topics(ctx, changed, removed);
+                }),
+                None => {}
+            }
+        }
+    }
+
+    /// When [`Coordinator::on_wakeup`] is due.
+    #[must_use]
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        // A shutdown fails the waiting requests at the very end of a step.
+        if !self.responses.is_empty() || !self.actions.is_empty() {
+            return Some((Instant(0), Wake::Groups));
+        }
+        let due = self
+            .timers
+            .next()
+            .into_iter()
+            .chain(self.write_timeouts.next());
+        due.min().map(|due| (due, Wake::Groups))
+    }
+
+    /// Times out held responses, retries failed loads, and runs the machines' expired timers.
+    pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
+        self.time_out_writes(cx);
+        while let Some(index) = self.timers.take_due(cx.now.mono) {
+            match self.shards.get_mut(&index) {
+                Some(shard) if shard.load == Some(Load::Failed) => {
+                    shard.load = Some(Load::First);
+                    shard.machine = M::default();
+                    self.loading.insert(index);
+                }
+                Some(shard) if shard.load.is_none() => {
+                    self.run_machine(cx, world, index, Cause::Timer, |machine, ctx| {
+                        let mut left = TIMERS_PER_STEP;
+                        while left > 0 && machine.on_timer(ctx) {
+                            left -= 1;
+                        }
+                    });
+                    // More timers have expired than one step may handle: the next step continues.
+                    if self
+                        .timers
+                        .when(&index)
+                        .is_some_and(|due| due <= cx.now.mono)
+                    {
+                        return;
+                    }
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+}
+
+/// The partition of an internal topic that owns `key`. As in Kafka, it follows from Java's `String.hashCode`.
+#[must_use]
+pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
+    let hash = key.encode_utf16().fold(0_i32, |hash, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+    });
+    let partitions = i32::try_from(partitions).unwrap_or(i32::MAX).max(1);
+    PartitionIndex(hash.checked_abs().unwrap_or(0) % partitions)
+}
+
+fn batch(records: &[Record], producer: Option<(ProducerId, i16)>, timestamp: i64) -> ValidBatch {
+    let records = records.iter().cloned().map(|record| RecordToWrite {
+        timestamp,
+        key: Some(record.key),
+        value: record.value,
+        headers: Vec::new(),
+    });
+    let records: Vec<RecordToWrite> = records.collect();
+    let options = match producer {
+        Some((producer_id, producer_epoch)) => BatchOptions {
+            attributes: ATTRIBUTE_TRANSACTIONAL,
+            producer_id,
+            producer_epoch,
+            base_sequence: 0,
+        },
+        None => BatchOptions::default(),
+    };
+    let batch = encode_batch(options, &records);
+    ValidBatch::trusted(&batch).unwrap_or_else(|| panic!("our own batch cannot be read"))
+}
+
+/// The validation error of a batch that the coordinator built itself, which is never invalid.
+enum Never {}
+
+/// The error code that Kafka returns for a coordinator's failed append.
+fn append_error_code(rejection: &AppendRejection<Never>) -> ErrorCode {
+    match rejection {
+        AppendRejection::Unusable(_) => ErrorCode::NOT_COORDINATOR,
+        // A retry would fail too, so the error is not retriable.
+        AppendRejection::Log(AppendError::TooLarge { .. }) => ErrorCode::UNKNOWN_SERVER_ERROR,
+        AppendRejection::TooFewReplicas | AppendRejection::Log(_) => {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE
+        }
+        AppendRejection::Batch(never) => match *never {},
+    }
+}
+
+fn log_error(cx: &mut Cx, message: String) {
+    let level = Level::Error;
+    cx.out.event(Event::Note { level, message });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_map_to_the_same_partitions_as_in_kafka() {
+        // Java: "group".hashCode() = 98629247.
+        assert_eq!(partition_for("group", 50), PartitionIndex(47));
+        assert_eq!(partition_for("", 50), PartitionIndex(0));
+        // Java: "polygenelubricants".hashCode() is Integer.MIN_VALUE, which has no absolute value.
+        assert_eq!(partition_for("polygenelubricants", 50), PartitionIndex(0));
+    }
+}

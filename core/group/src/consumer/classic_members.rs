@@ -1,0 +1,351 @@
+//! Members that use the classic protocol in a consumer group, during a rolling upgrade.
+//!
+//! The coordinator acts as their group leader. JoinGroup carries the same information as a ConsumerGroupHeartbeat, SyncGroup returns the
+//! assignment, and REBALANCE_IN_PROGRESS in a Heartbeat response makes the member rejoin for its next reconciliation step.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use trialog_base::event::RebalanceReason;
+use trialog_metadata::Image;
+use trialog_wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
+use trialog_wire::leave_group_request::MemberIdentity;
+use trialog_wire::{
+    ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse,
+    Str, SyncGroupRequest, SyncGroupResponse,
+};
+
+use super::member::{Member, MemberState, Subscription};
+use super::migration::Policy;
+use super::timers::Awaited;
+use super::{ConsumerGroup, RequestContext, TopicPartition, embedded};
+use crate::classic::{SKIP_ASSIGNMENT_FROM, distinct};
+use crate::{CoordinatorContext, Groups, record_bytes_max};
+
+/// The only protocol type that a classic member of a consumer group may have.
+const CONSUMER: &str = "consumer";
+
+/// From this version on, a new dynamic member must first get an id and then join with it. KIP-394.
+const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+
+impl Groups {
+    /// JoinGroup.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &JoinGroupRequest,
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let group = self.consumer_group(&request.group_id);
+        let group = group.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
+        let is_new = request.member_id.is_empty();
+        let id = match &request.member_id {
+            _ if is_new => Str::from(ctx.new_id().to_string()),
+            id => id.clone(),
+        };
+        group.check_classic(ctx, &id, request)?;
+        if is_new
+            && request.group_instance_id.is_none()
+            && request_ctx.version >= MEMBER_ID_REQUIRED_FROM
+        {
+            return Ok(JoinGroupResponse {
+                error_code: ErrorCode::MEMBER_ID_REQUIRED,
+                member_id: id,
+                ..Default::default()
+            });
+        }
+        let replaced = group.replaced_static_member(&id, request)?;
+        let subscription = request.protocols.first();
+        let subscription = subscription.and_then(|first| embedded::subscription(&first.metadata));
+        let subscription = subscription.ok_or(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)?;
+        let owned = owned(&subscription, ctx.image);
+        let downgrades = replaced
+            .as_ref()
+            .is_some_and(|old| group.is_last_consumer(old));
+
+        let name = self.open_consumer_group(ctx, &request.group_id, None);
+        if let Some(replaced) = replaced {
+            self.replace_member(ctx, &name, &replaced, &id);
+        }
+        let change = self.update_subscription(ctx, &name, &id, |before| {
+            before.updated_by_join(request_ctx, request, subscription)
+        });
+        self.bump_epoch_if_due(ctx, request_ctx, &name, &id, change);
+        let group = self.consumer_group(&name);
+        let is_stale = group.is_none_or(|group| group.assignment_epoch < group.epoch);
+        let downgrades = downgrades && group.is_some_and(|group| group.can_downgrade(ctx));
+        if !downgrades {
+            self.assign_if_due(ctx, &name);
+        }
+        if !downgrades || !is_stale {
+            self.reconcile(ctx, &name, &id, change, Some(&owned));
+        }
+        let response = self.join_response(&name, &id);
+        // The downgraded group needs a member that knows that it is the leader, or partitions that are added later would never be assigned.
+        let leader = (request_ctx.version >= SKIP_ASSIGNMENT_FROM).then_some(&id);
+        if downgrades && self.downgrade(ctx, &name, leader) {
+            let leads = self.downgraded_leader_response(ctx, &name, &id);
+            return Ok(leads.unwrap_or(response));
+        }
+        self.stop_awaiting(&name, &id, Awaited::Join);
+        self.await_heartbeat(ctx, &name, &id);
+        self.await_sync(ctx, &name, &id);
+        Ok(response)
+    }
+
+    /// The JoinGroup response for a classic member. It names no leader, because the coordinator assigns.
+    fn join_response(&self, name: &Str, id: &Str) -> JoinGroupResponse {
+        let group = self.consumer_group(name);
+        let member = group.and_then(|group| group.members.get(id));
+        JoinGroupResponse {
+            member_id: id.clone(),
+            generation_id: member.map_or(-1, |member| member.current.epoch),
+            protocol_type: Some(CONSUMER.into()),
+            protocol_name: member.and_then(Member::classic_protocol).cloned(),
+            ..Default::default()
+        }
+    }
+
+    /// SyncGroup.
+    pub(crate) fn sync_consumer_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request: &SyncGroupRequest,
+    ) -> Result<SyncGroupResponse, ErrorCode> {
+        let (name, id) = (&request.group_id, &request.member_id);
+        let instance = request.group_instance_id.as_ref();
+        let group = self.consumer_group(name);
+        let group = group.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let member = group.classic_member(id, instance, request.generation_id)?;
+        let protocol_type = request.protocol_type.as_deref();
+        let protocol_name = request.protocol_name.as_ref();
+        if protocol_type.is_some_and(|name| name != CONSUMER)
+            || protocol_name.is_some_and(|name| Some(name) != member.classic_protocol())
+        {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        // The member must rejoin for the new epoch, unless it first has partitions to revoke.
+        let current = &member.current;
+        if group.assignment_epoch > current.epoch
+            && current.state != MemberState::UnrevokedPartitions
+        {
+            self.await_join(ctx, name, id);
+            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
+        let response = SyncGroupResponse {
+            protocol_type: request.protocol_type.clone(),
+            protocol_name: request.protocol_name.clone(),
+            assignment: member.classic_assignment(ctx.image),
+            ..Default::default()
+        };
+        self.stop_awaiting(name, id, Awaited::Sync);
+        self.await_heartbeat(ctx, name, id);
+        Ok(response)
+    }
+
+    /// Heartbeat.
+    pub(crate) fn heartbeat_consumer_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
+        let (name, id) = (&request.group_id, &request.member_id);
+        let instance = request.group_instance_id.as_ref();
+        let group = self.consumer_group(name);
+        let group = group.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let member = group.classic_member(id, instance, request.generation_id)?;
+        let has_next_step = group.assignment_epoch > member.current.epoch
+            || match member.current.state {
+                MemberState::UnrevokedPartitions => true,
+                MemberState::UnreleasedPartitions => !group.waits_for_others(id, member),
+                MemberState::Stable | MemberState::Unknown => false,
+            };
+        self.await_heartbeat(ctx, name, id);
+        if has_next_step {
+            self.await_join(ctx, name, id);
+            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
+        Ok(())
+    }
+
+    /// LeaveGroup. It also applies to members of the consumer protocol, because an operator can remove any member. Returns one result per
+    /// member.
+    pub(crate) fn leave_consumer_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        name: &Str,
+        members: &[MemberIdentity],
+    ) -> Vec<ErrorCode> {
+        let Some(group) = self.consumer_group(name) else {
+            return vec![ErrorCode::UNKNOWN_MEMBER_ID; members.len()];
+        };
+        let found = members.iter().map(|member| group.leaving_member_id(member));
+        let found: Vec<Result<Str, ErrorCode>> = found.collect();
+        let leavers: BTreeSet<Str> = found.iter().flatten().cloned().collect();
+        let leavers: Vec<Str> = leavers.into_iter().collect();
+        self.fence_members(ctx, name, &leavers, RebalanceReason::MemberLeft);
+        let results = found.into_iter();
+        results
+            .map(|found| found.err().unwrap_or(ErrorCode::NONE))
+            .collect()
+    }
+}
+
+impl ConsumerGroup {
+    /// Checks that a client of the classic protocol can join.
+    fn check_classic(
+        &self,
+        ctx: &CoordinatorContext,
+        id: &Str,
+        request: &JoinGroupRequest,
+    ) -> Result<(), ErrorCode> {
+        let policy = Policy::of(ctx);
+        if !policy.upgrade && !policy.downgrade {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        let max = ctx.config.int("group.consumer.max.size");
+        self.check_size(id, request.group_instance_id.as_ref(), max)
+            .map_err(|rejection| rejection.error_code)?;
+        // The metadata of all of a member's protocols is stored in one record.
+        let protocols = request.protocols.iter();
+        let bytes: usize = protocols
+            .map(|protocol| protocol.name.len() + protocol.metadata.len() + 8)
+            .sum();
+        let max = record_bytes_max(ctx);
+        if bytes > max / 2 {
+            return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
+        }
+        let members = self.classic_members().count();
+        let supporters = self.classic_protocols();
+        let is_common = |name: &Str| supporters.get(name).copied().unwrap_or(0) == members;
+        let mut names = request.protocols.iter().map(|protocol| &protocol.name);
+        if request.protocol_type != CONSUMER || !names.any(is_common) {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        Ok(())
+    }
+
+    /// The id of the static member that this one replaces. A join without a member id is a new incarnation of its instance.
+    fn replaced_static_member(
+        &self,
+        id: &Str,
+        request: &JoinGroupRequest,
+    ) -> Result<Option<Str>, ErrorCode> {
+        let Some(instance) = &request.group_instance_id else {
+            return Ok(None);
+        };
+        if request.member_id.is_empty() {
+            return Ok(self.static_members.get(instance).cloned());
+        }
+        let member = self.static_member(instance, id);
+        member
+            .map(|_| None)
+            .map_err(|rejection| rejection.error_code)
+    }
+
+    /// Whether `id` is the only member that uses the consumer protocol.
+    fn is_last_consumer(&self, id: &Str) -> bool {
+        let mut consumers = self
+            .members
+            .iter()
+            .filter(|(_, member)| !member.is_classic());
+        consumers.next().is_some_and(|(first, _)| first == id) && consumers.next().is_none()
+    }
+
+    fn classic_member(
+        &self,
+        id: &Str,
+        instance: Option<&Str>,
+        generation: i32,
+    ) -> Result<&Member, ErrorCode> {
+        let member = match instance {
+            Some(instance) => self.static_member(instance, id),
+            None => self.member(id),
+        };
+        let member = member.map_err(|rejection| rejection.error_code)?;
+        if !member.is_classic() {
+            return Err(ErrorCode::UNKNOWN_MEMBER_ID);
+        }
+        member.check_epoch(generation)?;
+        Ok(member)
+    }
+
+    /// Whether another member still owns a partition of this member's target assignment.
+    fn waits_for_others(&self, id: &Str, member: &Member) -> bool {
+        let target = self.targets.get(id).into_iter().flatten();
+        let mut missing =
+            target.filter(|partition| !member.current.assigned.contains_key(partition));
+        missing.any(|partition| self.owners.contains_key(partition))
+    }
+
+    /// Validates a leaving member and returns its id. An operator can identify a static member by its instance id alone.
+    fn leaving_member_id(&self, member: &MemberIdentity) -> Result<Str, ErrorCode> {
+        let known = match &member.group_instance_id {
+            None => self.member(&member.member_id),
+            Some(instance) if member.member_id.is_empty() => {
+                let id = self.static_members.get(instance);
+                return id.cloned().ok_or(ErrorCode::UNKNOWN_MEMBER_ID);
+            }
+            Some(instance) => self.static_member(instance, &member.member_id),
+        };
+        known.map_err(|rejection| rejection.error_code)?;
+        Ok(member.member_id.clone())
+    }
+}
+
+impl Member {
+    /// The protocol name to return to a classic member. It is the member's first choice, since no client assigns with it.
+    fn classic_protocol(&self) -> Option<&Str> {
+        let classic = self.subscription.classic.as_ref()?;
+        classic
+            .supported_protocols
+            .first()
+            .map(|protocol| &protocol.name)
+    }
+
+    fn classic_assignment(&self, image: &Image) -> Bytes {
+        let classic = self.subscription.classic.as_ref();
+        let first = classic.and_then(|classic| classic.supported_protocols.first());
+        let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
+        let partitions = self.current.assigned.keys().copied();
+        embedded::assigned(partitions, &metadata, image)
+    }
+}
+
+impl Subscription {
+    /// Updates the subscription from a JoinGroup.
+    fn updated_by_join(
+        mut self,
+        request_ctx: &RequestContext,
+        request: &JoinGroupRequest,
+        subscription: ConsumerProtocolSubscription,
+    ) -> Subscription {
+        let rack = subscription.rack_id.filter(|rack| !rack.is_empty());
+        self.instance = request.group_instance_id.clone().or(self.instance);
+        self.rack = rack.or(self.rack);
+        if request.rebalance_timeout_ms != -1 {
+            self.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        }
+        self.set_topics(subscription.topics);
+        self.regex = Str::EMPTY;
+        self.client_id = request_ctx.client_id.clone();
+        self.client_host = request_ctx.client_host.clone();
+        let protocols = distinct(&request.protocols).map(|protocol| ClassicProtocol {
+            name: protocol.name.clone(),
+            metadata: protocol.metadata.clone(),
+            ..Default::default()
+        });
+        self.classic = Some(ClassicMemberMetadata {
+            session_timeout_ms: request.session_timeout_ms,
+            supported_protocols: protocols.collect(),
+            ..Default::default()
+        });
+        self
+    }
+}
+
+fn owned(subscription: &ConsumerProtocolSubscription, image: &Image) -> Vec<TopicPartition> {
+    let topics = subscription.owned_partitions.iter();
+    let topics = topics.map(|topic| (&topic.topic, &topic.partitions[..]));
+    embedded::by_id(topics, image).collect()
+}

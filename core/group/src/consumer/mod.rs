@@ -1,0 +1,311 @@
+//! Consumer groups: the coordinator assigns the partitions, and each member converges on its assignment independently. KIP-848.
+//!
+//! A change of the subscriptions, the members or the topics bumps the *group epoch*. A *target assignment* is computed for that epoch, and each
+//! member is reconciled towards its part of it, heartbeat by heartbeat: it first revokes the partitions that it loses, then gets those that
+//! other members have revoked. So no partition is ever owned by two members.
+
+mod admission;
+mod assignors;
+mod classic_members;
+mod departure;
+mod describe;
+mod embedded;
+mod expressions;
+mod heartbeat;
+mod invariants;
+mod member;
+mod membership;
+mod migration;
+mod rebalance;
+mod reconciliation;
+mod records;
+mod settings;
+mod target;
+mod timers;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, Str};
+
+use super::{CoordinatorContext, Group, Groups, RequestContext, Timer as GroupTimer};
+use crate::instrumentation::Mutant;
+pub use target::unknown_assignors;
+
+use expressions::Expressions;
+use member::{Member, MemberState};
+use topics::Topics;
+
+pub use expressions::compile as compile_expression;
+pub use timers::Awaited;
+
+/// A topic id and a partition index.
+type TopicPartition = (Uuid, i32);
+
+/// The target assignment of one member.
+type Target = BTreeSet<TopicPartition>;
+
+/// The first version of OffsetCommit that supports member epochs.
+const COMMIT_WITH_EPOCH_FROM: i16 = 9;
+
+/// A timer of a consumer group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// A deadline for a member, which is fenced if it expires.
+    Member {
+        /// The group id.
+        group: Str,
+        /// The member id.
+        member: Str,
+        /// The action that the member must take.
+        awaited: Awaited,
+    },
+    /// The next step of resolving the group's regular expressions.
+    Resolve {
+        /// The group id.
+        group: Str,
+    },
+}
+
+/// One consumer group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerGroup {
+    /// The group epoch. Every change that needs a new assignment increments it.
+    epoch: i32,
+    /// The hash of the subscribed topics' metadata at `epoch`.
+    metadata_hash: i64,
+    /// The epoch that `targets` were computed for: at most `epoch`; -1 while the group is being deleted.
+    assignment_epoch: i32,
+    /// When `targets` were computed, in milliseconds since 1970; 0 if unknown.
+    assigned_at: i64,
+    members: BTreeMap<Str, Member>,
+    /// The target assignment, by member id.
+    targets: BTreeMap<Str, Target>,
+    /// The log has an obsolete ConsumerGroupPartitionMetadata record, which Kafka wrote before 4.1.
+    has_partition_metadata: bool,
+    /// The topics that each regular expression of `members` matches.
+    expressions: Expressions,
+
+    /// The subscribed topics. Derived from `members` and `expressions`.
+    topics: Topics,
+    /// The member id of each `group.instance.id`. Derived from `members`.
+    static_members: BTreeMap<Str, Str>,
+    /// The member that each partition is assigned to, or is pending revocation from. Derived from `members`.
+    owners: BTreeMap<TopicPartition, Str>,
+
+    /// Whether `metadata_hash` has been checked since topics last changed. Not persistent.
+    is_metadata_current: bool,
+}
+
+impl Default for ConsumerGroup {
+    fn default() -> ConsumerGroup {
+        ConsumerGroup {
+            epoch: 1,
+            metadata_hash: 0,
+            assignment_epoch: 1,
+            assigned_at: 0,
+            members: BTreeMap::new(),
+            targets: BTreeMap::new(),
+            has_partition_metadata: false,
+            expressions: Expressions::default(),
+            topics: Topics::default(),
+            static_members: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            is_metadata_current: false,
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// The number of members.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// `Empty`, `Assigning`, `Reconciling` or `Stable`.
+    #[must_use]
+    pub fn state(&self) -> &'static str {
+        let reconciled = |member: &Member| member.current.is_reconciled_to(self.assignment_epoch);
+        if self.members.is_empty() {
+            "Empty"
+        } else if self.epoch > self.assignment_epoch {
+            "Assigning"
+        } else if self.members.values().all(reconciled) {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// Checks that the member can commit offsets now, like Kafka's `ConsumerGroup.validateOffsetCommit`.
+    ///
+    /// After STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for a classic member), individual partitions may still be accepted: see
+    /// [`ConsumerGroup::check_partition_commit`].
+    ///
+    /// # Errors
+    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH and the others that Kafka gives.
+    pub fn check_commit(
+        &self,
+        member: &str,
+        _instance: Option<&str>,
+        epoch: i32,
+        version: i16,
+    ) -> Result<(), ErrorCode> {
+        // An admin client, or a consumer that assigns its partitions manually.
+        if epoch < 0 && self.members.is_empty() {
+            return Ok(());
+        }
+        let member = self
+            .members
+            .get(member)
+            .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        if !member.is_classic() && version < COMMIT_WITH_EPOCH_FROM {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        member.check_epoch(epoch)
+    }
+
+    /// Accepts a commit with a stale member epoch, which [`ConsumerGroup::check_commit`] rejected, if the member has owned the partition since
+    /// `epoch` or earlier (KIP-1251).
+    ///
+    /// # Errors
+    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
+    pub fn check_partition_commit(
+        &self,
+        member: &str,
+        epoch: i32,
+        topic: Uuid,
+        partition: i32,
+    ) -> Result<(), ErrorCode> {
+        let member = self
+            .members
+            .get(member)
+            .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let since = member.current.assigned_since(&(topic, partition));
+        if epoch < member.current.epoch && since.is_some_and(|since| since <= epoch) {
+            return Ok(());
+        }
+        member.check_epoch(epoch)
+    }
+
+    /// Checks that the member can fetch offsets, like Kafka's `ConsumerGroup.validateOffsetFetch`.
+    ///
+    /// # Errors
+    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
+    pub fn check_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
+        match member {
+            None if epoch < 0 => Ok(()),
+            member => member
+                .and_then(|member| self.members.get(member))
+                .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
+                .check_epoch(epoch),
+        }
+    }
+
+    /// Whether a member of the group is subscribed to `topic`.
+    #[must_use]
+    pub fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.topics.contains(topic)
+    }
+
+    /// Whether this member is subscribed to `topic`, by name or by regular expression.
+    fn is_member_subscribed(&self, member: &Member, topic: &str) -> bool {
+        let has = |names: &[Str]| {
+            let found = names.binary_search_by(|name| name.as_str().cmp(topic));
+            found.is_ok()
+        };
+        let subscription = &member.subscription;
+        has(&subscription.topics) || has(self.expressions.topics(&subscription.regex))
+    }
+}
+
+impl Groups {
+    fn consumer_group(&self, name: &str) -> Option<&ConsumerGroup> {
+        match self.groups.get(name) {
+            Some(Group::Consumer(group)) => Some(group),
+            Some(Group::Classic(_)) | None => None,
+        }
+    }
+
+    fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
+        match self.groups.get_mut(name) {
+            Some(Group::Consumer(group)) => Some(group),
+            Some(Group::Classic(_)) | None => None,
+        }
+    }
+
+    pub(super) fn on_consumer_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
+        match timer {
+            Timer::Member {
+                awaited: Awaited::Revocation,
+                ..
+            } if ctx.mutants.has(Mutant::SkipRevocationTimeout) => {}
+            Timer::Member {
+                group,
+                member,
+                awaited,
+            } => {
+                let reason = match awaited {
+                    Awaited::Heartbeat => EvictionReason::SessionTimeout,
+                    Awaited::Revocation | Awaited::Join | Awaited::Sync => {
+                        EvictionReason::RebalanceTimeout
+                    }
+                };
+                let evicted = GroupEvent::MemberEvicted {
+                    member: member.clone(),
+                    reason,
+                };
+                ctx.out.event(Event::Group(group.clone(), evicted));
+                self.fence_members(ctx, &group, &[member], RebalanceReason::MemberEvicted);
+            }
+            Timer::Resolve { group } => self.resume_resolving(ctx, &group),
+        }
+    }
+
+    /// Starts the session and revocation timers of the group's members, after the partition has loaded.
+    pub(super) fn resume_consumer(&mut self, ctx: &mut CoordinatorContext, group: &str) {
+        let Some((group, Group::Consumer(state))) = self.groups.get_key_value(group) else {
+            return;
+        };
+        let group = group.clone();
+        let members = state.members.iter().map(|(id, member)| {
+            let revokes = member.current.state == MemberState::UnrevokedPartitions;
+            (id.clone(), revokes && !member.is_classic())
+        });
+        for (member, revokes) in members.collect::<Vec<_>>() {
+            self.await_heartbeat(ctx, &group, &member);
+            if revokes {
+                self.await_revocation(ctx, &group, &member);
+            }
+        }
+    }
+
+    /// Does nothing: a consumer group has no pending requests to fail, because even its classic members get their responses at once.
+    pub(super) fn release_consumer(
+        &mut self,
+        _ctx: &mut CoordinatorContext,
+        _group: &str,
+        _error: ErrorCode,
+    ) {
+    }
+
+    /// Records that topics or partitions have changed in the committed metadata. The next heartbeat of each subscribed group checks whether it
+    /// needs a new assignment.
+    pub(super) fn topics_changed(&mut self, _ctx: &mut CoordinatorContext, changed: &[Str]) {
+        let changed: BTreeSet<&Str> = changed.iter().collect();
+        for group in self.groups.values_mut() {
+            if let Group::Consumer(group) = group {
+                group.expressions.note_new_topics();
+                if group.topics.forget_hashes(&changed) {
+                    group.is_metadata_current = false;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

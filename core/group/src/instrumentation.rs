@@ -1,0 +1,28 @@
+//! The mutants of this package. The numbers order reports, and are unique across packages.
+
+trialog_base::mutants! {
+    ForgetTombstone = 85,
+    AcceptCommitOfFormerMember = 86,
+    ExpireWhileRebalancing = 87,
+    IgnoreHeartbeat = 88,
+    KeepSilentMember = 89,
+    ForgetMembersAtLoad = 90,
+    BeginWithoutOthers = 91,
+    KeepFormerShare = 92,
+    CountGenerationsAnew = 93,
+    ForgetReplacement = 94,
+    GiveBeforeRevoked = 95,
+    LeaveShareOfGone = 96,
+    ExpireFromLastCommit = 99,
+    SkipSyncTimeout = 104,
+    RebalanceOnRepeatedJoin = 105,
+    ExceedGroupMaxSize = 106,
+    AcceptStaleSync = 107,
+    SkipRevocationTimeout = 108,
+    AssignFromScratch = 109,
+    AcceptStaleMemberEpoch = 110,
+    DropOffsetLeaderEpoch = 111,
+    DeleteSubscribedOffsets = 112,
+    PreferTransactionalOffset = 125,
+    ExceedGroupLimit = 307,
+}

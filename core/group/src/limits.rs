@@ -1,0 +1,45 @@
+//! Decides whether a request may create a group. Existing groups, and the replay of records, are never limited.
+
+use trialog_base::config::Config;
+use trialog_base::config::limits::Limit;
+use trialog_base::event::Event;
+use trialog_machine::Usage;
+use trialog_metadata::{Image, OFFSETS_TOPIC};
+use trialog_wire::Str;
+
+use super::{CoordinatorContext, Groups};
+use crate::instrumentation::Mutant;
+
+impl Groups {
+    /// This partition's usage of its part of each limit.
+    pub fn usage(&self, config: &Config, image: &Image) -> [(Limit, Usage); 2] {
+        [
+            (Limit::Groups, self.groups.weight()),
+            (Limit::CommittedOffsets, self.offsets.committed_count()),
+        ]
+        .map(|(limit, used)| {
+            (
+                limit,
+                Usage::of_partition(config, image, OFFSETS_TOPIC, limit, used),
+            )
+        })
+    }
+
+    /// Succeeds if the group exists or may be created. Otherwise it reports the limit, and the caller must reject the request.
+    pub(super) fn check_limits(&self, ctx: &mut CoordinatorContext, id: &Str) -> Result<(), Limit> {
+        if self.groups.contains_key(id) {
+            return Ok(());
+        }
+        let mut usage = self.usage(ctx.config, ctx.image).into_iter();
+        match usage.find(|(_, usage)| !usage.fits(id)) {
+            Some((limit, _)) if !ctx.mutants.has(Mutant::ExceedGroupLimit) => {
+                ctx.out.event(Event::LimitReached {
+                    property: limit.property(),
+                    resource: id.clone(),
+                });
+                Err(limit)
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Deletes expired offsets, offsets of deleted topics, and groups that are left without members and offsets.
+//!
+//! One scan does all of this. It runs in chunks, so that each step is short however many offsets there are.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::ops::Bound;
+use std::time::Duration;
+
+use trialog_base::time::Instant;
+use trialog_wire::Str;
+
+use super::super::{CoordinatorContext, Group, Groups, Timer};
+use super::{Committed, NO_EXPIRY, key};
+use crate::instrumentation::Mutant;
+
+/// How many offsets, topics and groups one step examines.
+const CHUNK_SIZE: usize = 1000;
+
+/// The pending cleanup work and its schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cleanup {
+    /// The time of the next expiry check; `None` until the partition has loaded.
+    next_check: Option<Instant>,
+    /// Deleted topics that wait for the next scan; see [`Scan::deleted`].
+    deleted: BTreeMap<Str, u64>,
+    scan: Option<Scan>,
+}
+
+/// A scan of all groups and their offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Scan {
+    /// Whether this scan expires offsets and deletes unused groups.
+    expire: bool,
+    /// The deleted topics, each with the sequence number of the last offset record before its deletion. Later offsets belong to a new topic of
+    /// the same name, and are kept.
+    deleted: BTreeMap<Str, u64>,
+    cursor: Cursor,
+}
+
+/// The progress of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Cursor {
+    /// This group and all before it are done.
+    After(Option<Str>),
+    /// All groups before this one are done, and so are its offsets up to and including this topic and partition.
+    Within(Str, (Str, i32)),
+}
+
+impl Default for Cursor {
+    fn default() -> Cursor {
+        Cursor::After(None)
+    }
+}
+
+/// The result of scanning one group.
+#[derive(Default)]
+struct Found {
+    /// The topics and partitions whose offsets must be deleted.
+    to_delete: Vec<(Str, i32)>,
+    /// The last topic and partition that were scanned, if there may be more.
+    resume_after: Option<(Str, i32)>,
+}
+
+/// When the retention period of a group's offsets starts. Kafka's `OffsetExpirationCondition`.
+#[derive(Clone, Copy, PartialEq)]
+enum RetentionStart {
+    /// At each offset's commit.
+    Commit,
+    /// When the group became empty, in milliseconds since 1970.
+    Empty(i64),
+}
+
+impl RetentionStart {
+    /// `None`: no offset of the group expires now.
+    fn of(group: Option<&Group>) -> Option<RetentionStart> {
+        let Some(Group::Classic(group)) = group else {
+            return Some(RetentionStart::Commit);
+        };
+        match (group.protocol_type(), group.state()) {
+            ("", _) | ("consumer", "Stable") => Some(RetentionStart::Commit),
+            (_, "Empty") => {
+                // Old record versions do not store when the group became empty.
+                let since = group.current_state_timestamp();
+                Some(since.map_or(RetentionStart::Commit, RetentionStart::Empty))
+            }
+            // Members that are about to rejoin need their offsets (KAFKA-13636).
+            _ => None,
+        }
+    }
+
+    fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
+        if committed.expire_timestamp != NO_EXPIRY {
+            return retention.now >= committed.expire_timestamp;
+        }
+        let start = match self {
+            RetentionStart::Commit => committed.commit_timestamp,
+            RetentionStart::Empty(since) => since,
+        };
+        retention.now.saturating_sub(start) >= retention.retention_ms
+    }
+}
+
+/// The current time and the retention period.
+#[derive(Clone, Copy)]
+struct Retention {
+    /// In milliseconds since 1970.
+    now: i64,
+    retention_ms: i64,
+}
+
+impl Retention {
+    fn of(ctx: &CoordinatorContext) -> Retention {
+        Retention {
+            now: ctx.now.wall.0,
+            retention_ms: ctx.config.int("offsets.retention.minutes") * 60_000,
+        }
+    }
+}
+
+/// The deletion rule for a group's offsets in one topic.
+#[derive(Clone, Copy)]
+struct Rule {
+    /// If the topic was deleted: the sequence number of the last offset record before that.
+    deleted: Option<u64>,
+    /// When the retention period starts; `None` if the offsets do not expire now.
+    start: Option<RetentionStart>,
+}
+
+impl Rule {
+    fn keeps_all(self) -> bool {
+        self.deleted.is_none() && self.start.is_none()
+    }
+
+    fn is_deleted(self, committed: &Committed) -> bool {
+        self.deleted.is_some_and(|last| committed.sequence <= last)
+    }
+
+    fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
+        self.start
+            .is_some_and(|start| start.has_expired(committed, retention))
+    }
+}
+
+impl Groups {
+    /// Runs one chunk of the cleanup scan, and schedules the next chunk or check.
+    ///
+    /// The first call, after the partition has loaded, only schedules: this gives clients one check interval to reconnect.
+    pub(crate) fn expire_offsets(&mut self, ctx: &mut CoordinatorContext) {
+        let now = ctx.now.mono;
+        let interval = ctx.config.int("offsets.retention.check.interval.ms");
+        let next = now + Duration::from_millis(interval.unsigned_abs());
+        let cleanup = &mut self.offsets.cleanup;
+        let next_check = cleanup.next_check.get_or_insert(next);
+        let mut scan = cleanup.scan.take().unwrap_or_else(|| {
+            let expire = *next_check <= now;
+            if expire {
+                *next_check = next;
+            }
+            Scan {
+                expire,
+                deleted: mem::take(&mut cleanup.deleted),
+                cursor: Cursor::default(),
+            }
+        });
+        let mut due = *next_check;
+        let has_work = scan.expire || !scan.deleted.is_empty();
+        if has_work && !self.scan(ctx, &mut scan) {
+            self.offsets.cleanup.scan = Some(scan);
+            due = now;
+        }
+        if !self.offsets.cleanup.deleted.is_empty() {
+            due = now;
+        }
+        self.timers.set(Timer::ExpireOffsets, due);
+    }
+
+    /// Starts deleting all offsets of these deleted topics.
+    pub(crate) fn forget_topics(&mut self, ctx: &mut CoordinatorContext, removed: &[Str]) {
+        let last = self.offsets.replayed;
+        let removed = removed.iter().map(|name| (name.detached(), last));
+        self.offsets.cleanup.deleted.extend(removed);
+        self.expire_offsets(ctx);
+    }
+
+    /// Scans one chunk. Returns true if the scan is complete.
+    fn scan(&mut self, ctx: &mut CoordinatorContext, scan: &mut Scan) -> bool {
+        let retention = Retention::of(ctx);
+        let mut budget = CHUNK_SIZE;
+        while budget > 0 {
+            let (name, after) = match mem::take(&mut scan.cursor) {
+                Cursor::Within(group, after) => (group, Some(after)),
+                Cursor::After(last) => match self.next_name(last.as_ref()) {
+                    Some(next) => (next.clone(), None),
+                    None => return true,
+                },
+            };
+            let group = self.groups.get(&name);
+            let commit = scan.expire.then_some(RetentionStart::Commit);
+            let start = RetentionStart::of(group).filter(|_| scan.expire);
+            let rule = Mutant::ExpireWhileRebalancing;
+            let start = ctx.mutants.instead(rule, start, || start.or(commit));
+            let rule = Mutant::ExpireFromLastCommit;
+            let start = ctx.mutants.instead(rule, start, || start.and(commit));
+            let found = self.scan_group((retention, start), scan, &name, after, &mut budget);
+            for (topic, partition) in found.to_delete {
+                self.put(ctx, key(&name, &topic, partition), None);
+            }
+            scan.cursor = match found.resume_after {
+                Some(after) => Cursor::Within(name, after),
+                None => {
+                    if scan.expire {
+                        self.delete_if_unused(ctx, &name);
+                    }
+                    Cursor::After(Some(name))
+                }
+            };
+        }
+        false
+    }
+
+    /// Deletes the group if it has no members and no offsets.
+    fn delete_if_unused(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
+        let is_empty = self.groups.get(name).is_some_and(Group::is_empty);
+        if is_empty && !self.offsets.has_group(name) {
+            self.delete_records(ctx, name);
+        }
+    }
+
+    /// Scans a group's offsets after `after` until the budget is spent. `start` is the start of their retention period, or `None` if they do
+    /// not expire.
+    fn scan_group(
+        &self,
+        (retention, start): (Retention, Option<RetentionStart>),
+        scan: &Scan,
+        name: &Str,
+        after: Option<(Str, i32)>,
+        budget: &mut usize,
+    ) -> Found {
+        let mut found = Found::default();
+        if after.is_none() {
+            found.to_delete = self.pending_in_deleted(scan, name);
+        }
+        let group = self.groups.get(name);
+        let rule = |topic: &Str| Rule {
+            deleted: scan.deleted.get(topic).copied(),
+            start: start.filter(|_| !group.is_some_and(|group| group.is_subscribed_to(topic))),
+        };
+        let mut seen = 0;
+        for (topic, index, committed, rule) in self
+            .group_offsets_after(name, after.as_ref(), rule)
+            .take(*budget)
+        {
+            let is_open = || self.offsets.has_open_transaction(name, topic, index);
+            if rule.is_deleted(committed) || rule.has_expired(committed, retention) && !is_open() {
+                found.to_delete.push((topic.clone(), index));
+            }
+            seen += 1;
+            if seen == *budget {
+                found.resume_after = Some((topic.clone(), index));
+            }
+        }
+        // The group itself costs one unit.
+        *budget = budget.saturating_sub(seen + 1);
+        found
+    }
+
+    /// A group's offsets after `after`, each with the rule for its topic. A topic whose offsets are all kept yields only one.
+    fn group_offsets_after<'a>(
+        &'a self,
+        name: &Str,
+        after: Option<&'a (Str, i32)>,
+        rule: impl Fn(&Str) -> Rule + 'a,
+    ) -> impl Iterator<Item = (&'a Str, i32, &'a Committed, Rule)> {
+        let topics = self.offsets.committed.group(name).into_iter();
+        let from = after.map_or(Bound::Unbounded, |(topic, _)| Bound::Included(topic));
+        let topics = topics.flat_map(move |all| all.range::<Str, _>((from, Bound::Unbounded)));
+        topics.flat_map(move |(topic, partitions)| {
+            let rule = rule(topic);
+            let start = match after {
+                Some((same, index)) if same == topic => Bound::Excluded(*index),
+                Some(_) | None => Bound::Unbounded,
+            };
+            let max = if rule.keeps_all() { 1 } else { usize::MAX };
+            let partitions = partitions.range((start, Bound::Unbounded)).take(max);
+            partitions.map(move |(index, committed)| (topic, *index, committed, rule))
+        })
+    }
+
+    /// The partitions of deleted topics that have only pending transactional offsets. These must not appear when the transaction commits.
+    fn pending_in_deleted(&self, scan: &Scan, name: &Str) -> Vec<(Str, i32)> {
+        let topics = self.offsets.pending.group(name).into_iter().flatten();
+        let topics = topics.filter_map(|(topic, partitions)| {
+            let last = *scan.deleted.get(topic)?;
+            let partitions = partitions.iter().filter(move |(index, pending)| {
+                pending.values().any(|offset| offset.sequence <= last)
+                    && !self.offsets.has_committed(name, topic, **index)
+            });
+            Some(partitions.map(|(index, _)| (topic.clone(), *index)))
+        });
+        topics.flatten().collect()
+    }
+
+    /// The first group after `after`, with members or offsets.
+    fn next_name(&self, after: Option<&Str>) -> Option<&Str> {
+        let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut groups = self.groups.range::<Str, _>((bound, Bound::Unbounded));
+        let next_group = groups.next().map(|(name, _)| name);
+        next_group
+            .into_iter()
+            .chain(self.offsets.next_group(after))
+            .min()
+    }
+}

@@ -1,0 +1,124 @@
+//! Offset expiry, and the offsets of deleted topics.
+
+use std::time::Duration;
+
+use trialog_metadata::Delta;
+use trialog_wire::{RemoveTopicRecord, Str};
+
+use super::{all, bench, commit, commit_of, commit_results};
+use crate::testing::Bench;
+
+const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
+
+/// A loaded coordinator that keeps offsets for a day, and checks every ten minutes.
+fn served() -> Bench {
+    let mut bench = bench(&[("offsets.retention.minutes", "1440")]);
+    bench.restart();
+    bench
+}
+
+fn remove_topic(bench: &mut Bench, name: &'static str) {
+    let record = RemoveTopicRecord {
+        topic_id: bench.image.topics.id(name).expect("created"),
+        ..Default::default()
+    };
+    let applied = bench.image.apply(record.into(), &mut Delta::default());
+    applied.expect("there");
+}
+
+#[test]
+fn offsets_of_a_group_without_members_expire_a_day_after_their_commit() {
+    let mut bench = served();
+    commit(&mut bench, "readers", &[("orders", 0, 5), ("orders", 1, 6)]);
+    bench.pass(20 * HOUR);
+    commit(&mut bench, "readers", &[("orders", 1, 7)]);
+    bench.pass(4 * HOUR - MINUTE);
+    assert_eq!(
+        all(&mut bench, "readers"),
+        ["orders-0 at 5", "orders-1 at 7"]
+    );
+    bench.pass(11 * MINUTE);
+    assert_eq!(all(&mut bench, "readers"), ["orders-1 at 7"]);
+    bench.restart();
+    bench.pass(24 * HOUR);
+    assert!(all(&mut bench, "readers").is_empty());
+    // Nothing is left of the group, and a tombstone says so.
+    assert!(bench.groups.groups.is_empty());
+    assert_eq!(bench.log.len(), 3 + 2 + 1);
+}
+
+#[test]
+fn clients_of_old_versions_choose_how_long_offsets_are_kept() {
+    let mut bench = served();
+    let mut request = commit_of("readers", &[("orders", 0, 5)]);
+    request.retention_time_ms = 48 * 3_600_000;
+    assert_eq!(commit_results(&mut bench, 4, request), ["orders-0 NONE"]);
+    let mut request = commit_of("readers", &[("orders", 1, 5)]);
+    request.retention_time_ms = 1000;
+    assert_eq!(commit_results(&mut bench, 2, request), ["orders-1 NONE"]);
+    bench.pass(11 * MINUTE);
+    assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
+    bench.restart();
+    bench.pass(47 * HOUR);
+    assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
+    bench.pass(HOUR);
+    assert!(all(&mut bench, "readers").is_empty());
+}
+
+#[test]
+fn offsets_do_not_expire_right_after_a_long_downtime() {
+    let mut bench = served();
+    commit(&mut bench, "readers", &[("orders", 0, 5)]);
+    bench.now.wall.0 += 72 * 3_600_000;
+    bench.restart();
+    assert_eq!(bench.next_expiry_in(), Some(10 * MINUTE));
+    assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
+    bench.pass(10 * MINUTE);
+    assert!(all(&mut bench, "readers").is_empty());
+}
+
+#[test]
+fn a_step_deletes_at_most_a_thousand_offsets() {
+    let mut bench = Bench::new(&[("offsets.retention.minutes", "1")], &[("orders", 3500)]);
+    bench.restart();
+    let offsets: Vec<_> = (0..3500)
+        .map(|partition| ("orders", partition, 5))
+        .collect();
+    commit(&mut bench, "readers", &offsets);
+    bench.move_to_next_timer();
+    let mut chunks = Vec::new();
+    while bench.next_expiry_in() == Some(Duration::ZERO) {
+        let before = bench.log.len();
+        bench.step(|groups, ctx| {
+            groups.on_timer(ctx);
+        });
+        chunks.push(bench.log.len() - before);
+    }
+    // The last record is the group's tombstone.
+    assert_eq!(chunks, [1000, 1000, 1000, 501]);
+    assert_eq!(bench.next_expiry_in(), Some(10 * MINUTE));
+}
+
+#[test]
+fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_successor() {
+    let mut bench = served();
+    for group in ["readers", "writers"] {
+        commit(
+            &mut bench,
+            group,
+            &[("bills", 0, 1), ("orders", 0, 5), ("orders", 1, 6)],
+        );
+    }
+    remove_topic(&mut bench, "orders");
+    bench.step(|groups, ctx| groups.on_topics(ctx, &[], &[Str::from_static("orders")]));
+    bench.create_topic("orders", 1);
+    commit(&mut bench, "writers", &[("orders", 0, 2)]);
+    bench.pass(MINUTE);
+    bench.restart();
+    assert_eq!(all(&mut bench, "readers"), ["bills-0 at 1"]);
+    assert_eq!(
+        all(&mut bench, "writers"),
+        ["bills-0 at 1", "orders-0 at 2"]
+    );
+}

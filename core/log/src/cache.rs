@@ -1,0 +1,180 @@
+//! The memory that all logs share: the budget for recent batches, and the cache of blocks and indexes that were read from disk.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_wire::Parts;
+use trialog_wire::ids::{LogId, Offset};
+
+use crate::format::index::SegmentIndex;
+use crate::types::{Read, Records};
+
+/// Accounts for the recent batches that the logs keep in memory.
+#[derive(Clone, Debug, Default)]
+pub struct TailBudget {
+    /// Total size of the batches.
+    pub bytes: u64,
+    /// Batches appended since startup. The count at its append is a batch's sequence number.
+    pub appended: u64,
+    /// Logs whose oldest cached batch is durable, by that batch's sequence number.
+    pub evictable: BTreeSet<(u64, LogId)>,
+}
+
+/// Verified blocks and the indexes of rolled segments, within one byte budget. Each queue has its oldest entry first.
+#[derive(Clone, Debug, Default)]
+pub struct BlockCache {
+    blocks: VecDeque<Block>,
+    indexes: VecDeque<(LogId, Offset, SegmentIndex)>,
+    bytes: u64,
+    /// Segments whose files were opened for reading.
+    pub open_files: VecDeque<(LogId, Offset)>,
+}
+
+/// Consecutive batches of a segment whose CRCs were verified.
+#[derive(Clone, Debug)]
+pub struct Block {
+    pub log: LogId,
+    pub segment: Offset,
+    pub data: Bytes,
+    pub batches: Vec<BlockBatch>,
+    /// The log has no record between this offset and the first batch. Compaction leaves such gaps.
+    pub from: Offset,
+    /// The file position after the last batch.
+    pub next_position: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct BlockBatch {
+    /// Position in the block.
+    pub at: u32,
+    pub len: u32,
+    pub base: Offset,
+    pub last: Offset,
+    /// Compaction has removed all its records.
+    pub is_empty: bool,
+}
+
+/// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.
+pub const READ_AHEAD_FACTOR: usize = 8;
+
+/// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
+pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
+    match part.len() < block.len() / factor_max {
+        true => Bytes::copy_from_slice(&block[part]),
+        false => block.slice(part),
+    }
+}
+
+impl BlockCache {
+    pub fn read(&self, log: LogId, read: Read) -> Option<Records> {
+        let block = self.block_of(log, read.from)?;
+        let skipped = block
+            .batches
+            .partition_point(|batch| batch.last < read.from);
+        let first = block.batches.get(skipped)?;
+        let (mut records, mut len) = (Records::empty(read.from), 0);
+        for batch in &block.batches[skipped..] {
+            if !read.admits(len, batch.last, batch.len as usize) {
+                break;
+            }
+            len += batch.len as usize;
+            records.next = batch.last.next();
+        }
+        if len > 0 {
+            let begin = first.at as usize;
+            records.first = first.base;
+            records.parts =
+                Parts::from(part_of(&block.data, begin..begin + len, READ_AHEAD_FACTOR));
+        }
+        Some(records)
+    }
+
+    /// Moves the start of a read past the cached batches that it [skips](Read::skips_empty).
+    pub fn skip_empty(&self, log: LogId, mut read: Read) -> Read {
+        while read.skips_empty
+            && let Some(block) = self.block_of(log, read.from)
+        {
+            let first = block
+                .batches
+                .partition_point(|batch| batch.last < read.from);
+            for batch in &block.batches[first..] {
+                if !batch.is_empty || batch.last.next() >= read.below {
+                    return read;
+                }
+                read.from = batch.last.next();
+            }
+        }
+        read
+    }
+
+    /// The newest block that covers `offset`.
+    pub fn block_of(&self, log: LogId, offset: Offset) -> Option<&Block> {
+        self.blocks.iter().rev().find(|block| {
+            block.log == log
+                && block.from <= offset
+                && block
+                    .batches
+                    .last()
+                    .is_some_and(|batch| batch.last >= offset)
+        })
+    }
+
+    /// The file position after a block that ends just before `from`.
+    pub fn position_after(&self, log: LogId, segment: Offset, from: Offset) -> Option<u64> {
+        let block = self.blocks.iter().rev().find(|block| {
+            (block.log, block.segment) == (log, segment)
+                && block
+                    .batches
+                    .last()
+                    .is_some_and(|batch| batch.last.next() == from)
+        })?;
+        Some(block.next_position)
+    }
+
+    pub fn index(&self, log: LogId, segment: Offset) -> Option<&SegmentIndex> {
+        let mut newest_first = self.indexes.iter().rev();
+        newest_first.find_map(|(id, base, index)| ((*id, *base) == (log, segment)).then_some(index))
+    }
+
+    pub fn insert_index(&mut self, log: LogId, segment: Offset, index: SegmentIndex, budget: u64) {
+        self.bytes += index.memory();
+        self.indexes.push_back((log, segment, index));
+        self.evict(budget);
+    }
+
+    pub fn insert_block(&mut self, block: Block, budget: u64) {
+        self.bytes += block.data.len() as u64;
+        self.blocks.push_back(block);
+        self.evict(budget);
+    }
+
+    /// Keeps the newest block and the newest index, which a read is about to use.
+    fn evict(&mut self, budget: u64) {
+        while self.bytes > budget {
+            if self.blocks.len() > 1
+                && let Some(block) = self.blocks.pop_front()
+            {
+                self.bytes -= block.data.len() as u64;
+            } else if self.indexes.len() > 1
+                && let Some((.., index)) = self.indexes.pop_front()
+            {
+                self.bytes -= index.memory();
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Drops everything cached for the segments of `log` whose base offsets are in `bases`.
+    pub fn invalidate(&mut self, log: LogId, bases: impl std::ops::RangeBounds<Offset>) {
+        let stays = |id: LogId, base: Offset| id != log || !bases.contains(&base);
+        self.blocks.retain(|block| stays(block.log, block.segment));
+        self.indexes.retain(|(id, base, _)| stays(*id, *base));
+        self.open_files.retain(|(id, base)| stays(*id, *base));
+        let blocks = self.blocks.iter().map(|block| block.data.len() as u64);
+        self.bytes = blocks
+            .chain(self.indexes.iter().map(|(.., index)| index.memory()))
+            .sum();
+    }
+}

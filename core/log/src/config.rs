@@ -1,0 +1,319 @@
+//! The parsed and resolved properties that the log uses.
+
+use trialog_base::work::TimestampType;
+use trialog_wire::batch::Compression;
+use trialog_wire::ids::NodeId;
+
+/// The size limit of a batch in bytes, whatever `max.message.bytes` says. Reads from disk hold a whole batch in memory.
+pub(super) const BATCH_MAX: u32 = 128 << 20;
+
+/// The properties of one partition's log, from the topic level down to the defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogConfig {
+    /// `segment.bytes`.
+    pub segment_bytes: u32,
+    /// `segment.ms`.
+    pub segment_ms: i64,
+    /// `segment.jitter.ms`.
+    pub segment_jitter_ms: i64,
+    /// `segment.index.bytes`.
+    pub segment_index_bytes: u32,
+    /// `index.interval.bytes`.
+    pub index_interval_bytes: u32,
+    /// `retention.ms`; -1 is without limit.
+    pub retention_ms: i64,
+    /// `retention.bytes`; -1 is without limit.
+    pub retention_bytes: i64,
+    /// `file.delete.delay.ms`.
+    pub file_delete_delay_ms: i64,
+    /// `cleanup.policy` contains `compact`.
+    pub compact: bool,
+    /// `cleanup.policy` contains `delete`.
+    pub delete: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`.
+    pub max_compaction_lag_ms: i64,
+    /// `min.cleanable.dirty.ratio`, in millionths.
+    pub min_cleanable_ratio_ppm: u32,
+    /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, one follows after so many records.
+    pub flush_messages: Option<i64>,
+    /// `flush.ms` if it was set: appends do not wait for a sync, one follows after so long.
+    pub flush_ms: Option<i64>,
+    /// `max.message.bytes`.
+    pub max_message_bytes: i32,
+    /// `message.timestamp.type`.
+    pub timestamp_type: TimestampType,
+    /// `message.timestamp.before.max.ms`.
+    pub timestamp_before_max_ms: i64,
+    /// `message.timestamp.after.max.ms`.
+    pub timestamp_after_max_ms: i64,
+    /// `compression.type`; `None` is `producer`.
+    pub compression: Option<Compression>,
+    /// The level of `compression`'s codec.
+    pub compression_level: i32,
+}
+
+impl Default for LogConfig {
+    /// Kafka's defaults.
+    fn default() -> LogConfig {
+        LogConfig {
+            segment_bytes: 1 << 30,
+            segment_ms: 7 * 24 * 3_600_000,
+            segment_jitter_ms: 0,
+            segment_index_bytes: 10 << 20,
+            index_interval_bytes: 4096,
+            retention_ms: 7 * 24 * 3_600_000,
+            retention_bytes: -1,
+            file_delete_delay_ms: 60_000,
+            compact: false,
+            delete: true,
+            delete_retention_ms: 24 * 3_600_000,
+            min_compaction_lag_ms: 0,
+            max_compaction_lag_ms: i64::MAX,
+            min_cleanable_ratio_ppm: 500_000,
+            flush_messages: None,
+            flush_ms: None,
+            max_message_bytes: 1_048_588,
+            timestamp_type: TimestampType::CreateTime,
+            timestamp_before_max_ms: i64::MAX,
+            timestamp_after_max_ms: 3_600_000,
+            compression: None,
+            compression_level: 0,
+        }
+    }
+}
+
+impl LogConfig {
+    /// Whether flushing is relaxed, so that an append is acknowledged once it is written.
+    #[must_use]
+    pub fn has_relaxed_flush(&self) -> bool {
+        self.flush_messages.is_some() || self.flush_ms.is_some()
+    }
+}
+
+/// Sizes that no property sets. The simulator draws small ones, so that what takes gigabytes elsewhere happens in seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sizes {
+    /// [`StoreConfig::hot_bytes`].
+    pub hot_bytes: u64,
+    /// [`StoreConfig::cold_bytes`].
+    pub cold_bytes: u64,
+    /// [`StoreConfig::cold_files`].
+    pub cold_files: usize,
+    /// [`StoreConfig::frontier_bytes`].
+    pub frontier_bytes: u64,
+    /// [`StoreConfig::recovery_snapshot_bytes`].
+    pub recovery_snapshot_bytes: u64,
+    /// [`StoreConfig::fenced_logs`].
+    pub fenced_logs: usize,
+    /// Records per batch of the metadata log. A larger topic creation continues in further batches of one transaction.
+    pub metadata_records: usize,
+    /// Partitions of a produce request that one step appends to.
+    pub appends: usize,
+    /// The epochs that a new transactional id can use before it needs another producer id.
+    pub producer_epochs: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Sizes {
+        let deployed = StoreConfig::default();
+        Sizes {
+            hot_bytes: deployed.hot_bytes,
+            cold_bytes: deployed.cold_bytes,
+            cold_files: deployed.cold_files,
+            frontier_bytes: deployed.frontier_bytes,
+            recovery_snapshot_bytes: deployed.recovery_snapshot_bytes,
+            fenced_logs: deployed.fenced_logs,
+            metadata_records: trialog_base::metadata_log::DEFAULT_BATCH_RECORDS,
+            appends: 500,
+            producer_epochs: i16::MAX as usize,
+        }
+    }
+}
+
+/// The `log.cleaner.*` properties of the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanerConfig {
+    /// The number of concurrent passes; 0 disables compaction.
+    pub threads: usize,
+    /// `log.cleaner.backoff.ms`.
+    pub backoff_ms: u64,
+    /// One pass's share of `log.cleaner.dedupe.buffer.size`.
+    pub map_bytes: u64,
+    /// `log.cleaner.io.buffer.load.factor`, in millionths.
+    pub load_factor_ppm: u32,
+    /// The size of a read: half of one pass's share of `log.cleaner.io.buffer.size`, as in Kafka. A pass holds up to four such blocks.
+    pub block_bytes: u32,
+    /// `log.cleaner.io.max.bytes.per.second`, if it sets a limit.
+    pub bytes_per_second: Option<u64>,
+}
+
+impl From<&trialog_base::config::Config> for CleanerConfig {
+    fn from(config: &trialog_base::config::Config) -> CleanerConfig {
+        let unsigned = |name| u64::try_from(config.int(name)).unwrap_or(0);
+        let threads =
+            unsigned("log.cleaner.threads") * u64::from(config.flag("log.cleaner.enable"));
+        let load_factor = config.value("log.cleaner.io.buffer.load.factor");
+        let rate = config.value("log.cleaner.io.max.bytes.per.second");
+        CleanerConfig {
+            threads: threads as usize,
+            backoff_ms: unsigned("log.cleaner.backoff.ms").clamp(10, u32::MAX.into()),
+            map_bytes: unsigned("log.cleaner.dedupe.buffer.size") / threads.max(1),
+            load_factor_ppm: load_factor.scaled(1_000_000).min(1_000_000) as u32,
+            block_bytes: (unsigned("log.cleaner.io.buffer.size") / threads.max(1) / 2)
+                .clamp(128, BATCH_MAX.into()) as u32,
+            bytes_per_second: Some(rate.scaled(1)).filter(|rate| *rate < u64::MAX),
+        }
+    }
+}
+
+impl Default for CleanerConfig {
+    /// Kafka's defaults.
+    fn default() -> CleanerConfig {
+        CleanerConfig {
+            threads: 1,
+            backoff_ms: 15_000,
+            map_bytes: 128 << 20,
+            load_factor_ppm: 900_000,
+            block_bytes: 256 << 10,
+            bytes_per_second: None,
+        }
+    }
+}
+
+/// The properties of the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreConfig {
+    /// `node.id`, which `meta.properties` must name.
+    pub node_id: NodeId,
+    /// The cluster that the directories must belong to, if the caller knows; else the first directory decides.
+    pub cluster_id: Option<String>,
+    /// Which directory holds `__cluster_metadata-0`.
+    pub metadata_dir: usize,
+    /// That directory is not one of `log.dirs`, and so holds no partitions.
+    pub is_metadata_dir_separate: bool,
+    /// The configuration of `__cluster_metadata-0`.
+    pub metadata_config: LogConfig,
+    /// The configuration of a log until [`LogStore::configure`](super::LogStore::configure) sets that of its topic.
+    pub default_config: LogConfig,
+    /// Bytes of recent batches kept in memory, over all logs.
+    pub hot_bytes: u64,
+    /// Bytes of blocks and indexes read back from disk that are kept in memory.
+    pub cold_bytes: u64,
+    /// Segment files kept open for cold reads.
+    pub cold_files: usize,
+    /// Logs that are opened or closed at a time.
+    pub concurrency: usize,
+    /// A frontier file is rotated when it has so many bytes.
+    pub frontier_bytes: u64,
+    /// The least growth of an active segment between two recovery snapshots.
+    pub recovery_snapshot_bytes: u64,
+    /// Logs of a failed directory that one step takes out of service, at least 1.
+    pub fenced_logs: usize,
+    /// The size limit, in bytes, of a file that is read or written whole.
+    pub file_max: u64,
+    /// Bytes that each log directory reserves for when its disk is full; 0 disables the reserve.
+    pub reserve_bytes: u64,
+    /// `producer.id.expiration.ms`.
+    pub producer_id_expiration_ms: i64,
+    /// `log.flush.offset.checkpoint.interval.ms`, and of the start offsets and high watermarks.
+    pub checkpoint_interval_ms: u64,
+    /// `log.retention.check.interval.ms`.
+    pub retention_check_interval_ms: u64,
+    /// The time between two checks for a stalled directory, while changes are in flight.
+    pub stall_check_interval_ms: u64,
+    /// The properties of log compaction.
+    pub cleaner: CleanerConfig,
+}
+
+impl Default for StoreConfig {
+    fn default() -> StoreConfig {
+        StoreConfig {
+            node_id: NodeId(1),
+            cluster_id: None,
+            metadata_dir: 0,
+            is_metadata_dir_separate: false,
+            metadata_config: LogConfig::default(),
+            default_config: LogConfig::default(),
+            hot_bytes: trialog_base::config::cache::DEFAULT_BYTES / 2,
+            cold_bytes: trialog_base::config::cache::DEFAULT_BYTES / 2,
+            cold_files: 256,
+            concurrency: 32,
+            frontier_bytes: 4 << 20,
+            recovery_snapshot_bytes: 1 << 20,
+            fenced_logs: 250,
+            file_max: 1 << 30,
+            reserve_bytes: 16 << 20,
+            producer_id_expiration_ms: 24 * 3_600_000,
+            checkpoint_interval_ms: 60_000,
+            retention_check_interval_ms: 300_000,
+            stall_check_interval_ms: 1_000,
+            cleaner: CleanerConfig::default(),
+        }
+    }
+}
+
+impl From<&trialog_base::config::LogConfig> for LogConfig {
+    /// `flush.messages=1` is the same as the default: every append waits for its sync.
+    fn from(topic: &trialog_base::config::LogConfig) -> LogConfig {
+        use trialog_base::config::{CompressionType, TimestampType as Stamp};
+        let (compression, compression_level) = match topic.compression_type {
+            CompressionType::Producer => (None, 0),
+            CompressionType::Uncompressed => (Some(Compression::None), 0),
+            CompressionType::Gzip => (Some(Compression::Gzip), topic.compression_gzip_level),
+            CompressionType::Snappy => (Some(Compression::Snappy), 0),
+            CompressionType::Lz4 => (Some(Compression::Lz4), topic.compression_lz4_level),
+            CompressionType::Zstd => (Some(Compression::Zstd), topic.compression_zstd_level),
+        };
+        let looser = |value: i64| (value != i64::MAX).then_some(value);
+        LogConfig {
+            segment_bytes: topic.segment_bytes,
+            segment_ms: topic.max_segment_ms(),
+            segment_jitter_ms: topic.segment_jitter_ms,
+            segment_index_bytes: topic.segment_index_bytes,
+            index_interval_bytes: topic.index_interval_bytes,
+            retention_ms: topic.retention_ms,
+            retention_bytes: topic.retention_bytes,
+            file_delete_delay_ms: topic.file_delete_delay_ms,
+            compact: topic.compact,
+            delete: topic.delete,
+            delete_retention_ms: topic.delete_retention_ms,
+            min_compaction_lag_ms: topic.min_compaction_lag_ms,
+            max_compaction_lag_ms: topic.max_compaction_lag_ms,
+            min_cleanable_ratio_ppm: topic.min_cleanable_ratio_ppm,
+            flush_messages: looser(topic.flush_messages).filter(|messages| *messages > 1),
+            flush_ms: looser(topic.flush_ms),
+            max_message_bytes: i32::try_from(topic.max_message_bytes).unwrap_or(i32::MAX),
+            timestamp_type: match topic.message_timestamp_type {
+                Stamp::CreateTime => TimestampType::CreateTime,
+                Stamp::LogAppendTime => TimestampType::LogAppendTime,
+            },
+            timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
+            timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
+            compression,
+            compression_level,
+        }
+    }
+}
+
+impl LogConfig {
+    /// The validation rules for a client's batch at time `now`.
+    #[must_use]
+    pub fn rules(&self, now: trialog_base::time::WallMs) -> trialog_base::work::ValidateRules {
+        trialog_base::work::ValidateRules {
+            compacted: self.compact,
+            timestamp_type: self.timestamp_type,
+            timestamp_before_max_ms: self.timestamp_before_max_ms,
+            timestamp_after_max_ms: self.timestamp_after_max_ms,
+            compression: self.compression,
+            compression_level: self.compression_level,
+            max_message_bytes: self.max_message_bytes.min(BATCH_MAX.cast_signed()),
+            record_errors_max: trialog_base::work::RECORD_ERRORS_MAX,
+            detach: false,
+            now,
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Writes the offset checkpoint files of a log directory, and removes the frontier files that the recovery points supersede.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::{LogId, Offset};
+
+use super::frontier_files::file_name;
+use crate::disk::{DirectoryPlan, Folder, Io, Task, files};
+use crate::format::checkpoint::{CheckpointKind, Key, OffsetsWriter};
+use crate::instrumentation::Mutant;
+use crate::partition::{Checkpointed, Log, Logs};
+
+/// A version of each checkpoint file.
+pub type Versions = [u64; CheckpointKind::ALL.len()];
+
+#[derive(Clone, Debug)]
+pub struct Checkpoints {
+    root: Folder,
+    files: [Checkpoint; CheckpointKind::ALL.len()],
+    /// The entries of logs that are moving in or out, and have a copy here although they belong to the other directory.
+    pinned: BTreeMap<Key, Checkpointed>,
+    /// Frontier files that the next checkpoint of recovery points supersedes.
+    retired: Vec<u64>,
+    /// Frontier files that the checkpoint in progress supersedes.
+    retiring: Vec<u64>,
+}
+
+/// One checkpoint file. Its versions count from 0, the one found at startup.
+#[derive(Clone, Debug, Default)]
+struct Checkpoint {
+    /// Entries of logs that are not open yet, or are deleted. Each has the last version that may contain it.
+    orphans: BTreeMap<Key, (Offset, u64)>,
+    is_requested: bool,
+    activity: Activity,
+    started_version: u64,
+    durable_version: u64,
+    /// Logs that wait for the version in progress.
+    current_waiters: BTreeSet<LogId>,
+    /// Logs that wait for the next version.
+    next_waiters: BTreeSet<LogId>,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Activity {
+    #[default]
+    Idle,
+    Building(Draft),
+    Writing,
+}
+
+/// A file that is built in chunks: first the orphans, then the logs.
+#[derive(Clone, Debug, Default)]
+struct Draft {
+    file: OffsetsWriter,
+    last_orphan: Option<Key>,
+    /// `None` until all orphans are done.
+    next_log: Option<LogId>,
+    /// Some log is synced beyond its recovery point, and only the frontier proves it.
+    needs_frontier: bool,
+}
+
+impl Checkpoints {
+    pub(super) fn new(root: Folder) -> Checkpoints {
+        Checkpoints {
+            root,
+            files: Default::default(),
+            pinned: BTreeMap::new(),
+            retired: Vec::new(),
+            retiring: Vec::new(),
+        }
+    }
+
+    /// Adds entries of the file that was found at startup.
+    pub(super) fn load(&mut self, kind: CheckpointKind, entries: Vec<(Key, Offset)>) {
+        self.files[kind as usize]
+            .orphans
+            .extend(entries.into_iter().map(|(key, offset)| (key, (offset, 0))));
+    }
+
+    /// Drops a chunk of the loaded entries of a corrupt file. Returns whether there may be more.
+    pub(super) fn unload(&mut self, kind: CheckpointKind) -> bool {
+        (0..Logs::CHUNK).all(|_| self.files[kind as usize].orphans.pop_first().is_some())
+    }
+
+    /// Hands the loaded entries to a log that is being opened.
+    pub(super) fn adopt(&mut self, key: &Key) -> Checkpointed {
+        let mut entries = Checkpointed::default();
+        for kind in CheckpointKind::ALL {
+            entries.set(
+                kind,
+                self.files[kind as usize]
+                    .orphans
+                    .remove(key)
+                    .map(|(offset, _)| offset),
+            );
+        }
+        entries
+    }
+
+    /// Remembers that the files may still have entries of a deleted log.
+    pub fn orphan(&mut self, log: &Log) {
+        for (kind, checkpoint) in CheckpointKind::ALL.into_iter().zip(&mut self.files) {
+            let (identity, offset) = (log.identity(), log.checkpointed_at_most(kind));
+            if offset > Offset(0) {
+                checkpoint.orphans.insert(
+                    (identity.topic.clone(), identity.partition),
+                    (offset, checkpoint.started_version),
+                );
+            }
+        }
+    }
+
+    /// Adds entries to every file that is built from now on. Returns the first versions that have them.
+    pub fn pin(&mut self, key: Key, entries: Checkpointed) -> Versions {
+        self.pinned.insert(key, entries);
+        self.files.each_ref().map(|file| file.started_version + 1)
+    }
+
+    /// Leaves the entries out of later files, like those of a deleted log.
+    pub fn unpin(&mut self, key: &Key) {
+        let entries = self.pinned.remove(key).unwrap_or_default();
+        for (kind, checkpoint) in CheckpointKind::ALL.into_iter().zip(&mut self.files) {
+            // An earlier version may have an entry that these lack.
+            let orphan = (
+                entries.or_zero(kind).max(Offset(1)),
+                checkpoint.started_version,
+            );
+            checkpoint.orphans.insert(key.clone(), orphan);
+        }
+    }
+
+    pub fn are_durable(&self, versions: Versions) -> bool {
+        let mut files = self.files.iter().zip(versions);
+        files.all(|(file, version)| file.durable_version >= version)
+    }
+
+    pub fn is_building(&self) -> bool {
+        let mut files = self.files.iter();
+        files.any(|file| matches!(file.activity, Activity::Building(_)))
+    }
+
+    pub fn orphans(&self, kind: CheckpointKind) -> impl Iterator<Item = (&Key, Offset)> {
+        self.files[kind as usize]
+            .orphans
+            .iter()
+            .map(|(key, (offset, _))| (key, *offset))
+    }
+
+    /// Whether the file on disk may have an entry of an earlier log with this name.
+    pub fn has_stale_entry(&self, kind: CheckpointKind, key: &Key) -> bool {
+        let checkpoint = &self.files[kind as usize];
+        checkpoint
+            .orphans
+            .get(key)
+            .is_some_and(|(offset, version)| {
+                *offset > Offset(0) && *version >= checkpoint.durable_version
+            })
+    }
+
+    pub fn is_awaited_by(&self, id: LogId) -> bool {
+        self.files
+            .iter()
+            .any(|file| file.current_waiters.contains(&id) || file.next_waiters.contains(&id))
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.files
+            .iter()
+            .any(|file| !matches!(file.activity, Activity::Idle))
+    }
+
+    pub(super) fn are_up_to_date(&self) -> bool {
+        self.files
+            .iter()
+            .all(|file| !file.is_requested && file.next_waiters.is_empty())
+    }
+
+    pub(super) fn retire_frontiers(&mut self, numbers: impl IntoIterator<Item = u64>) {
+        self.retired.extend(numbers);
+    }
+
+    pub(super) fn take_retired_frontiers(&mut self) -> Vec<u64> {
+        self.retired
+            .drain(..)
+            .chain(self.retiring.drain(..))
+            .collect()
+    }
+
+    pub(super) fn request(&mut self, kind: CheckpointKind, waiter: Option<LogId>) {
+        let checkpoint = &mut self.files[kind as usize];
+        checkpoint.next_waiters.extend(waiter);
+        checkpoint.is_requested = true;
+    }
+
+    /// Builds the next chunk of a requested file, and writes the file when it is complete.
+    pub(super) fn build(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        kind: CheckpointKind,
+        keep_orphans: bool,
+    ) {
+        let (dir, checkpoint) = (self.root.dir, &mut self.files[kind as usize]);
+        let has_recovery_points = kind == CheckpointKind::RecoveryPoints;
+        if has_recovery_points
+            && !self.retired.is_empty()
+            && cx.mutants.has(Mutant::RetireFrontierTooSoon)
+        {
+            self.retiring.append(&mut self.retired);
+        }
+        let mut draft = match &mut checkpoint.activity {
+            Activity::Building(draft) => std::mem::take(draft),
+            Activity::Idle if checkpoint.is_requested => {
+                checkpoint.is_requested = false;
+                checkpoint.current_waiters = std::mem::take(&mut checkpoint.next_waiters);
+                checkpoint.started_version += 1;
+                // Frontier files retired after this point may cover newer syncs than this checkpoint. They wait for the next one.
+                if has_recovery_points {
+                    self.retiring.append(&mut self.retired);
+                }
+                let mut draft = Draft::default();
+                for ((topic, partition), entries) in &self.pinned {
+                    if let Some(offset) = entries.get(kind) {
+                        draft.file.add(topic, *partition, offset);
+                    }
+                }
+                draft
+            }
+            Activity::Idle | Activity::Writing => return,
+        };
+        if draft.next_log.is_none() {
+            draft.add_orphans(checkpoint, keep_orphans);
+        }
+        if !draft.add_logs(logs, dir, kind, cx.mutants) {
+            checkpoint.activity = Activity::Building(draft);
+            return io.schedule.resume(Task::BuildCheckpoints(dir));
+        }
+        checkpoint.activity = Activity::Writing;
+        // A wrong recovery point loses no record, so that file needs no checksum: the log is scanned, or goes offline.
+        if !has_recovery_points {
+            draft.file.add_checksum();
+        } else if draft.needs_frontier {
+            self.retired.append(&mut self.retiring);
+        }
+        let mut stages = files::replace(cx, io, self.root, kind.file(), draft.file.finish());
+        files::omit_sync_for(Mutant::RenameCheckpointBeforeSync, cx, &mut stages);
+        io.run_for_directory(cx, dir, stages, DirectoryPlan::Checkpointed(kind));
+    }
+
+    /// Returns the logs that waited for the file.
+    pub fn on_written(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        kind: CheckpointKind,
+    ) -> BTreeSet<LogId> {
+        if kind == CheckpointKind::RecoveryPoints {
+            for number in self.retiring.drain(..) {
+                io.ops.detach(cx, self.root.unlink(file_name(number)).op);
+            }
+        }
+        let checkpoint = &mut self.files[kind as usize];
+        checkpoint.activity = Activity::Idle;
+        checkpoint.durable_version = checkpoint.started_version;
+        std::mem::take(&mut checkpoint.current_waiters)
+    }
+
+    /// The disk was full. The file is retried with the directory's next checkpoint.
+    pub fn on_not_written(&mut self, kind: CheckpointKind) {
+        let checkpoint = &mut self.files[kind as usize];
+        checkpoint.activity = Activity::Idle;
+        checkpoint.is_requested = true;
+        checkpoint
+            .next_waiters
+            .append(&mut checkpoint.current_waiters);
+    }
+}
+
+impl Draft {
+    /// Visits a chunk of the orphans: copies them into the file, or forgets those that are no longer on disk.
+    fn add_orphans(&mut self, checkpoint: &mut Checkpoint, keep: bool) {
+        let from = self
+            .last_orphan
+            .take()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let (mut visited, mut obsolete) = (0, Vec::new());
+        for (key, (offset, version)) in checkpoint
+            .orphans
+            .range_mut((from, Bound::Unbounded))
+            .take(Logs::CHUNK)
+        {
+            if keep {
+                *version = checkpoint.started_version;
+                self.file.add(&key.0, key.1, *offset);
+            } else if *version < checkpoint.durable_version {
+                obsolete.push(key.clone());
+            }
+            visited += 1;
+            self.last_orphan = (visited == Logs::CHUNK).then(|| key.clone());
+        }
+        for key in obsolete {
+            checkpoint.orphans.remove(&key);
+        }
+        self.next_log = self.last_orphan.is_none().then_some(LogId(0));
+    }
+
+    /// Adds a chunk of the logs. Returns whether the file is complete.
+    fn add_logs(
+        &mut self,
+        logs: &mut Logs,
+        dir: usize,
+        kind: CheckpointKind,
+        mutants: &mut Mutants,
+    ) -> bool {
+        let Some(from) = self.next_log else {
+            return false;
+        };
+        let chunk: Vec<LogId> = logs
+            .in_directory(dir)
+            .range(from..)
+            .take(Logs::CHUNK)
+            .copied()
+            .collect();
+        for &id in &chunk {
+            self.next_log = Some(LogId(id.0 + 1));
+            let Some(log) = logs.get_mut(id) else {
+                continue;
+            };
+            let (entry, needs_frontier) = log.checkpoint(kind, mutants);
+            self.needs_frontier |= needs_frontier;
+            if let Some(offset) = entry {
+                self.file
+                    .add(&log.identity().topic, log.identity().partition, offset);
+            }
+        }
+        chunk.len() < Logs::CHUNK
+    }
+}

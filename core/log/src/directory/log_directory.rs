@@ -1,0 +1,518 @@
+//! One of `log.dirs`: sequences its components through startup, sync rounds, failure and clean shutdown.
+
+use bytes::Bytes;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
+use trialog_wire::ids::{LogId, Offset, Uuid};
+
+use super::checkpoints::Checkpoints;
+use super::frontier_files::FrontierFiles;
+use super::incarnations::{Incarnations, Missing};
+use super::index_intervals::IndexIntervals;
+use super::reserve::Reserve;
+use super::rounds::Rounds;
+use super::startup::Startup;
+use crate::disk::{
+    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, StartFile, Task, Waiter, files,
+};
+use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
+use crate::format::frontier;
+use crate::format::names::{name, parse_log_name};
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::{Evidence, Identity, Log, Logs};
+use crate::types::{LogEvent, NewLog};
+
+#[derive(Clone, Debug)]
+pub struct Directory {
+    root: Folder,
+    /// `directory.id` in `meta.properties`.
+    pub id: Option<Uuid>,
+    /// The broker epoch in the clean shutdown marker that startup found.
+    pub clean_epoch: Option<i64>,
+    pub startup: Option<Box<Startup>>,
+    pub rounds: Rounds,
+    pub frontier: FrontierFiles,
+    pub checkpoints: Checkpoints,
+    pub reserve: Reserve,
+    pub incarnations: Incarnations,
+    pub index_intervals: IndexIntervals,
+    /// A log went offline at startup. The inherited frontier files stay, as the evidence against it.
+    keeps_evidence: bool,
+    /// A file that a clean shutdown needs did not fit on the disk.
+    needs_recovery: bool,
+}
+
+impl Directory {
+    pub fn new(root: Folder, boot: &Boot) -> Directory {
+        Directory {
+            root,
+            id: None,
+            clean_epoch: None,
+            startup: Some(Box::default()),
+            rounds: Rounds::default(),
+            frontier: FrontierFiles::new(root, boot.boot_id),
+            checkpoints: Checkpoints::new(root),
+            reserve: Reserve::new(root),
+            incarnations: Incarnations::new(root, boot.boot_id, &boot.log_dirs[root.dir]),
+            index_intervals: IndexIntervals::default(),
+            keeps_evidence: false,
+            needs_recovery: false,
+        }
+    }
+
+    pub fn has_failed(&self, io: &Io) -> bool {
+        io.has_failed(self.root.dir)
+    }
+
+    /// Whether the directory has a frontier file, so that its logs may be opened and synced.
+    pub fn is_ready(&self) -> bool {
+        self.frontier.current.is_some()
+    }
+
+    /// Lists a page of the directory. Startup begins with this.
+    pub fn list(&self, cx: &mut Cx<'_>, io: &mut Io, after: Option<Name>) {
+        io.ops.issue(
+            cx,
+            Waiter::Directory(self.root.dir, DirectoryOp::List),
+            self.root.list(after),
+        );
+    }
+
+    pub fn on_listed(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: DiskResult) {
+        let (dir, Some(startup)) = (self.root.dir, &mut self.startup) else {
+            return;
+        };
+        let Ok(DiskDone::Listed { entries, more }) = result else {
+            return io.fail_directory(
+                dir,
+                format!("listing it: {}", result.err().unwrap_or(DiskError::Failed)),
+            );
+        };
+        let after = entries
+            .last()
+            .filter(|_| more)
+            .map(|entry| entry.name.clone());
+        for entry in entries {
+            startup.add_entry(cx, io, dir, &mut self.frontier, entry);
+        }
+        match after {
+            Some(_) => self.list(cx, io, after),
+            None => startup.read_files(cx, io, dir, &self.frontier.inherited),
+        }
+    }
+
+    /// Loads a file at startup. The store has already validated `meta.properties`.
+    pub fn on_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        which: StartFile,
+        content: Option<Bytes>,
+    ) {
+        let Some(startup) = &mut self.startup else {
+            return;
+        };
+        if let Some(content) = content {
+            match which {
+                StartFile::MetaProperties => startup.is_formatted = true,
+                StartFile::Checkpoint(kind) => {
+                    startup.add_checkpoint(cx, io, self.root.dir, kind, content);
+                    return self.decode_checkpoints(cx, io);
+                }
+                StartFile::Frontier(_) => startup.frontier_files.extend(frontier::decode(content)),
+                StartFile::Incarnations => self.incarnations.load(cx, io, content),
+                StartFile::IndexIntervals => self.index_intervals.load(&content),
+                StartFile::CleanShutdown => {
+                    self.clean_epoch = checkpoint::decode_clean_shutdown(&content)
+                }
+            }
+        }
+        self.on_file_loaded(cx, io);
+    }
+
+    pub fn decode_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let Some(startup) = &mut self.startup
+            && startup.decode_chunk(cx, io, self.root.dir, &mut self.checkpoints)
+        {
+            self.on_file_loaded(cx, io);
+        }
+    }
+
+    fn on_file_loaded(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let Some(startup) = &mut self.startup else {
+            return;
+        };
+        startup.pending_files -= 1;
+        match (startup.pending_files, startup.is_formatted) {
+            (1.., _) => {}
+            (0, true) => self.replay_frontier(cx, io),
+            (0, false) => io.notify(LogEvent::Fatal(format!(
+                "log directory {} is not formatted: it has no meta.properties. Run `trialog format` first",
+                io.path(self.root.dir)
+            ))),
+        }
+    }
+
+    /// After the replay, durably removes the clean shutdown marker and starts a frontier file, so that a later crash is recognized.
+    pub fn replay_frontier(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let Some(startup) = &mut self.startup else {
+            return;
+        };
+        if !startup.replay_chunk() {
+            return io.schedule.resume(Task::ReplayFrontier(self.root.dir));
+        }
+        cx.out.mark(if startup.was_clean {
+            Mark::CleanStart
+        } else {
+            Mark::UncleanStart
+        });
+        // If this startup is interrupted, the next one must still know that Apache Kafka wrote the logs.
+        let is_checkpointed = startup.was_clean
+            && self
+                .checkpoints
+                .orphans(CheckpointKind::RecoveryPoints)
+                .next()
+                .is_some();
+        let is_foreign = !startup.had_frontier && !startup.unopened.is_empty() && !is_checkpointed;
+        let mut stages = if is_foreign {
+            self.frontier.mark_as_foreign(cx, io)
+        } else {
+            Vec::new()
+        };
+        // A crash leaves the reserve behind, and a full disk needs its space to start.
+        let mut unlink = vec![
+            self.root.unlink(name(CLEAN_SHUTDOWN)),
+            self.reserve.unlink(),
+        ];
+        if startup.was_clean && cx.mutants.has(Mutant::KeepCleanMarker) {
+            unlink.remove(0);
+        }
+        stages.extend(self.frontier.create_next(cx, io, unlink));
+        io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::DirectoryReady);
+    }
+
+    /// Returns the directories of deleted logs, which can be removed now.
+    pub fn on_ready(&mut self) -> Vec<Name> {
+        self.frontier.use_first();
+        self.startup
+            .as_mut()
+            .map(|startup| std::mem::take(&mut startup.deleted))
+            .unwrap_or_default()
+    }
+
+    /// Starts to recover the log in the subdirectory `entry`.
+    pub fn open_log(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, entry: &str) {
+        let (Some(key), Some(startup)) = (parse_log_name(entry), &self.startup) else {
+            return;
+        };
+        let checkpointed = self.checkpoints.adopt(&key);
+        let evidence = Evidence::new(
+            checkpointed.or_zero(CheckpointKind::RecoveryPoints),
+            startup.was_clean,
+            startup.had_frontier,
+        );
+        let (topic, partition) = key;
+        let identity = Identity {
+            id: logs.next_id(),
+            topic,
+            topic_id: Uuid::ZERO,
+            partition,
+            folder: io.new_folder(self.root.dir),
+        };
+        let mut config = if identity.is_metadata() {
+            &io.config.metadata_config
+        } else {
+            &io.config.default_config
+        }
+        .clone();
+        if let Some(interval) = self.index_intervals.adopt(&identity.topic) {
+            config.index_interval_bytes = interval;
+        }
+        logs.insert(Log::open(
+            cx,
+            io,
+            identity,
+            name(entry),
+            config,
+            checkpointed,
+            evidence,
+        ));
+    }
+
+    pub fn create_log(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        new: NewLog,
+    ) -> LogId {
+        let NewLog {
+            topic,
+            topic_id,
+            partition,
+            config,
+            ..
+        } = new;
+        let (id, key) = (logs.next_id(), (topic.clone(), partition));
+        let identity = Identity {
+            id,
+            topic,
+            topic_id,
+            partition,
+            folder: io.new_folder(self.root.dir),
+        };
+        let invalid = Name::new(identity.name())
+            .is_none()
+            .then(|| format!("'{}' is not a valid directory name", identity.name()));
+        let obstacle = io.volumes[self.root.dir].failure.clone().or(invalid);
+        let truncations = if obstacle.is_none() {
+            logs.take_initial_truncations(identity.key())
+        } else {
+            0
+        };
+        let mut log = Log::empty(cx, io, identity, config, truncations);
+        let mut stale = Vec::new();
+        if let Some(message) = obstacle {
+            log.take_offline(cx, io, message);
+        } else {
+            self.index_intervals.update(io, &log);
+            // A deleted topic of the same name may still be in the checkpoint files. Recovery would miss records that this log never had,
+            // and a replica would adopt the old high watermark.
+            stale.extend(CheckpointKind::ALL);
+            stale.retain(|kind| {
+                self.checkpoints.has_stale_entry(*kind, &key)
+                    && !cx.mutants.has(Mutant::MakeBeforeNamesakeIsForgotten)
+            });
+            log.create_after(cx, io, stale.len());
+        }
+        logs.insert(log);
+        logs.claim(id, topic_id);
+        for kind in stale {
+            self.write_checkpoint(cx, io, logs, kind, Some(id));
+        }
+        id
+    }
+
+    /// Every log is open or offline: determines whether records may have been lost.
+    pub fn finish_startup(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let Some(startup) = self.startup.take() else {
+            return;
+        };
+        let mut missing = Vec::new();
+        for (key, mark) in &startup.proven {
+            logs.note_departed(*key, mark.truncations);
+            missing.extend((mark.end > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
+        }
+        let checkpointed = self
+            .checkpoints
+            .orphans(CheckpointKind::RecoveryPoints)
+            .filter(|(_, offset)| *offset > Offset(0));
+        missing.extend(
+            checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
+        );
+        let is_intact = !self.has_failed(io)
+            && !startup.has_offline_log
+            && (startup.was_clean || startup.had_frontier);
+        self.incarnations
+            .assess(is_intact, startup.was_clean, missing);
+        self.keeps_evidence = startup.has_offline_log;
+        if !self.incarnations.is_doubted() {
+            self.retire_inherited_frontiers(cx, io, logs);
+        }
+    }
+
+    fn retire_inherited_frontiers(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        if !self.keeps_evidence {
+            self.checkpoints
+                .retire_frontiers(self.frontier.inherited.drain(..));
+            self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
+        }
+    }
+
+    pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        if self.incarnations.on_written() {
+            self.retire_inherited_frontiers(cx, io, logs);
+        }
+        self.incarnations.write(cx, io);
+    }
+
+    /// Requests a checkpoint file. `waiter` is notified when its current offset is on disk.
+    pub fn write_checkpoint(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        kind: CheckpointKind,
+        waiter: Option<LogId>,
+    ) {
+        self.checkpoints.request(kind, waiter);
+        self.build_checkpoints(cx, io, logs);
+    }
+
+    pub fn write_all_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        for kind in CheckpointKind::ALL {
+            // Each cleaning pass writes its own checkpoint, so that file only needs to lose the entries of deleted logs.
+            let is_due = kind != CheckpointKind::CleanerOffsets
+                || self.checkpoints.orphans(kind).next().is_some();
+            if is_due && self.is_ready() {
+                self.write_checkpoint(cx, io, logs, kind, None);
+            }
+        }
+    }
+
+    pub fn build_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        if self.has_failed(io) {
+            return;
+        }
+        for kind in CheckpointKind::ALL {
+            // A recovery point may be the only proof that a log is missing. It stays until the list of incarnations has been reset.
+            let is_evidence =
+                kind == CheckpointKind::RecoveryPoints && self.incarnations.is_doubted();
+            self.checkpoints
+                .build(cx, io, logs, kind, self.startup.is_some() || is_evidence);
+        }
+    }
+
+    /// Starts a sync round, unless one is in flight, the rounds pause, or there is nothing to sync.
+    pub fn start_round(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        while io.volumes[self.root.dir].needs_round() {
+            if let Some(previous) = self.frontier.rotate(cx, io) {
+                self.checkpoints.retire_frontiers([previous]);
+                self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
+            }
+            let Some(file) = &mut self.frontier.current else {
+                return;
+            };
+            self.rounds.start(cx, io, logs, self.root.dir, file);
+        }
+    }
+
+    pub fn on_frontier_written(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        result: &DiskResult,
+    ) {
+        match result {
+            Ok(_) => {}
+            // The round's data is just as durable without its record. Only corruption in it would look like a torn tail.
+            Err(DiskError::Full) => {
+                self.reserve.on_shortage(cx, io, logs, DiskError::Full);
+                if let Some(file) = &mut self.frontier.current {
+                    file.len = self.rounds.record_position;
+                }
+            }
+            Err(error) => {
+                return io.fail_directory(
+                    self.root.dir,
+                    format!("writing the durable frontier: {error}"),
+                );
+            }
+        }
+        Rounds::sync(cx, io, self.root.dir);
+    }
+
+    /// Call after all logs of the round were notified. If the next round started earlier, it could name a file that one of them closes.
+    pub fn end_round(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let volume = &mut io.volumes[self.root.dir];
+        volume.syncing = None;
+        for file in volume.close_after_sync.drain(..) {
+            io.ops.close(cx, file);
+        }
+        self.frontier.prepare_rotation_if_full(cx, io);
+        Rounds::pause_unless_awaited(cx, io, self.root.dir);
+        self.start_round(cx, io, logs);
+    }
+
+    /// Takes the directory out of service. It is never written again, because a failed sync may have dropped data.
+    pub fn fail(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        cause: &str,
+        remedy: &str,
+    ) {
+        let volume = &mut io.volumes[self.root.dir];
+        let path = volume.path.clone();
+        let message = format!(
+            "log directory {path} failed ({cause}): its partitions are offline. {remedy} and restart the node"
+        );
+        volume.failure = Some(message.clone());
+        volume.syncing = None;
+        volume.sync_queue.clear();
+        cx.out.mark(Mark::DirectoryFenced);
+        cx.out.event(Event::DirectoryFailed { path, message });
+        self.take_logs_offline(cx, io, logs, LogId(0));
+        self.reserve.fail_deferred(cx, io);
+    }
+
+    /// Takes a chunk of a failed directory's logs offline. The others already reject requests and ignore completions.
+    pub fn take_logs_offline(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
+        let dir = self.root.dir;
+        let Some(message) = io.volumes[dir].failure.clone() else {
+            return;
+        };
+        let mut remaining = logs.in_directory(dir).range(from..).copied();
+        let chunk: Vec<LogId> = remaining.by_ref().take(io.config.fenced_logs).collect();
+        let next = remaining.next();
+        for id in chunk {
+            if let Some(log) = logs.get_mut(id) {
+                log.take_offline(cx, io, message.clone());
+            }
+        }
+        match next {
+            Some(next) => io.schedule.resume(Task::Fence(dir, next)),
+            None => io.notify(LogEvent::DirectoryFailed(dir)),
+        }
+    }
+
+    /// Prevents the clean shutdown marker, because a file did not fit on the disk.
+    pub fn require_recovery(&mut self, cx: &mut Cx<'_>, io: &Io) {
+        if !std::mem::replace(&mut self.needs_recovery, true) {
+            let cause = self.reserve.describe_shortage(io);
+            io.report(
+                cx,
+                Level::Warn,
+                format!("{cause} could not be closed cleanly, and is recovered at the next start"),
+            );
+        }
+    }
+
+    /// Whether one of the directory's own small files is being written.
+    pub fn is_writing(&self, io: &Io) -> bool {
+        !self.has_failed(io)
+            && (self.checkpoints.is_busy()
+                || self.incarnations.is_busy()
+                || self.index_intervals.is_writing)
+    }
+
+    /// Writes the clean shutdown marker. Returns false if the next startup must recover the directory instead.
+    pub fn mark_clean(&self, cx: &mut Cx<'_>, io: &mut Io, broker_epoch: i64) -> bool {
+        let is_running = self.is_ready() && self.startup.is_none() && !self.has_failed(io);
+        let is_clean = is_running
+            && !self.needs_recovery
+            && !self.incarnations.is_doubted()
+            && self.checkpoints.are_up_to_date();
+        if is_clean {
+            let marker = (
+                name(CLEAN_SHUTDOWN),
+                checkpoint::encode_clean_shutdown(broker_epoch).into(),
+            );
+            let stages = files::write(io, self.root, vec![marker]);
+            io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::MarkedClean);
+        }
+        is_clean
+    }
+
+    /// Removes the frontier files and the reserve. One directory sync covers that and the marker's entry.
+    pub fn on_marked_clean(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let [close, mut unlink] = self
+            .frontier
+            .remove_all(self.checkpoints.take_retired_frontiers());
+        unlink.push(self.reserve.unlink());
+        let stages = [close, unlink, self.root.sync(cx.mutants)];
+        io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Stopped);
+    }
+}

@@ -1,0 +1,351 @@
+//! A full disk: producers' batches are rejected, and everything else continues out of a reserve.
+//!
+//! Each log directory holds an empty file that reserves space on its device. The first operation that finds the disk full deletes it. Writes
+//! that keep the node alive (the metadata log, indexes, checkpoints, the frontier) are retried in that space, and offset commits get a share
+//! of it. Other batches are rejected until the device has space for the reserve and some headroom. A clean stop removes the file.
+
+use std::collections::BTreeSet;
+
+use trialog_base::event::Level;
+use trialog_base::io::{Cx, DiskError, DiskOp};
+use trialog_wire::ids::{FileId, LogId, Offset};
+
+use crate::disk::{
+    DirectoryOp, DirectoryPlan, Folder, Io, LogPlan, PlanId, Purpose, Step, Task, Timer, Waiter,
+};
+use crate::format::names::name;
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::{Log, Logs};
+use crate::types::{AppendError, Origin};
+
+const FILE: &str = "trialog-reserve";
+const RETRY_INTERVAL_MS: u64 = 1000;
+/// The reserve is exhausted if operations are waiting for space at this many retries in a row.
+const RETRIES_MAX: u8 = 2;
+/// The batches of these topics and all transaction markers may use a quarter of the reserve.
+const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+/// Bytes charged to such a batch for its index entries and its frontier record.
+const BATCH_OVERHEAD: u64 = 256;
+
+#[derive(Clone, Debug)]
+pub struct Reserve {
+    root: Folder,
+    state: State,
+    /// The error message for producers, from the first shortage until the reserve is back.
+    rejection: Option<String>,
+    /// The last resource error: `Full` or `TooManyOpen`.
+    shortage: DiskError,
+    /// Consecutive retries at which operations were waiting for space.
+    retries: u8,
+    /// Bytes of the reserve that the offsets topic has used.
+    lent_bytes: u64,
+    /// Since the last retry, the write of a batch failed although the reserve was released.
+    write_failed: bool,
+    deferred_steps: Vec<(PlanId, usize)>,
+    /// Each by the last offset of its batch.
+    deferred_writes: Vec<(LogId, Offset)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Absent,
+    Allocating(FileId),
+    Held,
+    Releasing,
+}
+
+impl Reserve {
+    pub(super) fn new(root: Folder) -> Reserve {
+        Reserve {
+            root,
+            state: State::Absent,
+            rejection: None,
+            shortage: DiskError::Full,
+            retries: 0,
+            lent_bytes: 0,
+            write_failed: false,
+            deferred_steps: Vec::new(),
+            deferred_writes: Vec::new(),
+        }
+    }
+
+    pub(super) fn unlink(&self) -> Step {
+        self.root.unlink(name(FILE))
+    }
+
+    /// Whether batches are rejected for lack of disk space.
+    pub fn is_full(&self) -> bool {
+        self.rejection.is_some() && self.shortage == DiskError::Full
+    }
+
+    pub fn is_exhausted(&self) -> bool {
+        self.retries >= RETRIES_MAX
+    }
+
+    /// Why something could not be written.
+    pub fn describe_shortage(&self, io: &Io) -> String {
+        let path = io.path(self.root.dir);
+        match self.shortage {
+            DiskError::Full => format!("{path} is full"),
+            error => format!("{path}: {error}"),
+        }
+    }
+
+    /// Rejects a batch of `bytes` if the disk is full and the batch may not use the reserve.
+    pub fn admit(
+        &mut self,
+        io: &Io,
+        log: &Log,
+        origin: Origin,
+        bytes: usize,
+    ) -> Result<(), AppendError> {
+        let Some(message) = &self.rejection else {
+            return Ok(());
+        };
+        let holds_state = COORDINATOR_TOPICS
+            .iter()
+            .any(|name| log.identity().topic == *name);
+        if origin == Origin::Coordinator && !holds_state {
+            return Ok(());
+        }
+        let lent_bytes = self.lent_bytes + bytes as u64 + BATCH_OVERHEAD;
+        if !(holds_state || matches!(origin, Origin::Marker { .. }))
+            || self.write_failed
+            || lent_bytes > io.config.reserve_bytes / 4
+        {
+            return Err(AppendError::Full(message.clone()));
+        }
+        self.lent_bytes = lent_bytes;
+        Ok(())
+    }
+
+    /// Creates the reserve, unless it exists.
+    pub fn acquire(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let (dir, file) = (self.root.dir, io.ops.new_file());
+        if io.config.reserve_bytes > 0
+            && self.state == State::Absent
+            && !io.has_failed(dir)
+            && !io.stopping
+        {
+            self.state = State::Allocating(file);
+            let create = vec![self.unlink(), self.root.create(name(FILE), file)];
+            io.run_for_directory(cx, dir, [create], DirectoryPlan::ReserveCreated);
+        }
+    }
+
+    pub fn on_created(&self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let State::Allocating(file) = self.state {
+            // Without headroom the reserve would fit into the space that it has just released, and the next batch would fail again.
+            let reserve = io.config.reserve_bytes;
+            let len = reserve + if self.is_full() { reserve / 4 } else { 0 };
+            let allocate = Step::new(DiskOp::Allocate { file, len });
+            io.run_for_directory(
+                cx,
+                self.root.dir,
+                [vec![allocate]],
+                DirectoryPlan::ReserveAllocated,
+            );
+        }
+    }
+
+    pub fn on_allocated(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        if let State::Allocating(file) = self.state {
+            self.state = State::Held;
+            io.ops.close(cx, file);
+        }
+        if self.rejection.take().is_none() {
+            return;
+        }
+        let dir = self.root.dir;
+        (self.retries, self.lent_bytes, self.write_failed) = (0, 0, false);
+        io.schedule
+            .timers
+            .retain(|(_, timer)| *timer != Timer::DiskSpace(dir));
+        io.report(
+            cx,
+            Level::Info,
+            format!("{} has free space again and accepts writes", io.path(dir)),
+        );
+        match self.state {
+            // Releases the headroom. The reserve is then created again in its normal size.
+            State::Held => self.release(cx, io),
+            _ => self.retry_deferred(cx, io, logs),
+        }
+    }
+
+    pub fn on_not_acquired(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        file_exists: bool,
+    ) {
+        if let (State::Allocating(file), true) = (self.state, file_exists) {
+            io.ops.close(cx, file);
+            io.ops.detach(cx, self.unlink().op);
+        }
+        self.state = State::Absent;
+        self.on_shortage(cx, io, logs, self.shortage);
+    }
+
+    /// An operation found no disk space, or no free file descriptor. Returns the error message for batches.
+    pub fn on_shortage(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        shortage: DiskError,
+    ) -> String {
+        self.shortage = shortage;
+        let (dir, cause) = (self.root.dir, self.describe_shortage(io));
+        if !io.has_failed(dir) && !io.stopping {
+            if self.rejection.is_none() {
+                let message = match shortage {
+                    DiskError::Full => format!(
+                        "{cause}: writes are rejected, reads continue. Free some disk space, or lower the retention of its topics"
+                    ),
+                    _ => format!(
+                        "{cause}; writes are rejected until a file can be opened. {}",
+                        shortage.remedy()
+                    ),
+                };
+                cx.out.mark(Mark::DiskFull);
+                io.schedule.resume(Task::Clean);
+                io.report(cx, Level::Error, self.rejection.insert(message).clone());
+                io.schedule
+                    .after(cx, RETRY_INTERVAL_MS, Timer::DiskSpace(dir));
+            }
+            if shortage == DiskError::TooManyOpen {
+                logs.close_read_files(cx, io, 0);
+            }
+            self.release(cx, io);
+        }
+        self.rejection
+            .clone()
+            .unwrap_or_else(|| format!("{cause}: the batch was not appended"))
+    }
+
+    pub fn release(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.state == State::Held && !io.has_failed(self.root.dir) {
+            self.state = State::Releasing;
+            io.ops.issue(
+                cx,
+                Waiter::Directory(self.root.dir, DirectoryOp::ReleaseReserve),
+                self.unlink().op,
+            );
+        }
+    }
+
+    pub fn on_released(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        self.state = State::Absent;
+        self.retry_deferred(cx, io, logs);
+        if self.rejection.is_none() {
+            self.acquire(cx, io);
+        }
+    }
+
+    pub fn on_retry_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        if io.has_failed(self.root.dir) || self.rejection.is_none() {
+            return;
+        }
+        io.schedule
+            .after(cx, RETRY_INTERVAL_MS, Timer::DiskSpace(self.root.dir));
+        self.write_failed = false;
+        let is_awaited = !self.deferred_steps.is_empty() || !self.deferred_writes.is_empty();
+        self.retries = if is_awaited {
+            self.retries.saturating_add(1)
+        } else {
+            0
+        };
+        self.retry_deferred(cx, io, logs);
+        if io.config.reserve_bytes == 0 {
+            self.on_allocated(cx, io, logs);
+        }
+        self.acquire(cx, io);
+    }
+
+    /// During shutdown, operations only wait for the release of the reserve.
+    fn may_defer(&self, io: &Io) -> bool {
+        !io.has_failed(self.root.dir) && (!io.stopping || self.state == State::Releasing)
+    }
+
+    /// The write of a batch found the disk full. Returns true if it will be retried, as those of the metadata log are.
+    pub fn defer_write(&mut self, io: &Io, log: &Log, last: Offset) -> bool {
+        self.write_failed |= self.state == State::Absent;
+        let defers = log.identity().is_metadata() && self.may_defer(io);
+        self.deferred_writes
+            .extend(defers.then_some((log.identity().id, last)));
+        defers
+    }
+
+    /// A step of a plan met a shortage. Returns true if it will be retried.
+    pub fn defer_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        id: PlanId,
+        step: usize,
+        shortage: DiskError,
+    ) -> bool {
+        self.shortage = shortage;
+        let Some(plan) = io.plan(id) else {
+            return false;
+        };
+        let log = plan.purpose.log().and_then(|id| logs.get(id));
+        let fails_fast = match plan.purpose {
+            Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
+                return false;
+            }
+            // These are optional, and must not use up the reserve.
+            Purpose::Log(_, LogPlan::RecoverySnapshot | LogPlan::Cleaned) => return false,
+            // Producers get an error instead of waiting.
+            Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
+                log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())
+            }
+            Purpose::Log(_, LogPlan::RollCancelled) => true,
+            purpose => is_obsolete(purpose, logs),
+        };
+        let defers = !fails_fast && self.may_defer(io);
+        self.deferred_steps.extend(defers.then_some((id, step)));
+        // After another failure the directory may be about to go out of service, and must not be written.
+        if !plan.has_failed() {
+            self.on_shortage(cx, io, logs, shortage);
+        }
+        defers
+    }
+
+    pub fn retry_deferred(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        if io.has_failed(self.root.dir) {
+            return;
+        }
+        for (id, step) in self.deferred_steps.drain(..) {
+            io.update_plan(cx, id, |plan, cx, ops| {
+                match plan.has_failed() || is_obsolete(plan.purpose, logs) {
+                    true => plan.stop_waiting(),
+                    false => plan.retry_step(cx, ops, step),
+                }
+            });
+        }
+        for (id, last) in self.deferred_writes.drain(..) {
+            if let Some(log) = logs.get(id) {
+                log.retry_write(cx, io, last);
+            }
+        }
+    }
+
+    /// Fails the plans that wait for space in a failed directory.
+    pub(super) fn fail_deferred(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let plans: BTreeSet<PlanId> = self.deferred_steps.drain(..).map(|(id, _)| id).collect();
+        if !plans.is_empty() && !cx.mutants.has(Mutant::WaitForRoomInFailedDirectory) {
+            for id in plans {
+                io.update_plan(cx, id, |plan, _, _| plan.stop_waiting());
+            }
+        }
+    }
+}
+
+/// Whether the plan works on the files of a deleted log.
+fn is_obsolete(purpose: Purpose, logs: &Logs) -> bool {
+    matches!(purpose, Purpose::Log(id, plan) if plan != LogPlan::Renamed && logs.get(id).is_some_and(Log::is_deleted))
+}

@@ -1,0 +1,189 @@
+//! The state that startup reads from a log directory: its logs, its checkpoints, and the offsets that its frontier files prove.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use trialog_base::event::Level;
+use trialog_base::io::{Cx, Entry, Name};
+
+use super::checkpoints::Checkpoints;
+use super::frontier_files::FrontierFiles;
+use crate::disk::{FileUse, Io, StartFile, Task};
+use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
+use crate::format::frontier::{self, LogKey, Prover};
+use crate::format::index_intervals;
+use crate::format::names::{
+    DELETE_SUFFIX, FUTURE_SUFFIX, parse_log_name, parse_set_aside_name, parse_tagged_name,
+};
+use crate::instrumentation::Mutant;
+use crate::partition::Logs;
+
+/// Exists until every log of the node is open or offline.
+#[derive(Clone, Debug, Default)]
+pub struct Startup {
+    /// The directories of the logs that have not been opened yet.
+    pub unopened: BTreeSet<String>,
+    /// The last durable frontier entry of each log that recovery has not identified yet.
+    pub proven: BTreeMap<LogKey, frontier::Mark>,
+    pub has_offline_log: bool,
+    /// The directories of interrupted moves.
+    pub futures: Vec<Name>,
+    /// The directories of corrupt logs.
+    pub set_aside: Vec<Name>,
+    /// The directories of deleted logs.
+    pub(super) deleted: Vec<Name>,
+    /// The clean shutdown marker exists.
+    pub(super) was_clean: bool,
+    /// Trialog, and not Apache Kafka, used the directory last and crashed.
+    pub(super) had_frontier: bool,
+    pub(super) is_formatted: bool,
+    pub(super) pending_files: usize,
+    pub(super) frontier_files: Vec<frontier::File>,
+    has_index_intervals: bool,
+    /// Checkpoint files that are being decoded. `None` stands for a corrupt one, whose entries are being dropped again.
+    decoding: VecDeque<(CheckpointKind, Option<OffsetsReader>)>,
+    prover: Option<Prover>,
+}
+
+impl Startup {
+    pub(super) fn add_entry(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        dir: usize,
+        frontier: &mut FrontierFiles,
+        entry: Entry,
+    ) {
+        let text = entry.name.as_str();
+        if !entry.dir {
+            self.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
+            self.has_index_intervals |= text == index_intervals::FILE;
+            if let Some(number) = frontier::number(text) {
+                frontier.inherit(number);
+            }
+        } else if text.ends_with(DELETE_SUFFIX) {
+            self.deleted.push(entry.name);
+        } else if parse_tagged_name(text, FUTURE_SUFFIX).is_some() {
+            self.futures.push(entry.name);
+        } else if parse_set_aside_name(text).is_some() {
+            self.set_aside.push(entry.name);
+        } else if parse_log_name(text).is_some() {
+            self.unopened.insert(text.to_owned());
+        } else {
+            io.report(
+                cx,
+                Level::Warn,
+                format!(
+                    "ignoring {}/{text}: not a partition directory",
+                    io.path(dir)
+                ),
+            );
+        }
+    }
+
+    pub(super) fn read_files(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        dir: usize,
+        frontiers: &[u64],
+    ) {
+        let mut files = vec![StartFile::MetaProperties];
+        files.extend(CheckpointKind::ALL.map(StartFile::Checkpoint));
+        files.push(StartFile::Incarnations);
+        files.extend(self.was_clean.then_some(StartFile::CleanShutdown));
+        files.extend(frontiers.iter().copied().map(StartFile::Frontier));
+        files.extend(
+            self.has_index_intervals
+                .then_some(StartFile::IndexIntervals),
+        );
+        self.pending_files = files.len();
+        self.had_frontier = !frontiers.is_empty() && !frontiers.contains(&frontier::AFTER_KAFKA);
+        for file in files {
+            io.read_file(
+                cx,
+                io.volumes[dir].root,
+                file.name(),
+                FileUse::Startup(file),
+            );
+        }
+    }
+
+    pub(super) fn add_checkpoint(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        dir: usize,
+        kind: CheckpointKind,
+        content: Bytes,
+    ) {
+        let reader = OffsetsReader::new(content).filter(|reader| {
+            !reader.has_wrong_checksum() || cx.mutants.has(Mutant::TrustCheckpointDigits)
+        });
+        if reader.is_none() {
+            warn_of_corruption(cx, io, dir, kind);
+        }
+        self.decoding.push_back((kind, reader));
+    }
+
+    /// Decodes a chunk of a checkpoint file. Returns true if that completes the file.
+    pub(super) fn decode_chunk(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        dir: usize,
+        checkpoints: &mut Checkpoints,
+    ) -> bool {
+        let Some((kind, reader)) = self.decoding.front_mut() else {
+            return false;
+        };
+        let has_more = match reader.as_mut().map(|reader| reader.next_chunk(Logs::CHUNK)) {
+            Some(Some((entries, has_more))) => {
+                checkpoints.load(*kind, entries);
+                has_more
+            }
+            Some(None) => {
+                warn_of_corruption(cx, io, dir, *kind);
+                *reader = None;
+                true
+            }
+            None => checkpoints.unload(*kind),
+        };
+        if !has_more {
+            self.decoding.pop_front();
+        }
+        if !self.decoding.is_empty() {
+            io.schedule.resume(Task::DecodeCheckpoints(dir));
+        }
+        !has_more
+    }
+
+    /// Replays a chunk of the frontier files. Returns true when `proven` is complete. A clean shutdown makes them obsolete.
+    pub(super) fn replay_chunk(&mut self) -> bool {
+        let files = std::mem::take(&mut self.frontier_files);
+        let prover = self
+            .prover
+            .get_or_insert_with(|| Prover::new(if self.was_clean { Vec::new() } else { files }));
+        let Some(proven) = prover.next_chunk(Logs::CHUNK) else {
+            return false;
+        };
+        (self.proven, self.prover) = (proven, None);
+        true
+    }
+}
+
+fn warn_of_corruption(cx: &mut Cx<'_>, io: &Io, dir: usize, kind: CheckpointKind) {
+    let effect = match kind {
+        CheckpointKind::RecoveryPoints => "the logs are recovered from their first segment",
+        CheckpointKind::StartOffsets => {
+            "each log starts at its first segment, so deleted records in that segment can be read again"
+        }
+        CheckpointKind::HighWatermarks => "the broker recomputes the high watermarks",
+        CheckpointKind::CleanerOffsets => "compacted logs are cleaned again from their start",
+    };
+    io.report(
+        cx,
+        Level::Warn,
+        format!("{}/{} is damaged: {effect}", io.path(dir), kind.file()),
+    );
+}

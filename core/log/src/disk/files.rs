@@ -1,0 +1,65 @@
+//! Builds the stages that write small files.
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, DiskOp, Name};
+
+use super::file_reads::CHUNK;
+use super::io::Io;
+use super::step::{Folder, Stage, Step};
+use crate::format::names::name;
+use crate::instrumentation::Mutant;
+
+/// Creates the files, in place of any existing ones, and syncs their contents but not their directory entries.
+pub fn write(io: &mut Io, folder: Folder, files: Vec<(Name, Bytes)>) -> Vec<Stage> {
+    let (mut create, mut write, mut ids) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, content) in files {
+        let file = io.ops.new_file();
+        create.extend([folder.unlink(name.clone()), folder.create(name, file)]);
+        for at in (0..content.len()).step_by(CHUNK as usize) {
+            let end = content.len().min(at + CHUNK as usize);
+            write.push(Step::write(file, at as u64, content.slice(at..end)));
+        }
+        ids.push(file);
+    }
+    let close = ids.iter().copied().map(Step::close).collect();
+    vec![create, write, vec![folder.sync_files(ids)], close]
+}
+
+/// Replaces each file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the directory.
+pub fn replace_all(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    folder: Folder,
+    mut files: Vec<(Name, Bytes)>,
+) -> Vec<Stage> {
+    let mut rename = Vec::new();
+    for (file, _) in &mut files {
+        let temporary = name(format!("{file}.tmp"));
+        rename.push(folder.rename(temporary.clone(), std::mem::replace(file, temporary)));
+    }
+    let mut stages = write(io, folder, files);
+    stages.extend([rename, folder.sync(cx.mutants)]);
+    stages
+}
+
+/// [`replace_all`] for one file.
+pub fn replace(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    folder: Folder,
+    file: &str,
+    content: Bytes,
+) -> Vec<Stage> {
+    replace_all(cx, io, folder, vec![(name(file), content)])
+}
+
+/// Removes the file syncs from `stages` if `mutant` is enabled.
+pub fn omit_sync_for(mutant: Mutant, cx: &mut Cx<'_>, stages: &mut Vec<Stage>) {
+    if cx.mutants.has(mutant) {
+        stages.retain(|stage| {
+            !stage
+                .iter()
+                .any(|step| matches!(step.op, DiskOp::Sync { .. }))
+        });
+    }
+}

@@ -1,0 +1,216 @@
+//! The services that every log and log directory uses.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use trialog_base::event::{Event, Level};
+use trialog_base::io::{Boot, Cx, Name};
+use trialog_wire::ids::{FileId, LogId};
+
+use super::file_reads::{FileReads, FileResult};
+use super::hold::Held;
+use super::operations::Operations;
+use super::plan::Plan;
+use super::schedule::Schedule;
+use super::step::{Folder, Stage};
+use super::throttle::Throttle;
+use super::volume::Volume;
+use super::waiter::{DirectoryPlan, DiskResult, FileUse, LogOp, PlanId, Purpose, Signal};
+use crate::cache::{BlockCache, TailBudget};
+use crate::config::StoreConfig;
+use crate::types::LogEvent;
+
+#[derive(Clone, Debug)]
+pub struct Io {
+    pub config: StoreConfig,
+    /// In the order of `log.dirs`.
+    pub volumes: Vec<Volume>,
+    pub ops: Operations,
+    pub schedule: Schedule,
+    pub tails: TailBudget,
+    pub blocks: BlockCache,
+    pub throttle: Throttle,
+    /// The logs whose disk operations wait for the end of a move.
+    pub held: BTreeMap<LogId, Held>,
+    /// Shutdown has begun.
+    pub stopping: bool,
+    plans: BTreeMap<PlanId, Plan>,
+    file_reads: FileReads,
+    signals: Vec<Signal>,
+    events: VecDeque<LogEvent>,
+}
+
+impl Io {
+    pub fn new(config: StoreConfig, boot: &Boot) -> Io {
+        let volumes = boot.log_dirs.iter().enumerate().map(|(dir, found)| {
+            let (root, handle) = (found.dir, found.dir);
+            Volume::new(Folder { dir, root, handle }, found.path.clone())
+        });
+        Io {
+            config,
+            volumes: volumes.collect(),
+            ops: Operations::new(boot),
+            schedule: Schedule::default(),
+            tails: TailBudget::default(),
+            blocks: BlockCache::default(),
+            throttle: Throttle::default(),
+            held: BTreeMap::new(),
+            stopping: false,
+            plans: BTreeMap::new(),
+            file_reads: FileReads::default(),
+            signals: Vec::new(),
+            events: VecDeque::new(),
+        }
+    }
+
+    /// Reports to the store's caller.
+    pub fn notify(&mut self, event: LogEvent) {
+        self.events.push_back(event);
+    }
+
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub fn next_event(&mut self) -> Option<LogEvent> {
+        self.events.pop_front()
+    }
+
+    /// Reports to the store.
+    pub fn signal(&mut self, signal: Signal) {
+        self.signals.push(signal);
+    }
+
+    pub fn take_signals(&mut self) -> Vec<Signal> {
+        std::mem::take(&mut self.signals)
+    }
+
+    /// Reports to the operator.
+    pub fn report(&self, cx: &mut Cx<'_>, level: Level, message: String) {
+        cx.out.event(Event::Note { level, message });
+    }
+
+    pub fn path(&self, dir: usize) -> &str {
+        &self.volumes[dir].path
+    }
+
+    pub fn has_failed(&self, dir: usize) -> bool {
+        self.volumes[dir].failure.is_some()
+    }
+
+    /// Has the store take a log directory out of service.
+    pub fn fail_directory(&mut self, dir: usize, cause: String) {
+        self.signal(Signal::DirectoryFailed(dir, cause));
+    }
+
+    /// Allocates the handle of a partition directory.
+    pub fn new_folder(&mut self, dir: usize) -> Folder {
+        Folder {
+            handle: self.ops.new_handle(),
+            ..self.volumes[dir].root
+        }
+    }
+
+    /// Closes a segment's file, after the sync round if that uses it.
+    pub fn close_segment(&mut self, cx: &mut Cx<'_>, dir: usize, file: FileId) {
+        let volume = &mut self.volumes[dir];
+        match volume
+            .syncing
+            .as_ref()
+            .is_some_and(|files| files.contains(&file))
+        {
+            true => volume.close_after_sync.push(file),
+            false => self.ops.close(cx, file),
+        }
+    }
+
+    pub fn read_file(&mut self, cx: &mut Cx<'_>, folder: Folder, name: Name, purpose: FileUse) {
+        self.file_reads
+            .start(cx, &mut self.ops, folder, name, purpose);
+    }
+
+    /// Returns the file, with its log directory, once it is complete.
+    pub fn on_file_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: u64,
+        result: DiskResult,
+    ) -> Option<(usize, FileUse, FileResult)> {
+        self.file_reads
+            .on_disk(cx, &mut self.ops, id, result, self.config.file_max)
+    }
+
+    /// Starts a plan. [`Signal::PlanEnded`] reports its result.
+    pub fn run(
+        &mut self,
+        cx: &mut Cx<'_>,
+        dir: usize,
+        stages: impl Into<VecDeque<Stage>>,
+        purpose: Purpose,
+    ) {
+        if let Some(held) = purpose.log().and_then(|id| self.held.get_mut(&id)) {
+            return held.plans.push((stages.into(), purpose));
+        }
+        let id = PlanId(self.ops.new_id());
+        self.plans
+            .insert(id, Plan::new(id, dir, purpose, stages.into()));
+        self.advance_plan(cx, id);
+    }
+
+    /// Issues the held operations of log `id`, which is in the log directory `dir`.
+    pub fn issue_held(&mut self, cx: &mut Cx<'_>, held: Held, id: LogId, dir: usize) {
+        for (last, write) in held.writes {
+            self.ops.issue_for_log(cx, id, LogOp::Append(last), write);
+        }
+        for (stages, purpose) in held.plans {
+            self.run(cx, dir, stages, purpose);
+        }
+        for kind in held.checkpoints {
+            self.signal(Signal::WriteCheckpoint(dir, kind, id));
+        }
+    }
+
+    pub fn run_for_directory(
+        &mut self,
+        cx: &mut Cx<'_>,
+        dir: usize,
+        stages: impl Into<VecDeque<Stage>>,
+        plan: DirectoryPlan,
+    ) {
+        self.run(cx, dir, stages, Purpose::Directory(plan));
+    }
+
+    pub fn plan(&self, id: PlanId) -> Option<&Plan> {
+        self.plans.get(&id)
+    }
+
+    pub fn plans(&self) -> impl Iterator<Item = &Plan> {
+        self.plans.values()
+    }
+
+    /// Changes a plan that has not ended, and then advances it.
+    pub fn update_plan(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: PlanId,
+        change: impl FnOnce(&mut Plan, &mut Cx<'_>, &mut Operations),
+    ) {
+        if let Some(plan) = self.plans.get_mut(&id) {
+            change(plan, cx, &mut self.ops);
+            self.advance_plan(cx, id);
+        }
+    }
+
+    fn advance_plan(&mut self, cx: &mut Cx<'_>, id: PlanId) {
+        let Some(plan) = self.plans.get_mut(&id) else {
+            return;
+        };
+        if self.volumes[plan.dir].failure.is_some() {
+            plan.skip_remaining_stages();
+        }
+        if let Some(result) = plan.advance(cx, &mut self.ops) {
+            self.signals
+                .push(Signal::PlanEnded(plan.dir, plan.purpose, result));
+            self.plans.remove(&id);
+        }
+    }
+}

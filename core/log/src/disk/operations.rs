@@ -1,0 +1,201 @@
+//! Disk operations and jobs in flight, and the ids of files and directories.
+
+use trialog_base::io::{Boot, Component, Cx, DiskOp, Effect, Token};
+use trialog_base::pending::Pending;
+use trialog_base::time::Instant;
+use trialog_base::work::Job;
+use trialog_wire::ids::{DirId, FileId, LogId};
+
+use super::waiter::{LogOp, Waiter};
+use crate::instrumentation::Mark;
+
+/// The kinds of operation that a stalled disk blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A change to a file or directory, which normally reaches only the page cache.
+    Write,
+    Sync,
+}
+
+/// An operation or job in flight.
+#[derive(Clone, Copy, Debug)]
+pub struct InFlight {
+    pub waiter: Waiter,
+    /// The log whose files the operation uses.
+    pub log: Option<LogId>,
+    pub change: Option<Change>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Operations {
+    pending: Pending<InFlight>,
+    /// The number of changes in `pending`, and since when it has been above 0.
+    changes: (usize, Instant),
+    /// Per log id, the operations that use its files: in flight, or waiting for disk space. Sync rounds do not count.
+    users: Vec<u32>,
+    last_id: u64,
+    last_handle: u64,
+}
+
+impl Operations {
+    pub(super) fn new(boot: &Boot) -> Operations {
+        let handles = boot.log_dirs.iter().map(|root| root.dir.0 + 1);
+        Operations {
+            pending: Pending::new(Component::Log),
+            changes: (0, Instant(0)),
+            users: Vec::new(),
+            last_id: 0,
+            last_handle: handles.max().unwrap_or(0),
+        }
+    }
+
+    pub fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub fn new_file(&mut self) -> FileId {
+        FileId(self.new_id())
+    }
+
+    pub(super) fn new_handle(&mut self) -> DirId {
+        self.last_handle += 1;
+        DirId(self.last_handle)
+    }
+
+    /// Issues an operation that uses no log's files.
+    pub fn issue(&mut self, cx: &mut Cx<'_>, waiter: Waiter, op: DiskOp) {
+        self.issue_using(cx, None, waiter, op);
+    }
+
+    pub fn issue_for_log(&mut self, cx: &mut Cx<'_>, id: LogId, waiter: LogOp, op: DiskOp) {
+        self.issue_using(cx, Some(id), Waiter::Log(id, waiter), op);
+    }
+
+    /// Issues an operation whose result does not matter.
+    pub fn detach(&mut self, cx: &mut Cx<'_>, op: DiskOp) {
+        self.issue(cx, Waiter::Ignored, op);
+    }
+
+    pub fn close(&mut self, cx: &mut Cx<'_>, file: FileId) {
+        self.detach(cx, DiskOp::Close { file });
+    }
+
+    /// Issues an operation that uses the files of `log`, if that is given.
+    pub fn issue_using(&mut self, cx: &mut Cx<'_>, log: Option<LogId>, waiter: Waiter, op: DiskOp) {
+        self.acquire(log);
+        let change = Change::of(&op);
+        if change.is_some() {
+            let (count, since) = self.changes;
+            self.changes = (count + 1, if count == 0 { cx.now.mono } else { since });
+        }
+        cx.out.disk(
+            self.pending.wait(InFlight {
+                waiter,
+                log,
+                change,
+            }),
+            op,
+        );
+    }
+
+    pub fn start_job(&mut self, cx: &mut Cx<'_>, id: LogId, waiter: LogOp, job: Job) -> Token {
+        let token = self.pending.wait(InFlight::job(Waiter::Log(id, waiter)));
+        cx.out.push(Effect::Work { token, job });
+        token
+    }
+
+    /// Starts a job whose result does not matter.
+    pub fn detach_job(&mut self, cx: &mut Cx<'_>, job: Job) {
+        let token = self.pending.wait(InFlight::job(Waiter::Ignored));
+        cx.out.push(Effect::Work { token, job });
+    }
+
+    pub fn cancel_job(&mut self, token: Token) {
+        self.pending.cancel(token);
+    }
+
+    /// `None` for a cancelled job.
+    pub fn complete(&mut self, cx: &mut Cx<'_>, token: Token) -> Option<InFlight> {
+        let completed = self.pending.complete(token, cx.mutants);
+        match completed {
+            Some(InFlight { log, change, .. }) => {
+                self.release(log, 1);
+                self.changes.0 -= usize::from(change.is_some());
+            }
+            None => cx.out.mark(Mark::StaleCompletion),
+        }
+        completed
+    }
+
+    /// Since when at least one change has been in flight.
+    pub fn changing_since(&self) -> Option<Instant> {
+        let (count, since) = self.changes;
+        (count > 0).then_some(since)
+    }
+
+    /// The changes in flight.
+    pub fn changes(&self) -> impl Iterator<Item = (Waiter, Change)> {
+        let pending = self.pending.iter();
+        pending.filter_map(|(_, op)| Some((op.waiter, op.change?)))
+    }
+
+    /// Whether any operation but a sync round uses the log's files.
+    pub fn is_busy(&self, id: LogId) -> bool {
+        self.users
+            .get(id.0 as usize)
+            .is_some_and(|users| *users > 0)
+    }
+
+    pub(super) fn acquire(&mut self, log: Option<LogId>) {
+        if let Some(index) = log.map(|id| id.0 as usize) {
+            if self.users.len() <= index {
+                self.users.resize(index + 1, 0);
+            }
+            self.users[index] += 1;
+        }
+    }
+
+    pub(super) fn release(&mut self, log: Option<LogId>, count: u32) {
+        if let Some(users) = log.and_then(|id| self.users.get_mut(id.0 as usize)) {
+            *users -= count;
+        }
+    }
+}
+
+impl InFlight {
+    fn job(waiter: Waiter) -> InFlight {
+        InFlight {
+            waiter,
+            log: None,
+            change: None,
+        }
+    }
+}
+
+impl Change {
+    /// Background files do not count, because a busy machine may starve their threads.
+    fn of(op: &DiskOp) -> Option<Change> {
+        match op {
+            DiskOp::Write { file, .. }
+            | DiskOp::Truncate { file, .. }
+            | DiskOp::Allocate { file, .. }
+            | DiskOp::SetModified { file, .. } => (!file.is_background()).then_some(Change::Write),
+            DiskOp::MakeDir { .. }
+            | DiskOp::RemoveDir { .. }
+            | DiskOp::Create { .. }
+            | DiskOp::Rename { .. }
+            | DiskOp::Unlink { .. } => Some(Change::Write),
+            DiskOp::Sync { files, .. } => {
+                (!files.iter().any(|file| file.is_background())).then_some(Change::Sync)
+            }
+            DiskOp::SyncDir { .. } => Some(Change::Sync),
+            DiskOp::OpenDir { .. }
+            | DiskOp::CloseDir { .. }
+            | DiskOp::List { .. }
+            | DiskOp::Open { .. }
+            | DiskOp::Close { .. }
+            | DiskOp::Read { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The store's timers, and long work that resumes at the next wakeup.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use trialog_base::io::{Cx, Wake};
+use trialog_base::time::Instant;
+use trialog_wire::ids::{LogId, Offset};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// `flush.ms` has passed.
+    Flush(LogId),
+    Retention,
+    Checkpoint,
+    /// `log.cleaner.backoff.ms` has passed.
+    Cleaner,
+    /// A throttled cleaning pass may continue.
+    Throttle(LogId),
+    /// `file.delete.delay.ms` has passed for a deleted log.
+    Removal(u64),
+    /// `file.delete.delay.ms` has passed for a deleted segment.
+    Unlink(LogId, Offset),
+    /// A full directory is checked for free space.
+    DiskSpace(usize),
+    /// The move with this number may continue.
+    Move(u64),
+    /// The pause between two sync rounds of this directory has passed.
+    RoundPause(usize),
+}
+
+/// Work that is done in chunks, in order of priority. A `usize` is an index in `log.dirs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    /// Takes the logs of a failed directory offline, starting with this one.
+    Fence(usize, LogId),
+    DecodeCheckpoints(usize),
+    ReplayFrontier(usize),
+    BuildCheckpoints(usize),
+    WriteIndexIntervals(usize),
+    Retention,
+    OpenLogs,
+    TruncateLogs,
+    CloseLogs,
+    Clean,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Schedule {
+    pub timers: BTreeSet<(Instant, Timer)>,
+    pub tasks: BTreeSet<Task>,
+}
+
+impl Schedule {
+    /// Sets a timer and returns its deadline. A negative delay counts as 0.
+    pub fn after(&mut self, cx: &Cx<'_>, delay_ms: impl TryInto<u64>, timer: Timer) -> Instant {
+        let deadline = cx.now.mono + Duration::from_millis(delay_ms.try_into().unwrap_or(0));
+        self.timers.insert((deadline, timer));
+        deadline
+    }
+
+    pub fn resume(&mut self, task: Task) {
+        self.tasks.insert(task);
+    }
+
+    pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
+        self.timers
+            .first()
+            .filter(|(deadline, _)| *deadline <= now)?;
+        self.timers.pop_first().map(|(_, timer)| timer)
+    }
+
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        if !self.tasks.is_empty() {
+            return Some((Instant(0), Wake::Continue));
+        }
+        let (deadline, timer) = self.timers.first()?;
+        let wake = match timer {
+            Timer::Flush(_) | Timer::RoundPause(_) => Wake::SyncRound,
+            Timer::Checkpoint => Wake::Checkpoint,
+            Timer::Retention
+            | Timer::Cleaner
+            | Timer::Throttle(_)
+            | Timer::Removal(_)
+            | Timer::Unlink(..)
+            | Timer::Move(_)
+            | Timer::DiskSpace(_) => Wake::LogMaintenance,
+        };
+        Some((*deadline, wake))
+    }
+}

@@ -1,0 +1,254 @@
+//! The tags by which the store routes completions, and the signals that lower layers send to it.
+
+use std::fmt;
+
+use trialog_base::io::{DiskDone, DiskError, Name};
+use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
+
+use crate::format::checkpoint::{self, CheckpointKind};
+use crate::format::names::name;
+use crate::format::{frontier, incarnations, index_intervals};
+use crate::types::ReadId;
+
+pub type DiskResult = Result<DiskDone, DiskError>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlanId(pub(super) u64);
+
+/// The recipient of the result of a disk operation or job.
+#[derive(Clone, Copy, Debug)]
+pub enum Waiter {
+    /// The result does not matter.
+    Ignored,
+    /// A step of a plan, by its index in the current stage.
+    Plan(PlanId, usize),
+    /// A read of a whole file.
+    File(u64),
+    Log(LogId, LogOp),
+    Directory(usize, DirectoryOp),
+    /// The removal of a deleted log's directory.
+    Removal(u64),
+    /// The copier of the move with this number.
+    Move(u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum LogOp {
+    /// The write of the batch with this last offset.
+    Append(Offset),
+    Recovery,
+    OpenSegment(ReadId, FileId),
+    Read(ReadId),
+    Cleaning,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum DirectoryOp {
+    List,
+    WriteFrontier,
+    SyncRound,
+    ReleaseReserve,
+}
+
+/// The purpose of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Log(LogId, LogPlan),
+    Directory(DirectoryPlan),
+}
+
+impl Purpose {
+    /// The log whose files the plan uses.
+    pub fn log(self) -> Option<LogId> {
+        match self {
+            Purpose::Log(id, _) => Some(id),
+            Purpose::Directory(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Purpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use {
+            LogPlan::*,
+            Purpose::{Directory, Log},
+        };
+        f.write_str(match self {
+            Log(_, Created) => "creating a log",
+            Log(_, SegmentCreated(_) | EntriesSynced(_) | RollCancelled) => "creating a segment",
+            Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
+            Log(_, RecoverySnapshot) => "writing a recovery snapshot",
+            Log(_, EpochsSynced(_)) => "writing leader epochs",
+            Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
+            Log(_, LeftoversRemoved | SwapRecovered) => "recovering a log",
+            Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
+            Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
+            Log(_, Closed) => "closing a log",
+            Log(_, Renamed) => "deleting a log",
+            Log(_, Replaced(_)) => "writing a file of the metadata log",
+            Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
+                "reserving disk space"
+            }
+            Directory(DirectoryPlan::DirectoryReady | DirectoryPlan::FrontierReady) => {
+                "creating a frontier file"
+            }
+            Directory(
+                DirectoryPlan::Checkpointed(_)
+                | DirectoryPlan::IncarnationsWritten
+                | DirectoryPlan::IndexIntervalsWritten,
+            ) => "writing a checkpoint",
+            Directory(DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_)) => {
+                "moving a log"
+            }
+            Directory(DirectoryPlan::MarkedClean | DirectoryPlan::Stopped) => {
+                "marking a clean shutdown"
+            }
+        })
+    }
+}
+
+/// The plans of a log, each named for its result. An offset is the base of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogPlan {
+    Created,
+    SegmentCreated(Offset),
+    /// The directory entries of the segments up to this one are durable.
+    EntriesSynced(Offset),
+    /// A rolled segment's indexes and producer snapshot are durable.
+    Sealed(Offset),
+    IndexRebuilt(Offset),
+    /// The file of a recovery snapshot is created, or written.
+    RecoverySnapshot,
+    /// This version of the leader epochs is durable.
+    EpochsSynced(u64),
+    /// Recovery has removed the leftovers of interrupted operations.
+    LeftoversRemoved,
+    /// Recovery has completed or undone an interrupted swap.
+    SwapRecovered,
+    /// A temporary file of a cleaning pass is created, written or synced.
+    Cleaned,
+    /// The new segment of a cleaning pass is synced, while it is still being written.
+    CleanedSynced,
+    /// A cleaned segment has replaced the old ones.
+    Swapped,
+    /// `trialog-gaps` durably has this limit.
+    GapsRecorded(Offset),
+    /// The files of the oldest segment are renamed to `.deleted`.
+    SegmentRemoved,
+    SegmentUnlinked,
+    /// Recovery has removed the tail of the log.
+    TailRemoved,
+    /// The truncation file no longer names a pending truncation.
+    TruncationEnded,
+    Closed,
+    /// The directory of a deleted log has its new name.
+    Renamed,
+    /// The batches that did not fit on the disk are removed from the files.
+    RolledBack,
+    /// A plan of a roll that was undone has no operation in flight any more.
+    RollCancelled,
+    /// A file was replaced or removed for the quorum.
+    Replaced(ReadId),
+}
+
+/// The plans of a log directory, each named for its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectoryPlan {
+    ReserveCreated,
+    ReserveAllocated,
+    /// The clean shutdown marker is gone, and the first frontier file exists.
+    DirectoryReady,
+    FrontierReady,
+    Checkpointed(CheckpointKind),
+    IncarnationsWritten,
+    IndexIntervalsWritten,
+    /// The future directory of the move with this number has the log's name.
+    FuturePromoted(u64),
+    /// The directory that the log has left is renamed to `-delete`.
+    OriginalRetired(u64),
+    MarkedClean,
+    /// The frontier files are removed, after the marker was written.
+    Stopped,
+}
+
+/// Why a whole file is read.
+#[derive(Clone, Debug)]
+pub enum FileUse {
+    /// For the quorum.
+    External(ReadId),
+    Startup(StartFile),
+    Recovery(LogId, Name),
+    /// For a read from disk, with the suffix of the index.
+    Index(ReadId, &'static str),
+}
+
+impl FileUse {
+    /// The log whose directory has the file.
+    pub(super) fn log(&self) -> Option<LogId> {
+        match self {
+            FileUse::External(read) | FileUse::Index(read, _) => read.log,
+            FileUse::Recovery(id, _) => Some(*id),
+            FileUse::Startup(_) => None,
+        }
+    }
+}
+
+/// The files of a log directory that are read at startup.
+#[derive(Clone, Copy, Debug)]
+pub enum StartFile {
+    MetaProperties,
+    Checkpoint(CheckpointKind),
+    Incarnations,
+    IndexIntervals,
+    CleanShutdown,
+    Frontier(u64),
+}
+
+impl StartFile {
+    pub fn name(self) -> Name {
+        name(match self {
+            StartFile::MetaProperties => checkpoint::META_PROPERTIES,
+            StartFile::Checkpoint(kind) => kind.file(),
+            StartFile::Incarnations => incarnations::FILE,
+            StartFile::IndexIntervals => index_intervals::FILE,
+            StartFile::CleanShutdown => checkpoint::CLEAN_SHUTDOWN,
+            StartFile::Frontier(number) => return name(frontier::name(number)),
+        })
+    }
+}
+
+/// A message from a lower layer. The store handles it as soon as the call into that layer returns. A `usize` is an index in `log.dirs`.
+#[derive(Clone, Debug)]
+pub enum Signal {
+    PlanEnded(usize, Purpose, Result<(), DiskError>),
+    /// The sync queue has logs, and no round is in flight.
+    StartRound(usize),
+    /// The log waits until the checkpoint file shows its current offset.
+    WriteCheckpoint(usize, CheckpointKind, LogId),
+    /// An operation failed in a way that puts the whole directory in doubt. Holds the cause.
+    DirectoryFailed(usize, String),
+    /// A log in the directory went offline.
+    LogFailed(usize),
+    /// Recovery has read the log's topic id, and waits for its frontier.
+    Identified(LogId, Uuid),
+    /// Recovery found a log whose creation was interrupted.
+    NeverCreated(LogId),
+    /// Recovery has read the log, which must now be synced.
+    Scanned(LogId),
+    MetadataLogOpened,
+    /// A log that was found at startup is online, offline or deleted.
+    OpeningEnded,
+    /// A truncation is complete or abandoned.
+    TruncationEnded,
+    /// A cleaning pass has ended. If it has progressed, the directory needs a new cleaner checkpoint.
+    CleaningEnded {
+        dir: usize,
+        progressed: bool,
+    },
+    /// A timestamp that retention waited for is known.
+    TimestampLoaded,
+    /// It could not be read.
+    TimestampUnavailable(LogId),
+    /// The index that this read waited for is rebuilt.
+    IndexRebuilt(ReadId),
+}

@@ -1,0 +1,76 @@
+//! Decides whether a log needs cleaning, and how far. Kafka's `LogCleanerManager`; KIP-58, KIP-354.
+
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::Offset;
+
+use crate::format::checkpoint::CheckpointKind;
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+
+/// The records that the next pass may map.
+#[derive(Clone, Copy, Debug)]
+pub struct DirtySection {
+    /// Earlier passes have mapped the records below this offset.
+    pub start: Offset,
+    /// The base of a segment. The records below it are committed and synced, and their transactions have ended.
+    pub end: Offset,
+    /// The section's share of the bytes below `end`, in millionths.
+    pub ratio_ppm: u32,
+}
+
+/// Returns `None` unless the section exceeds `min.cleanable.dirty.ratio`, or has a record older than `max.compaction.lag.ms`.
+pub fn dirty_section(data: &Contents, now_ms: i64, mutants: &mut Mutants) -> Option<DirtySection> {
+    let (config, offsets) = (&data.config, &data.offsets);
+    if !config.compact {
+        return None;
+    }
+    let checkpoint = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
+    let start = checkpoint.max(data.oldest_base());
+    let stable = data.last_stable_offset(offsets.high_watermark);
+    let (mut end, mut clean_bytes, mut dirty_bytes, mut is_overdue) = (start, 0, 0, false);
+    for (segment, next) in data.segments.iter().zip(data.segments.iter().skip(1)) {
+        if !segment.sealed || !next.entry_synced || next.base > offsets.synced {
+            break;
+        }
+        if next.base <= start {
+            clean_bytes += u64::from(segment.size);
+            continue;
+        }
+        // After a restart the timestamps are not loaded. The estimate only delays the pass, which checks the batches themselves.
+        let newest = segment.largest_timestamp().unwrap_or(segment.modified.0);
+        // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.
+        if (next.base > stable && !mutants.has(Mutant::CleanAboveHighWatermark))
+            || is_too_young(data, newest, now_ms, mutants)
+        {
+            break;
+        }
+        is_overdue |= match segment.first_timestamp {
+            Some(first) => first > 0 && now_ms.saturating_sub(first) > config.max_compaction_lag_ms,
+            None => config.max_compaction_lag_ms < i64::MAX,
+        };
+        dirty_bytes += u64::from(segment.size);
+        end = next.base;
+    }
+    let ratio_ppm = (u128::from(dirty_bytes) * 1_000_000)
+        .div_ceil(u128::from(clean_bytes + dirty_bytes).max(1)) as u32;
+    (dirty_bytes > 0 && (is_overdue || ratio_ppm > config.min_cleanable_ratio_ppm)).then_some(
+        DirtySection {
+            start,
+            end,
+            ratio_ppm,
+        },
+    )
+}
+
+/// Whether `min.compaction.lag.ms` protects a record with this timestamp.
+pub(super) fn is_too_young(
+    data: &Contents,
+    timestamp: i64,
+    now_ms: i64,
+    mutants: &mut Mutants,
+) -> bool {
+    let lag_ms = data.config.min_compaction_lag_ms;
+    lag_ms > 0
+        && timestamp > now_ms.saturating_sub(lag_ms)
+        && !mutants.has(Mutant::IgnoreMinCompactionLag)
+}

@@ -1,0 +1,98 @@
+//! Replaces a group of segments with the cleaned one, on disk and in memory. No read may be using the group's files.
+//!
+//! The directory is synced after each step, and no step relies on an atomic rename:
+//!
+//! 1. The new transaction index replaces the old one. After a crash, recovery rebuilds it if it covers later segments.
+//! 2. The new segment replaces the group's first. From here on, `recovery/swap` completes the swap after a crash.
+//! 3. The other segments of the group are removed.
+//! 4. The `.swap` indexes get their final names.
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::Offset;
+
+use super::output::{Output, temporary_name};
+use crate::disk::{Io, LogPlan};
+use crate::format::names::{
+    LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name,
+};
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::contents::Contents;
+use crate::partition::segment::Segment;
+
+/// Starts [`LogPlan::Swapped`].
+pub(super) fn start(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    output: &Output,
+    removed_marker: bool,
+) {
+    let (folder, base, end) = (data.folder(), output.offsets.start, output.offsets.end);
+    let install = |suffix| folder.rename(temporary_name(base, suffix), file_name(base, suffix));
+    let unlink = |suffix| folder.unlink(file_name(base, suffix));
+
+    let mut prepare = vec![match output.segment.has_aborted {
+        true => install(TRANSACTION_INDEX),
+        false => unlink(TRANSACTION_INDEX),
+    }];
+    // A replay from an earlier snapshot could leave a transaction open whose marker is gone.
+    let snapshots = data
+        .snapshots
+        .extract_if(..end, |offset| *offset > base || removed_marker);
+    prepare.extend(folder.unlink_all(snapshots.map(|offset| file_name(offset, PRODUCER_SNAPSHOT))));
+
+    let others = data.segments.iter();
+    let others = others.filter(|segment| base < segment.base && segment.base < end);
+    let remove = folder.unlink_all(others.flat_map(Segment::file_names));
+    let mut stages = vec![
+        prepare,
+        folder.sync(cx.mutants),
+        vec![install(LOG), unlink(OFFSET_INDEX), unlink(TIME_INDEX)],
+    ];
+    if !remove.is_empty() {
+        cx.out.mark(Mark::SegmentsMerged);
+        let sync = folder.sync_unless(Mutant::RemoveSegmentsBeforeSwap, cx.mutants);
+        stages.extend([sync, remove]);
+    }
+    stages.extend([
+        folder.sync(cx.mutants),
+        vec![install(OFFSET_INDEX), install(TIME_INDEX)],
+        folder.sync(cx.mutants),
+    ]);
+    data.run(cx, io, stages, LogPlan::Swapped);
+}
+
+/// The plan is complete. Drops everything in memory that refers to the old segments, and returns their size.
+pub(super) fn finish(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: Output) -> u64 {
+    let Output {
+        offsets, segment, ..
+    } = output;
+    while data.tail.covers(Offset(offsets.end.0 - 1)) {
+        data.evict_oldest(io);
+    }
+    // The new segment has the same base offset, by which the cache knows blocks and indexes.
+    if !cx.mutants.has(Mutant::KeepCacheAfterSwap) {
+        io.blocks.invalidate(data.id(), offsets.clone());
+    }
+    let segment = Segment {
+        entry_synced: true,
+        sealed: true,
+        verified: true,
+        index: None,
+        evicted_max: segment.max.unwrap_or_default(),
+        ..segment
+    };
+    let index_of = |offset| data.segments.partition_point(|old| old.base < offset);
+    let (group, dir) = (
+        index_of(offsets.start)..index_of(offsets.end),
+        data.folder().dir,
+    );
+    let mut bytes = 0;
+    for old in data.segments.splice(group, [segment]) {
+        bytes += u64::from(old.size);
+        if let Some(file) = old.file {
+            io.close_segment(cx, dir, file);
+        }
+    }
+    bytes
+}

@@ -1,0 +1,278 @@
+//! The contents of a log: its segments, and the state that is derived from their batches.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, Name};
+use trialog_base::mutant::Mutants;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
+
+use super::checkpointed::Checkpointed;
+use super::epoch_cache::EpochCache;
+use super::gaps::Gaps;
+use super::offsets::Offsets;
+use super::producers::Producers;
+use super::segment::Segment;
+use super::tail::Tail;
+use crate::config::LogConfig;
+use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
+use crate::format::checkpoint::LEADER_EPOCHS;
+use crate::format::frontier::LogKey;
+use crate::format::gaps;
+use crate::format::names::METADATA_TOPIC;
+use crate::format::transaction_index::AbortedTransactions;
+use crate::instrumentation::Mutant;
+use crate::types::{Read, ReadError};
+
+/// Which partition a log holds, and where.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub id: LogId,
+    pub topic: String,
+    /// Zero until recovery has read it.
+    pub topic_id: Uuid,
+    pub partition: PartitionIndex,
+    pub folder: Folder,
+}
+
+impl Identity {
+    /// `topic-partition`, the name of the log's directory.
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    pub fn path(&self, io: &Io) -> String {
+        format!("{}/{}", io.path(self.folder.dir), self.name())
+    }
+
+    pub fn key(&self) -> LogKey {
+        (self.topic_id, self.partition)
+    }
+
+    pub fn is_metadata(&self) -> bool {
+        self.topic == METADATA_TOPIC
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Contents {
+    pub identity: Identity,
+    pub config: LogConfig,
+    pub offsets: Offsets,
+    /// In ascending order. An online log has at least one, and the last is active.
+    pub segments: Vec<Segment>,
+    pub tail: Tail,
+    pub epochs: EpochCache,
+    pub producers: Producers,
+    pub aborted: AbortedTransactions,
+    /// The offsets of the producer snapshots on disk.
+    pub snapshots: BTreeSet<Offset>,
+    /// The metadata snapshots, including incomplete ones, that were on disk at startup.
+    pub metadata_snapshots: Vec<Name>,
+    /// The file `trialog-recovery` may exist.
+    pub has_recovery_snapshot: bool,
+    pub checkpointed: Checkpointed,
+    pub gaps: Gaps,
+}
+
+impl Contents {
+    pub fn new(identity: Identity, config: LogConfig) -> Contents {
+        Contents {
+            identity,
+            config,
+            offsets: Offsets::default(),
+            segments: Vec::new(),
+            tail: Tail::default(),
+            epochs: EpochCache::default(),
+            producers: Producers::default(),
+            aborted: AbortedTransactions::default(),
+            snapshots: BTreeSet::new(),
+            metadata_snapshots: Vec::new(),
+            has_recovery_snapshot: false,
+            checkpointed: Checkpointed::default(),
+            gaps: Gaps::default(),
+        }
+    }
+
+    pub fn id(&self) -> LogId {
+        self.identity.id
+    }
+
+    pub fn folder(&self) -> Folder {
+        self.identity.folder
+    }
+
+    /// Starts a plan on the log's files.
+    pub fn run(
+        &self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        stages: impl Into<VecDeque<Stage>>,
+        plan: LogPlan,
+    ) {
+        io.run(cx, self.folder().dir, stages, Purpose::Log(self.id(), plan));
+    }
+
+    /// Writes the leader epochs, unless the file is up to date or being written.
+    pub fn write_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let Some((version, content)) = self.epochs.start_write() {
+            let mut stages = files::replace(cx, io, self.folder(), LEADER_EPOCHS, content);
+            files::omit_sync_for(Mutant::RenameEpochsBeforeSync, cx, &mut stages);
+            self.run(cx, io, stages, LogPlan::EpochsSynced(version));
+        }
+    }
+
+    /// Starts to raise the limit in `trialog-gaps`, unless that file is being written.
+    pub fn permit_gaps(&mut self, cx: &mut Cx<'_>, io: &mut Io, limit: Offset) {
+        if self.gaps.start_write() {
+            let stages = files::replace(cx, io, self.folder(), gaps::FILE, gaps::encode(limit));
+            self.run(cx, io, stages, LogPlan::GapsRecorded(limit));
+        }
+    }
+
+    pub fn active(&mut self) -> &mut Segment {
+        self.segments
+            .last_mut()
+            .expect("an online log has an active segment")
+    }
+
+    pub fn is_active(&self, base: Offset) -> bool {
+        self.segments
+            .last()
+            .is_some_and(|active| active.base == base)
+    }
+
+    /// The index of the segment that would hold `offset`.
+    pub fn segment_at(&self, offset: Offset) -> Option<usize> {
+        self.segments
+            .partition_point(|segment| segment.base <= offset)
+            .checked_sub(1)
+    }
+
+    pub fn segment(&self, base: Offset) -> Option<&Segment> {
+        Some(&self.segments[self.segment_at(base)?]).filter(|segment| segment.base == base)
+    }
+
+    pub fn segment_mut(&mut self, base: Offset) -> Option<&mut Segment> {
+        let index = self.segment_at(base)?;
+        Some(&mut self.segments[index]).filter(|segment| segment.base == base)
+    }
+
+    /// The first segment from `base` on that `read` does not [skip](Read::skips_empty). Moves the start of the read past the others.
+    pub fn skip_empty_segments(&self, mut base: Offset, read: &mut Read) -> Offset {
+        while read.skips_empty
+            && self
+                .segment(base)
+                .is_some_and(|segment| segment.has_no_records)
+            && let Some(next) = self.next_base(base).filter(|next| *next < read.below)
+        {
+            (base, read.from) = (next, next.max(read.from));
+        }
+        base
+    }
+
+    /// The base of the first segment above `offset`.
+    pub fn next_base(&self, offset: Offset) -> Option<Offset> {
+        let next = self.segment_at(offset).map_or(0, |index| index + 1);
+        self.segments.get(next).map(|segment| segment.base)
+    }
+
+    /// The end offset of the segment with this base.
+    pub fn end_of(&self, base: Offset) -> Offset {
+        self.next_base(base).unwrap_or(self.offsets.end)
+    }
+
+    pub fn oldest_base(&self) -> Offset {
+        self.segments
+            .first()
+            .map_or(self.offsets.start, |first| first.base)
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.segments
+            .iter()
+            .map(|segment| u64::from(segment.size))
+            .sum()
+    }
+
+    /// Checks the fields of a batch that its CRC does not cover: the offsets against `allowed`, and the epoch against the epoch cache.
+    pub fn is_plausible(&self, header: &BatchHeader, allowed: &Range<Offset>) -> bool {
+        let epoch = self.epochs.at(header.base_offset);
+        let has_epoch = epoch == header.leader_epoch || epoch.0 < 0 || header.leader_epoch.0 < 0;
+        has_epoch && header.base_offset >= allowed.start && header.next_offset() <= allowed.end
+    }
+
+    pub fn out_of_range(&self) -> ReadError {
+        let Offsets { start, end, .. } = self.offsets;
+        ReadError::OutOfRange { start, end }
+    }
+
+    /// Call after a directory sync: no segment below the first one can come back.
+    pub fn confirm_first_segment(&mut self) {
+        if let Some(first) = self.segments.first() {
+            self.offsets.first_base = first.base;
+            self.offsets.durable_start = self.offsets.durable_start.max(first.base);
+        }
+    }
+
+    /// The end of what a sync could make durable now: the written records in files with durable directory entries.
+    pub fn syncable_end(&self) -> Offset {
+        let unsynced = self.segments.iter().find(|segment| !segment.entry_synced);
+        unsynced.map_or(self.offsets.written, |segment| {
+            self.offsets.written.min(segment.base)
+        })
+    }
+
+    /// Where recovery may begin. Records and epochs below are synced, and so are the indexes and snapshots of all segments before
+    /// [`first_to_recover`](Contents::first_to_recover).
+    ///
+    /// It never decreases: once it is checkpointed, it may be the only proof that those records were synced.
+    pub fn recovery_point(&self, mutants: &mut Mutants) -> Offset {
+        let synced = self.offsets.synced;
+        let unsealed = self.segments.windows(2).find(|pair| !pair[0].sealed);
+        let unsealed = unsealed.map_or(synced, |pair| {
+            mutants.instead(Mutant::LowerRecoveryPoint, pair[1].base, || pair[0].base)
+        });
+        synced
+            .min(unsealed)
+            .min(self.epochs.unsynced_from().unwrap_or(synced))
+    }
+
+    /// The index of the first segment whose index files recovery cannot trust: the one with the last record below the recovery point.
+    /// It may have been active at the checkpoint, and have rolled since without being sealed.
+    pub fn first_to_recover(&self, recovery_point: Offset, mutants: &mut Mutants) -> usize {
+        let index_of = |offset| self.segment_at(offset).unwrap_or(0);
+        let index = index_of(Offset(recovery_point.0 - 1));
+        mutants.instead(Mutant::TrustIndexesAtRecoveryPoint, index, || {
+            index_of(recovery_point)
+        })
+    }
+
+    pub fn producer_snapshot(&self) -> Bytes {
+        self.producers.encode().into()
+    }
+
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        let unstable = self.producers.first_unstable(high_watermark);
+        unstable.map_or(high_watermark, |first| {
+            first.max(self.offsets.start).min(high_watermark)
+        })
+    }
+
+    pub fn allow_eviction(&self, io: &mut Io) {
+        self.tail
+            .allow_eviction(&mut io.tails, self.id(), self.offsets.acknowledged);
+    }
+
+    /// Drops the oldest batch from memory.
+    pub fn evict_oldest(&mut self, io: &mut Io) {
+        if let Some(batch) = self.tail.pop_oldest(&mut io.tails, self.identity.id)
+            && let Some(index) = self.segment_at(batch.base)
+        {
+            self.segments[index].note_evicted(batch.max_timestamp, batch.last);
+        }
+        self.allow_eviction(io);
+    }
+}

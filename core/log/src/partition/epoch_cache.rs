@@ -1,0 +1,88 @@
+//! A log's leader epochs, and which of their changes are in `leader-epoch-checkpoint`.
+
+use std::ops::Deref;
+
+use bytes::Bytes;
+use trialog_wire::ids::{LeaderEpoch, Offset};
+
+use super::epochs::Epochs;
+use crate::format::checkpoint;
+
+#[derive(Clone, Debug, Default)]
+pub struct EpochCache {
+    epochs: Epochs,
+    /// Counts the changes.
+    version: u64,
+    /// The file may be wrong about records from this offset on. `None` if it is up to date.
+    unsynced_from: Option<Offset>,
+    writing: bool,
+}
+
+impl Deref for EpochCache {
+    type Target = Epochs;
+
+    fn deref(&self) -> &Epochs {
+        &self.epochs
+    }
+}
+
+impl EpochCache {
+    /// A corrupt file counts as empty: recovery learns the epochs that it needs from the batches.
+    pub fn load(&mut self, file: &[u8]) {
+        self.epochs = Epochs::from_entries(checkpoint::decode_epochs(file).unwrap_or_default());
+    }
+
+    /// Starts `epoch` at `start`. Like the other updates, returns whether anything changed.
+    pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
+        self.update(start, |epochs| epochs.assign(epoch, start))
+    }
+
+    pub fn truncate_end(&mut self, end: Offset) -> bool {
+        self.update(end, |epochs| epochs.truncate_end(end))
+    }
+
+    pub fn truncate_start(&mut self, start: Offset, log_end: Offset) -> bool {
+        self.update(log_end, |epochs| epochs.truncate_start(start))
+    }
+
+    pub fn clear(&mut self, log_end: Offset) -> bool {
+        self.update(log_end, |epochs| epochs.truncate_end(Offset(0)))
+    }
+
+    fn update(&mut self, from: Offset, change: impl FnOnce(&mut Epochs) -> bool) -> bool {
+        let changed = change(&mut self.epochs);
+        if changed {
+            self.version += 1;
+            self.unsynced_from = Some(self.unsynced_from.map_or(from, |known| known.min(from)));
+        }
+        changed
+    }
+
+    pub fn unsynced_from(&self) -> Option<Offset> {
+        self.unsynced_from
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.writing
+    }
+
+    /// Returns the version and contents to write, unless the file is up to date or being written.
+    pub fn start_write(&mut self) -> Option<(u64, Bytes)> {
+        if self.writing || self.unsynced_from.is_none() {
+            return None;
+        }
+        self.writing = true;
+        Some((
+            self.version,
+            checkpoint::encode_epochs(self.epochs.entries()).into(),
+        ))
+    }
+
+    /// `synced` is the version on disk, or `None` if the write failed.
+    pub fn end_write(&mut self, synced: Option<u64>) {
+        self.writing = false;
+        if synced == Some(self.version) {
+            self.unsynced_from = None;
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Takes an append from accepted to written to durable.
+
+use trialog_base::io::Cx;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
+
+use super::state::{Log, Maintenance, State};
+use crate::disk::{Io, LogPlan, Signal};
+use crate::format::checkpoint::CheckpointKind;
+use crate::format::frontier;
+use crate::instrumentation::Mutant;
+use crate::partition::rolling;
+use crate::partition::writer::{WriteState, issue_write};
+use crate::types::{Append, AppendError, Appended, LogEvent};
+
+/// When the cached batches exceed their budget by this factor, writes are reported only once they are durable. Otherwise memory would
+/// grow as fast as the page cache outruns the device.
+const BACKLOG_FACTOR: u64 = 4;
+
+impl Log {
+    pub fn append(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        append: Append,
+        is_awaited: bool,
+    ) -> Result<Appended, AppendError> {
+        let failure = io.volumes[self.dir()]
+            .failure
+            .as_deref()
+            .filter(|_| !cx.mutants.has(Mutant::AppendToFailedDirectory));
+        if let Some(message) = failure.or(self.unavailable()) {
+            return Err(AppendError::Offline(message.to_owned()));
+        }
+        if !self.truncations.is_empty() && self.state == State::Online {
+            return Err(AppendError::Truncating);
+        }
+        if io.stopping || self.state == State::Closed {
+            return Err(AppendError::Stopping);
+        }
+        if let Some(message) = self.writer.disk_full() {
+            return Err(AppendError::Full(message.to_owned()));
+        }
+        if let Some(duplicate) = self.writer.check(cx, &self.data, &append)? {
+            return Ok(duplicate);
+        }
+        // Batches stay in memory until they are synced, and those of the next round arrive while this one runs.
+        let round_bytes = io.config.hot_bytes / 2 / io.volumes.len() as u64;
+        let volume = &mut io.volumes[self.dir()];
+        volume.appended_bytes += append.batch.header.size() as u64;
+        volume.is_sync_awaited |= volume.appended_bytes > round_bytes;
+        let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
+        if is_awaited {
+            self.sync.note_awaited(self.data.offsets.end);
+        }
+        if starts_epoch {
+            self.write_epochs(cx, io);
+        }
+        Ok(appended)
+    }
+
+    pub fn note_rejected(&mut self, header: &BatchHeader) {
+        self.writer.note_rejected(&self.data, header);
+    }
+
+    pub fn note_high_watermark(&mut self, offset: Offset) {
+        let offsets = &mut self.data.offsets;
+        offsets.high_watermark = offsets.high_watermark.max(offset.min(offsets.end));
+        self.data
+            .producers
+            .note_high_watermark(offsets.high_watermark);
+    }
+
+    /// Whether the result of the write of the batch that ends with `last` still matters.
+    pub fn awaits_write(&self, io: &Io, last: Offset) -> bool {
+        !io.has_failed(self.dir()) && !self.is_out_of_service() && self.writer.is_in_flight(last)
+    }
+
+    /// Records the result of a write. The error is the message about the full disk.
+    pub fn complete_write(&mut self, last: Offset, result: Result<(), String>) {
+        self.writer.complete(
+            last,
+            if result.is_ok() {
+                WriteState::Done
+            } else {
+                WriteState::Failed
+            },
+        );
+        if let Err(message) = result {
+            self.writer.note_disk_full(message);
+        }
+    }
+
+    pub fn retry_write(&self, cx: &mut Cx<'_>, io: &mut Io, last: Offset) {
+        if self.is_serving() {
+            self.writer.retry(cx, io, &self.data, last);
+        }
+    }
+
+    /// Advances the written offset over completed writes. `may_relax` decides whether a log with relaxed flushing may acknowledge them.
+    pub fn advance_written(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        may_relax: impl FnOnce(&mut Cx<'_>, &mut Io) -> bool,
+    ) {
+        let mut written = None;
+        while let Some(mark) = self.writer.pop_written() {
+            written = Some(mark.end);
+            self.sync.note_written(mark);
+        }
+        let Some(written) = written else { return };
+        self.data.offsets.written = written;
+        if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
+            io.notify(LogEvent::Written(self.data.id(), written));
+        }
+        if (self.data.config.has_relaxed_flush() && may_relax(cx, io))
+            || cx.mutants.has(Mutant::AckBeforeSync)
+        {
+            self.data.offsets.acknowledged = written;
+            io.notify(LogEvent::Durable(self.data.id(), written));
+            self.data.allow_eviction(io);
+        }
+        self.schedule_sync(cx, io);
+    }
+
+    pub fn evict_oldest_batch(&mut self, io: &mut Io) {
+        self.data.evict_oldest(io);
+    }
+
+    pub fn schedule_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        // A recovered log is synced at once, so that its recovery point shows that its gaps are not a torn tail.
+        let urgent = !self.is_serving() || io.stopping;
+        self.sync.schedule(cx, io, &self.data, urgent);
+    }
+
+    /// Something now waits for the sync of the batches so far.
+    pub fn await_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.is_serving() && self.data.offsets.end > self.data.offsets.synced {
+            self.sync.note_awaited(self.data.offsets.end);
+            self.schedule_sync(cx, io);
+        }
+    }
+
+    /// Requests a sync round, whatever the flush policy.
+    pub(super) fn flush(&self, io: &mut Io) {
+        if self.data.syncable_end() > self.data.offsets.synced {
+            io.volumes[self.dir()].queue_sync(self.data.id(), true);
+            io.signal(Signal::StartRound(self.dir()));
+        }
+    }
+
+    pub fn on_flush_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.sync.on_flush_timer(cx.mutants);
+        self.flush(io);
+    }
+
+    /// How far a round that starts now syncs the log, and which files that takes.
+    pub fn sync_target(&self) -> Option<(frontier::Mark, Vec<FileId>)> {
+        self.sync.target(&self.data)
+    }
+
+    /// A round has synced the log up to `mark`. Returns false if that no longer applies; otherwise call [`Log::after_sync`].
+    pub fn on_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, mark: frontier::Mark) -> bool {
+        let before = self.data.offsets;
+        if mark.end > before.end
+            || self.is_out_of_service()
+            || !self.data.offsets.apply_sync(mark, cx.mutants)
+        {
+            return false;
+        }
+        self.sync.note_synced(mark.end);
+        if before.acknowledged < self.data.offsets.acknowledged && !self.is_recovering() {
+            io.notify(LogEvent::Durable(self.data.id(), mark.end));
+        }
+        if before.start_awaits_sync() && !self.data.offsets.start_awaits_sync() {
+            io.signal(Signal::WriteCheckpoint(
+                self.dir(),
+                CheckpointKind::StartOffsets,
+                self.data.id(),
+            ));
+        }
+        true
+    }
+
+    pub fn after_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.data.allow_eviction(io);
+        self.release_durable_segments(cx, io);
+        self.schedule_sync(cx, io);
+        self.poll_recovery(cx, io);
+        if self.is_serving()
+            && self.truncations.is_empty()
+            && self.writer.disk_full().is_none()
+            && !matches!(self.maintenance, Maintenance::Held)
+            && !io.stopping
+        {
+            self.snapshotter.poll(cx, io, &mut self.data);
+        }
+    }
+
+    pub fn on_snapshot_plan_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io, succeeded: bool) {
+        self.snapshotter
+            .on_plan_ended(cx, io, &self.data, succeeded);
+    }
+
+    pub(super) fn release_durable_segments(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.reads.is_empty() {
+            rolling::release_durable_segments(cx, io, &mut self.data, self.newly_sealed.take());
+        }
+    }
+
+    /// Issues the writes that waited for the segment's file, and syncs its directory entry.
+    pub fn on_segment_created(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        let Some(segment) = self.data.segment_mut(base) else {
+            return;
+        };
+        let (queue, file) = (segment.creating.take().unwrap_or_default(), segment.file);
+        let Some(file) = file.filter(|_| !self.is_deleted()) else {
+            return;
+        };
+        for write in queue {
+            issue_write(cx, io, self.data.id(), file, write);
+        }
+        let sync = self
+            .data
+            .folder()
+            .sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
+        self.data.run(cx, io, [sync], LogPlan::EntriesSynced(base));
+        self.roll_back_if_drained(cx, io);
+    }
+
+    /// The disk had no space for the segment's file, so its appends fail with `message`.
+    pub fn on_segment_not_created(&mut self, base: Offset, message: String) {
+        if let Some(segment) = self.data.segment_mut(base) {
+            (segment.file, segment.creating) = (None, None);
+        }
+        self.writer.fail_segment(base);
+        self.writer.note_disk_full(message);
+    }
+
+    pub fn on_entries_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, up_to: Offset) {
+        for segment in &mut self.data.segments {
+            segment.entry_synced |= segment.base <= up_to && segment.creating.is_none();
+        }
+        let before = self.data.offsets.durable_start;
+        if !matches!(self.maintenance, Maintenance::DeletingSegment) {
+            self.data.confirm_first_segment();
+        }
+        if self.data.offsets.durable_start > before {
+            io.notify(LogEvent::StartMoved(
+                self.data.id(),
+                self.data.offsets.durable_start,
+            ));
+        }
+        self.schedule_sync(cx, io);
+    }
+
+    pub fn on_sealed(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        if !self.data.is_active(base)
+            && let Some(segment) = self.data.segment_mut(base)
+        {
+            segment.sealed = true;
+            self.newly_sealed = Some(self.newly_sealed.map_or(base, |other| other.min(base)));
+        }
+        self.release_durable_segments(cx, io);
+        self.apply_retention(cx, io);
+    }
+
+    pub fn roll_back_if_drained(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.writer.disk_full().is_some() {
+            self.snapshotter.discard_unsynced();
+        }
+        self.writer.roll_back_if_drained(cx, io, &mut self.data);
+    }
+
+    /// A plan of a rollback has ended. Returns true if that completes the rollback.
+    pub fn finish_rollback(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        if matches!(self.state, State::Closed | State::Offline { .. })
+            || !self.writer.finish_rollback(io, self.data.id())
+        {
+            return false;
+        }
+        if !self.is_deleted() {
+            let active = self.data.active();
+            active.entry_synced |= active.creating.take().is_some();
+        }
+        self.schedule_sync(cx, io);
+        true
+    }
+
+    /// The rollback found no space, and shutdown cannot wait for any.
+    pub fn on_rollback_failed(&mut self) {
+        if let Some(active) = self
+            .data
+            .segments
+            .last_mut()
+            .filter(|segment| segment.creating.is_some())
+        {
+            (active.file, active.creating) = (None, None);
+        }
+        if self.is_serving() {
+            self.state = State::Closed;
+        }
+    }
+
+    pub fn begin_epoch(&mut self, cx: &mut Cx<'_>, io: &mut Io, epoch: LeaderEpoch) {
+        if self.is_serving() && self.data.epochs.assign(epoch, self.data.offsets.end) {
+            self.write_epochs(cx, io);
+        }
+    }
+
+    pub fn write_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let are_loaded = match &self.maintenance {
+            Maintenance::Recovering(recovery) => recovery.is_syncing(),
+            _ => self.unavailable().is_none(),
+        };
+        if are_loaded {
+            self.data.write_epochs(cx, io);
+        }
+    }
+
+    pub fn on_epochs_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, version: u64) {
+        self.data.epochs.end_write(Some(version));
+        self.write_epochs(cx, io);
+        self.poll_recovery(cx, io);
+    }
+
+    pub fn on_epochs_not_written(&mut self) {
+        self.data.epochs.end_write(None);
+    }
+}

@@ -1,0 +1,140 @@
+//! Starts and ends a log's cleaning passes, and keeps reads out of their swaps.
+
+use std::time::Duration;
+
+use trialog_base::event::{CleanerEvent, Event};
+use trialog_base::io::Cx;
+use trialog_wire::ids::Offset;
+
+use super::state::{Cleanup, Log, Maintenance, State};
+use crate::disk::{Io, LogPlan, Purpose, Signal};
+use crate::format::checkpoint::CheckpointKind;
+use crate::instrumentation::Mutant;
+use crate::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section};
+use crate::types::LogEvent;
+
+/// A failed pass is retried after this many `log.cleaner.backoff.ms`. The disk may have space by then, or retention may have removed the damage.
+const BACKOFFS_AFTER_FAILURE: u64 = 20;
+
+impl Log {
+    pub fn is_cleaning(&self) -> bool {
+        matches!(self.maintenance, Maintenance::Cleaning(_))
+    }
+
+    fn may_be_cleaned(&self, cx: &mut Cx<'_>, io: &Io) -> bool {
+        self.state == State::Online
+            && matches!(self.maintenance, Maintenance::Idle)
+            && self.cleanup != Cleanup::Unconfigured
+            && self.truncations.is_empty()
+            && (!self.is_moving || cx.mutants.has(Mutant::CleanDuringMove))
+            && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
+            && !io.has_failed(self.dir())
+            && !io.stopping
+    }
+
+    /// The dirty ratio in millionths, if the log needs a pass and could start one now.
+    pub fn dirty_ratio(&self, cx: &mut Cx<'_>, io: &Io) -> Option<u32> {
+        self.may_be_cleaned(cx, io)
+            .then(|| dirty_section(&self.data, cx.now.wall.0, cx.mutants))?
+            .map(|section| section.ratio_ppm)
+    }
+
+    /// Starts a pass, if the log still needs one. [`Signal::CleaningEnded`] follows.
+    pub fn start_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, replicated: Offset) {
+        if self.may_be_cleaned(cx, io)
+            && let Some(section) = dirty_section(&self.data, cx.now.wall.0, cx.mutants)
+        {
+            let pass = Pass::start(cx, io, &self.data, section, replicated);
+            self.maintenance = Maintenance::Cleaning(pass);
+        }
+    }
+
+    pub fn advance_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: CleaningInput) {
+        let Maintenance::Cleaning(pass) = &mut self.maintenance else {
+            return;
+        };
+        let was_blocking = pass.blocks_reads();
+        match pass.advance(cx, io, &mut self.data, input) {
+            Some(outcome) => self.end_cleaning(cx, io, outcome),
+            None => self.poll_swap(cx, io),
+        }
+        if was_blocking {
+            self.unpark_reads(cx, io);
+        }
+    }
+
+    /// Starts the swap that a pass waits for, once no read uses its segments and no rebuilt index is being written.
+    pub fn poll_swap(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let id = self.data.id();
+        let is_rebuilding =
+            |purpose| matches!(purpose, Purpose::Log(log, LogPlan::IndexRebuilt(_)) if log == id);
+        if let Maintenance::Cleaning(pass) = &self.maintenance
+            && pass.awaits_readers()
+            && let Some(swap) = pass.swap_range()
+            && (!self.reads.conflict_with(&swap) || cx.mutants.has(Mutant::SwapUnderReaders))
+            && !io.plans().any(|plan| is_rebuilding(plan.purpose))
+        {
+            self.advance_cleaning(cx, io, CleaningInput::ReadersDone);
+        }
+    }
+
+    fn end_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, outcome: Outcome) {
+        self.maintenance = Maintenance::Idle;
+        io.signal(Signal::CleaningEnded {
+            dir: self.dir(),
+            progressed: matches!(outcome, Outcome::Cleaned(_)),
+        });
+        let path = self.data.identity.path(io);
+        if matches!(outcome, Outcome::Corrupt(_)) {
+            self.is_corrupt = true;
+            io.notify(LogEvent::StorageChanged(self.data.id()));
+        }
+        match outcome {
+            Outcome::Cleaned(end) => {
+                self.cleaning_retry = None;
+                let checkpointed = &mut self.data.checkpointed;
+                checkpointed.set(CheckpointKind::CleanerOffsets, Some(end));
+            }
+            Outcome::Skipped => {}
+            Outcome::Failed(cause) | Outcome::Corrupt(cause) => {
+                let delay_ms =
+                    (io.config.cleaner.backoff_ms).saturating_mul(BACKOFFS_AFTER_FAILURE);
+                let retry = Duration::from_millis(delay_ms.min(3_600_000));
+                self.cleaning_retry = Some(cx.now.mono + retry);
+                cx.out.event(Event::Cleaner(CleanerEvent::Failed {
+                    log: self.data.identity.name(),
+                    message: format!("{path}: {cause}"),
+                    retry,
+                }));
+            }
+            Outcome::SwapFailed(cause) => {
+                let message = format!(
+                    "{path}: a compacted segment could not replace the old ones: {cause}. Restart the node to complete this"
+                );
+                self.take_offline(cx, io, message);
+            }
+        }
+        self.apply_retention(cx, io);
+    }
+
+    /// Whether a replicated batch may start at `base`, above the log end. If not, starts to permit gaps up to `limit`.
+    pub fn permit_gap(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        base: Offset,
+        limit: Offset,
+    ) -> bool {
+        let is_permitted = base <= self.data.gaps.limit;
+        if !is_permitted && self.is_serving() && !io.has_failed(self.dir()) && !io.stopping {
+            self.data.permit_gaps(cx, io, limit.max(base));
+        }
+        is_permitted
+    }
+
+    /// `limit` is `None` if the file could not be written.
+    pub fn on_gaps_recorded(&mut self, cx: &mut Cx<'_>, io: &mut Io, limit: Option<Offset>) {
+        self.data.gaps.on_written(limit);
+        self.advance_cleaning(cx, io, CleaningInput::GapsRecorded);
+    }
+}

@@ -1,0 +1,411 @@
+//! The transitions between a log's states: create, open, fail, close and delete.
+
+use trialog_base::event::Event;
+use trialog_base::io::{Cx, DiskError, Name};
+use trialog_base::mutant::Mutants;
+use trialog_base::rng::Purpose;
+use trialog_wire::ids::{Offset, Uuid};
+
+use super::state::{Cleanup, Disposal, Log, Maintenance, State};
+use crate::config::LogConfig;
+use crate::disk::{Io, LogOp, LogPlan, Signal};
+use crate::format::checkpoint::CheckpointKind;
+use crate::format::names::{DELETE_SUFFIX, STRAY_SUFFIX, name, repairing_name, retired_log_name};
+use crate::instrumentation::Mutant;
+use crate::partition::checkpointed::Checkpointed;
+use crate::partition::cleaning::CleaningInput;
+use crate::partition::contents::{Contents, Identity};
+use crate::partition::recovery::{Evidence, Recovery, RecoveryInput};
+use crate::partition::segment::Segment;
+use crate::partition::{creation, rolling};
+use crate::types::{DELETED, LogEvent, ReadError};
+
+/// The result of an attempt to close a log for a clean shutdown.
+pub enum Closing {
+    /// [`LogPlan::Closed`] follows.
+    Started,
+    /// Operations are in flight. Try again later.
+    Busy,
+    /// The log needs recovery at the next startup.
+    Impossible,
+    Unnecessary,
+}
+
+impl Log {
+    /// An empty log without files. Frontier entries with fewer `truncations` belong to an earlier log of the partition.
+    pub fn empty(
+        cx: &Cx<'_>,
+        io: &mut Io,
+        identity: Identity,
+        config: LogConfig,
+        truncations: u32,
+    ) -> Log {
+        let mut data = Contents::new(identity, config);
+        data.offsets.truncations = truncations;
+        let first = Segment::new(Offset(0), io.ops.new_file(), cx.now.wall);
+        data.segments.push(Segment {
+            creating: None,
+            ..first
+        });
+        Log::new(
+            data,
+            State::Creating {
+                stale_checkpoints: CheckpointKind::ALL.len(),
+            },
+            Cleanup::BelowStart,
+        )
+    }
+
+    /// Creates the files after this many checkpoint files have been rewritten.
+    pub fn create_after(&mut self, cx: &mut Cx<'_>, io: &mut Io, stale_checkpoints: usize) {
+        self.state = State::Creating { stale_checkpoints };
+        if let (0, Some(file)) = (stale_checkpoints, self.data.active().file) {
+            creation::create_files(cx, io, &self.data, file);
+        }
+    }
+
+    pub fn on_created(&mut self, io: &mut Io) {
+        if matches!(self.state, State::Creating { .. }) {
+            self.data.active().entry_synced = true;
+            self.set_online(io);
+        }
+    }
+
+    pub fn on_creation_failed(&mut self, cx: &mut Cx<'_>, io: &mut Io, cause: &str) {
+        self.take_offline(cx, io, format!("the log could not be created in {cause}"));
+        if let State::Offline { has_handles, .. }
+        | State::Deleting { has_handles, .. }
+        | State::Deleted { has_handles, .. } = &mut self.state
+        {
+            *has_handles = false;
+        }
+    }
+
+    /// Starts to recover a log that was found at startup, in `directory`.
+    pub fn open(
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        identity: Identity,
+        directory: Name,
+        config: LogConfig,
+        checkpointed: Checkpointed,
+        evidence: Evidence,
+    ) -> Log {
+        io.ops.issue_for_log(
+            cx,
+            identity.id,
+            LogOp::Recovery,
+            identity.folder.open_as(directory),
+        );
+        let cleanup = if identity.is_metadata() {
+            Cleanup::BelowStart
+        } else {
+            Cleanup::Unconfigured
+        };
+        let mut data = Contents::new(identity, config);
+        data.checkpointed = checkpointed;
+        data.offsets.start = checkpointed.or_zero(CheckpointKind::StartOffsets);
+        data.offsets.durable_start = data.offsets.start;
+        data.offsets.high_watermark = checkpointed.or_zero(CheckpointKind::HighWatermarks);
+        Log {
+            maintenance: Maintenance::Recovering(Recovery::new(evidence)),
+            ..Log::new(data, State::Opening, cleanup)
+        }
+    }
+
+    pub(super) fn set_online(&mut self, io: &mut Io) {
+        self.state = State::Online;
+        if self.data.identity.is_metadata() {
+            io.notify(LogEvent::MetadataLogOpened(self.data.id()));
+            io.signal(Signal::MetadataLogOpened);
+        } else {
+            io.notify(LogEvent::Opened(self.data.id()));
+        }
+    }
+
+    pub fn configure(&mut self, config: LogConfig) {
+        self.data.config = config;
+        if self.cleanup == Cleanup::Unconfigured {
+            self.cleanup = Cleanup::BelowStart;
+        }
+    }
+
+    pub(in crate::partition) fn set_topic_id(&mut self, topic_id: Uuid) {
+        self.data.identity.topic_id = topic_id;
+    }
+
+    pub fn forget_metadata_snapshot(&mut self, file: &Name) {
+        self.data.metadata_snapshots.retain(|known| known != file);
+    }
+
+    /// The log's entry in a checkpoint file that is being built. Also returns whether the log is synced beyond its recovery point, so
+    /// that the frontier files are still needed.
+    pub fn checkpoint(
+        &mut self,
+        kind: CheckpointKind,
+        mutants: &mut Mutants,
+    ) -> (Option<Offset>, bool) {
+        let (data, mut lags) = (&self.data, false);
+        let (previous, offsets) = (data.checkpointed.get(kind), &data.offsets);
+        let entry = match (&self.state, kind) {
+            _ if self.is_deleted() => return (None, false),
+            // The frontier files that prove how far the log was synced may be retired with this checkpoint.
+            (State::Offline { .. }, CheckpointKind::RecoveryPoints)
+                if !mutants.has(Mutant::ForgetSyncedWhenOffline) =>
+            {
+                let point = data.recovery_point(mutants);
+                lags = point < offsets.synced;
+                previous.max(Some(point))
+            }
+            (State::Offline { .. } | State::Opening, _) => previous,
+            _ if self.is_recovering() => return (previous, true),
+            (_, CheckpointKind::RecoveryPoints) => {
+                let current = data.recovery_point(mutants);
+                // An old segment stays synced while its index is rebuilt.
+                let point = current.max(previous.unwrap_or_default().min(offsets.synced));
+                let point = mutants.instead(Mutant::LowerRecoveryPoint, point, || current);
+                lags = point < offsets.synced;
+                Some(point)
+            }
+            (_, CheckpointKind::StartOffsets) => {
+                // The first segment's name gives the start, once no earlier segment can come back.
+                let named =
+                    mutants.instead(Mutant::ForgetStartWhileRemoving, offsets.first_base, || {
+                        data.oldest_base()
+                    });
+                Some(offsets.checkpointable_start()).filter(|start| *start > named)
+            }
+            (_, CheckpointKind::HighWatermarks) => Some(offsets.high_watermark),
+            (_, CheckpointKind::CleanerOffsets) => previous,
+        };
+        self.data.checkpointed.set(kind, entry);
+        (entry, lags)
+    }
+
+    /// The highest offset that the checkpoint file on disk may have for this log.
+    pub fn checkpointed_at_most(&self, kind: CheckpointKind) -> Offset {
+        let entry = self.data.checkpointed.or_zero(kind);
+        // A file that omits the start may not be on disk yet.
+        if kind == CheckpointKind::StartOffsets {
+            entry.max(self.data.offsets.start)
+        } else {
+            entry
+        }
+    }
+
+    /// A checkpoint file that the log waited for is durable.
+    pub fn on_checkpointed(&mut self, cx: &mut Cx<'_>, io: &mut Io, kind: CheckpointKind) {
+        if let State::Creating { stale_checkpoints } = self.state {
+            if stale_checkpoints > 0 && !io.stopping {
+                self.create_after(cx, io, stale_checkpoints - 1);
+            }
+            return;
+        }
+        self.recover(cx, io, RecoveryInput::CheckpointWritten(kind));
+        if kind == CheckpointKind::HighWatermarks {
+            self.advance_cleaning(cx, io, CleaningInput::Checkpointed);
+        }
+        if kind == CheckpointKind::StartOffsets {
+            // The start may have advanced since the file was built.
+            let offsets = &mut self.data.offsets;
+            offsets.durable_start = offsets
+                .durable_start
+                .max(self.data.checkpointed.or_zero(kind));
+            self.on_start_durable(cx, io);
+        }
+    }
+
+    fn has_handles(&self) -> bool {
+        !matches!(
+            self.state,
+            State::Creating {
+                stale_checkpoints: 1..
+            } | State::Offline {
+                has_handles: false,
+                ..
+            }
+        )
+    }
+
+    pub fn take_offline(&mut self, cx: &mut Cx<'_>, io: &mut Io, message: String) {
+        if self.is_out_of_service() {
+            return;
+        }
+        io.signal(Signal::LogFailed(self.dir()));
+        self.abandon_work(io, &message);
+        self.state = State::Offline {
+            message: message.clone(),
+            has_handles: self.has_handles(),
+        };
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
+        cx.out.event(Event::PartitionOffline {
+            log: self.data.identity.name(),
+            message: message.clone(),
+        });
+        io.notify(LogEvent::Offline(self.data.id(), message));
+        if self.data.identity.is_metadata() {
+            io.notify(LogEvent::Fatal(
+                "the metadata log is offline, so the node must stop".to_owned(),
+            ));
+        }
+    }
+
+    pub fn on_corruption(&mut self, cx: &mut Cx<'_>, io: &mut Io, message: String) {
+        self.is_corrupt = true;
+        self.take_offline(cx, io, message);
+    }
+
+    pub fn on_access_denied(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let error = DiskError::Denied;
+        let message = format!(
+            "{}: {error}. {} and restart the node",
+            self.data.identity.path(io),
+            error.remedy()
+        );
+        self.take_offline(cx, io, message);
+    }
+
+    /// Ends the recovery, the truncations and the reads of a log that goes out of service.
+    fn abandon_work(&mut self, io: &mut Io, reason: &str) {
+        self.truncations.clear();
+        self.end_recovery(io);
+        for read in self.reads.ids() {
+            self.reads
+                .fail(io, read, &ReadError::Offline(reason.to_owned()));
+        }
+        self.drop_cached(io);
+    }
+
+    /// Drops the log's batches from memory, and withdraws it from the next sync round.
+    pub(super) fn drop_cached(&mut self, io: &mut Io) {
+        let id = self.data.id();
+        io.volumes[self.dir()].sync_queue.remove(&id);
+        self.data.tail.clear(&mut io.tails, id);
+        io.blocks.invalidate(id, ..);
+    }
+
+    pub fn close(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> Closing {
+        if self.state == State::Closed || self.is_deleted() {
+            return Closing::Unnecessary;
+        }
+        if !self.is_serving() {
+            return Closing::Impossible;
+        }
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
+        let data = &self.data;
+        let is_quiet = self.writer.is_idle()
+            && !io.ops.is_busy(data.id())
+            && data.offsets.synced == data.offsets.end
+            && !data.epochs.is_writing()
+            && !matches!(
+                self.maintenance,
+                Maintenance::DeletingSegment | Maintenance::Cleaning(_) | Maintenance::Held
+            )
+            && data
+                .segments
+                .iter()
+                .all(|segment| segment.creating.is_none() && segment.entry_synced);
+        if !is_quiet {
+            self.flush(io);
+            return Closing::Busy;
+        }
+        self.state = State::Closed;
+        rolling::close(cx, io, &mut self.data);
+        Closing::Started
+    }
+
+    /// The name of the log's directory after its deletion.
+    pub fn retired_name(&self, cx: &Cx<'_>, disposal: Disposal) -> Name {
+        let random = cx
+            .rng
+            .bits(Purpose::DeletedDirectory, u64::from(self.data.id().0), 0);
+        let identity = &self.data.identity;
+        match disposal {
+            Disposal::Remove => retired_log_name(&identity.name(), random, DELETE_SUFFIX),
+            Disposal::Keep => retired_log_name(&identity.name(), random, STRAY_SUFFIX),
+            Disposal::Repair => repairing_name(&identity.name(), identity.topic_id, random),
+        }
+    }
+
+    /// Renames the log's directory. Returns false if the log is already deleted, or closed: then the next startup deletes it.
+    pub fn delete(&mut self, cx: &mut Cx<'_>, io: &mut Io, disposal: Disposal) -> bool {
+        if self.is_deleted() || self.state == State::Closed {
+            return false;
+        }
+        self.abandon_work(io, DELETED);
+        self.state = State::Deleting {
+            disposal,
+            has_handles: self.has_handles(),
+        };
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
+        if !io.has_failed(self.dir())
+            && let Some(from) = Name::new(self.data.identity.name())
+        {
+            let root = self.data.folder().parent();
+            let rename = root
+                .rename(from, self.retired_name(cx, disposal))
+                .if_exists();
+            let stages = [vec![rename], root.sync(cx.mutants)];
+            self.data.run(cx, io, stages, LogPlan::Renamed);
+        }
+        true
+    }
+
+    pub fn on_renamed(&mut self, io: &mut Io) {
+        if let State::Deleting {
+            disposal,
+            has_handles,
+        } = self.state
+        {
+            self.state = State::Deleted {
+                disposal,
+                has_handles,
+            };
+            io.notify(LogEvent::Deleted(self.data.id()));
+        }
+    }
+
+    /// If the log is deleted and nothing uses its files, closes them and returns what to do with them.
+    pub fn release_if_deleted(&self, cx: &mut Cx<'_>, io: &mut Io) -> Option<Disposal> {
+        let State::Deleted {
+            disposal,
+            has_handles,
+        } = self.state
+        else {
+            return None;
+        };
+        if io.ops.is_busy(self.data.id()) {
+            return None;
+        }
+        if has_handles {
+            // A segment that was still waiting for disk space has no open file.
+            let created = self
+                .data
+                .segments
+                .iter()
+                .filter(|segment| segment.creating.is_none());
+            for file in created.filter_map(|segment| segment.file) {
+                io.close_segment(cx, self.dir(), file);
+            }
+            io.ops.detach(cx, self.data.folder().close());
+        }
+        Some(disposal)
+    }
+
+    /// Renames the directory of a log whose creation was interrupted, so that it can be created again at once. Returns the new name.
+    pub fn discard(&self, cx: &mut Cx<'_>, io: &mut Io) -> Name {
+        let (folder, from) = (self.data.folder(), self.data.identity.name());
+        let random = cx
+            .rng
+            .bits(Purpose::DeletedDirectory, u64::from(self.data.id().0), 1);
+        let to = retired_log_name(&from, random, DELETE_SUFFIX);
+        io.ops.detach(cx, folder.close());
+        io.ops
+            .detach(cx, folder.parent().rename(name(from), to.clone()).op);
+        to
+    }
+
+    pub(in crate::partition) fn cancel_timers(&self, io: &mut Io) {
+        self.sync.cancel_flush_timer(io, &self.data);
+    }
+}

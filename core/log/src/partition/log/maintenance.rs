@@ -1,0 +1,259 @@
+//! Starts and ends the [`Maintenance`] of a log: recovery, truncation and retention.
+
+use trialog_base::event::Level;
+use trialog_base::io::Cx;
+use trialog_wire::ids::Offset;
+
+use super::state::{Cleanup, Log, Maintenance, State};
+use crate::disk::{Io, Signal};
+use crate::format::checkpoint::CheckpointKind;
+use crate::format::truncation::Target;
+use crate::instrumentation::Mutant;
+use crate::partition::cleaning::CleaningInput;
+use crate::partition::read::Goal;
+use crate::partition::recovery::{Recovery, RecoveryInput};
+use crate::partition::retention::{self, Decision};
+use crate::types::{LogEvent, ReadError};
+
+impl Log {
+    pub fn recover(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: RecoveryInput) {
+        let is_obstructed = input.is_obstructed();
+        if !io.has_failed(self.dir())
+            && let Maintenance::Recovering(recovery) = &mut self.maintenance
+            && let Err(message) = recovery.advance(cx, io, &mut self.data, input)
+        {
+            self.is_corrupt |= !is_obstructed;
+            self.take_offline(cx, io, message);
+        }
+    }
+
+    /// Requests the sync of the records that recovery has found.
+    pub fn sync_recovered(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let Maintenance::Recovering(recovery) = &self.maintenance
+            && let Some(mark) = recovery.unsynced_end(&self.data)
+        {
+            self.sync.note_written(mark);
+        }
+        self.schedule_sync(cx, io);
+    }
+
+    /// A recovered log serves once all of it is durable.
+    pub fn poll_recovery(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if let Maintenance::Recovering(recovery) = &mut self.maintenance
+            && recovery.poll(cx, io, &mut self.data)
+        {
+            self.finish_recovery(cx, io);
+        }
+    }
+
+    pub fn finish_recovery(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let Maintenance::Recovering(recovery) = &self.maintenance else {
+            return;
+        };
+        self.data.write_epochs(cx, io);
+        if self.state == State::Opening {
+            recovery.report_opened(cx, &self.data);
+            self.end_recovery(io);
+            self.set_online(io);
+        } else {
+            self.end_recovery(io);
+            self.finish_truncation(cx, io);
+        }
+    }
+
+    /// Drops the recovery, if there is one, and lets another log take its turn.
+    pub(super) fn end_recovery(&mut self, io: &mut Io) {
+        if !self.is_recovering() {
+            return;
+        }
+        self.maintenance = Maintenance::Idle;
+        if self.state == State::Online {
+            io.signal(Signal::TruncationEnded);
+        } else if !self.data.identity.is_metadata() {
+            io.signal(Signal::OpeningEnded);
+        }
+    }
+
+    pub fn request_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Target) {
+        if self.state == State::Online {
+            self.truncations.push_back(target);
+            self.advance_cleaning(cx, io, CleaningInput::Cancel);
+        }
+    }
+
+    /// The next truncation, if nothing but a sync round uses the log's files. The result of that round is ignored.
+    pub fn next_truncation(&self, io: &Io) -> Option<Target> {
+        let target = match *self.truncations.front()? {
+            Target::To(offset) if offset < self.data.offsets.start => {
+                Target::All(offset.max(Offset(0)))
+            }
+            target => target,
+        };
+        let is_idle = self.writer.is_idle()
+            && !self.is_cleaning()
+            && !matches!(self.maintenance, Maintenance::Held)
+            && !io.ops.is_busy(self.data.id())
+            && self.reads.are_all_parked();
+        (self.is_serving() && is_idle && !io.stopping).then_some(target)
+    }
+
+    pub fn is_changed_by(&self, target: Target) -> bool {
+        let offsets = &self.data.offsets;
+        match target {
+            Target::To(end) => end < offsets.end,
+            Target::All(start) => {
+                offsets.durable_start != start || offsets.end != start || self.data.size_bytes() > 0
+            }
+        }
+    }
+
+    pub fn start_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Target) {
+        let path = self.data.identity.path(io);
+        let message = match target {
+            Target::To(end) => format!("{path} is truncated to offset {end}"),
+            Target::All(start) => format!("{path} is truncated fully and starts at offset {start}"),
+        };
+        io.report(cx, Level::Info, message);
+        let kept = self.data.segment_at(Offset(target.offset().0 - 1));
+        let kept = kept.filter(|_| matches!(target, Target::To(_)));
+        let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
+        self.truncated_from = Some(self.truncated_from.map_or(base, |other| other.min(base)));
+        self.drop_cached(io);
+        self.sync.reset();
+        self.snapshotter.discard_unsynced();
+        self.maintenance =
+            Maintenance::Recovering(Recovery::for_truncation(cx, io, &mut self.data, target));
+        self.recover(cx, io, RecoveryInput::StartTruncation);
+    }
+
+    /// Reports the first requested truncation as done. After the last one, parked reads start.
+    pub fn finish_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        io.notify(LogEvent::Truncated(self.data.id(), self.data.offsets.end));
+        self.truncations.pop_front();
+        self.unpark_reads(cx, io);
+    }
+
+    /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.
+    pub fn check_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        if !self.is_serving() {
+            return true;
+        }
+        self.data.producers.expire(
+            cx.now.wall.0,
+            io.config.producer_id_expiration_ms,
+            cx.mutants,
+        );
+        if self.cleanup != Cleanup::Unconfigured {
+            self.cleanup = Cleanup::ExpiredBelow(self.data.offsets.high_watermark);
+        }
+        self.apply_retention(cx, io)
+    }
+
+    /// Deletes the oldest segment if it may go. Returns false if the decision waits for a read from disk.
+    pub fn apply_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        let is_free = matches!(
+            self.maintenance,
+            Maintenance::Idle | Maintenance::AwaitingReaders
+        ) && self.truncations.is_empty();
+        let expires_below = match self.cleanup {
+            _ if !is_free || self.state != State::Online || io.stopping => return true,
+            Cleanup::Unconfigured => return true,
+            Cleanup::BelowStart => None,
+            Cleanup::ExpiredBelow(offset) => Some(offset),
+        };
+        self.maintenance = Maintenance::Idle;
+        let oldest = self.data.oldest_base();
+        match retention::decide(&self.data, expires_below, cx.now.wall.0, cx.mutants) {
+            Decision::Keep => self.cleanup = Cleanup::BelowStart,
+            Decision::Wait => {}
+            Decision::LoadTimestamp => {
+                self.start_read(cx, io, Goal::MaxTimestamp, oldest);
+                return false;
+            }
+            Decision::Roll => self.writer.roll(cx, io, &mut self.data),
+            Decision::Delete if self.reads.use_segments_up_to(oldest) => {
+                self.maintenance = Maintenance::AwaitingReaders
+            }
+            Decision::Delete => {
+                self.maintenance = Maintenance::DeletingSegment;
+                retention::delete_oldest(cx, io, &mut self.data);
+                self.write_epochs(cx, io);
+            }
+        }
+        true
+    }
+
+    pub fn on_segment_deleted(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.maintenance = Maintenance::Idle;
+        self.data.confirm_first_segment();
+        self.on_start_durable(cx, io);
+    }
+
+    pub(super) fn on_start_durable(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let offsets = &self.data.offsets;
+        let start = cx.mutants.instead(
+            Mutant::TellStartBeforeCheckpoint,
+            offsets.durable_start,
+            || offsets.start,
+        );
+        io.notify(LogEvent::StartMoved(self.data.id(), start));
+        // Until now a power loss could bring the deleted records back, and they would need their epochs.
+        if self.is_serving()
+            && self
+                .data
+                .epochs
+                .truncate_start(offsets.durable_start, offsets.end)
+        {
+            self.write_epochs(cx, io);
+        }
+        self.apply_retention(cx, io);
+    }
+
+    pub fn unlink_deleted_segment(&self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        if self.state == State::Online {
+            retention::unlink_deleted(cx, io, &self.data, base);
+        }
+    }
+
+    /// Advances the log start offset.
+    pub fn delete_records(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        to: Offset,
+    ) -> Result<(), ReadError> {
+        let obstacle = match (&io.volumes[self.dir()].failure, &self.state) {
+            (Some(message), _) | (_, State::Offline { message, .. }) => Some(message.as_str()),
+            // A write to closed files would look like a failure of the directory.
+            (_, State::Closed) => Some("the log is closed: the broker is shutting down"),
+            _ => self
+                .truncations
+                .front()
+                .map(|_| "the log is being truncated"),
+        };
+        if let Some(message) = obstacle {
+            return Err(ReadError::Offline(message.to_owned()));
+        }
+        let (id, offsets) = (self.data.id(), &mut self.data.offsets);
+        if to > offsets.high_watermark || to < Offset(0) {
+            return Err(ReadError::OutOfRange {
+                start: offsets.start,
+                end: offsets.high_watermark,
+            });
+        }
+        if to <= offsets.durable_start {
+            io.notify(LogEvent::StartMoved(id, offsets.durable_start));
+            return Ok(());
+        }
+        offsets.start = offsets.start.max(to);
+        match self.data.offsets.start_awaits_sync() {
+            true => self.schedule_sync(cx, io),
+            false => io.signal(Signal::WriteCheckpoint(
+                self.dir(),
+                CheckpointKind::StartOffsets,
+                id,
+            )),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! The part that a log plays in its move to another log directory.
+//!
+//! While its files are copied the log is not compacted. For the last copy it is *held*: it accepts appends and serves reads from memory,
+//! but issues no disk operation. The copy then equals the original, so the log keeps its state and only changes its file handles.
+
+use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::{FileId, Offset};
+
+use super::state::{Log, Maintenance};
+use crate::disk::{Folder, Held, Io};
+use crate::format::checkpoint::CheckpointKind;
+use crate::partition::checkpointed::Checkpointed;
+use crate::partition::cleaning::CleaningInput;
+
+impl Log {
+    /// Suspends or resumes compaction, which would replace segments that are already copied.
+    pub fn set_moving(&mut self, cx: &mut Cx<'_>, io: &mut Io, is_moving: bool) {
+        self.is_moving = is_moving;
+        if is_moving {
+            self.advance_cleaning(cx, io, CleaningInput::Cancel);
+        }
+    }
+
+    /// Whether no truncation or cleaning pass is about to change the segments.
+    pub fn can_be_copied(&self) -> bool {
+        self.is_serving() && self.truncations.is_empty() && !self.is_cleaning()
+    }
+
+    /// The base of the oldest segment that a truncation has changed since the last call.
+    pub fn take_truncated_from(&mut self) -> Option<Offset> {
+        self.truncated_from.take()
+    }
+
+    /// The bytes of a segment that only a truncation can change. `None` if the log has no such segment.
+    pub fn written_bytes(&self, base: Offset) -> Option<u64> {
+        let size = self.data.segment(base)?.size;
+        Some(u64::from(match self.writer.first_in_flight() {
+            Some((segment, position)) if segment == base => position,
+            Some((segment, _)) if segment < base => 0,
+            _ => size,
+        }))
+    }
+
+    /// Estimates the offsets that lie beyond the `copied` bytes of each segment.
+    pub fn offsets_beyond(&self, copied: impl Fn(Offset) -> u64) -> i64 {
+        let segments = self.data.segments.iter().filter(|segment| segment.size > 0);
+        let estimates = segments.map(|segment| {
+            let (size, span) = (
+                u64::from(segment.size),
+                self.data.end_of(segment.base).0 - segment.base.0,
+            );
+            let left = size.saturating_sub(copied(segment.base));
+            (left.saturating_mul(span.unsigned_abs()).div_ceil(size)).cast_signed()
+        });
+        estimates.sum()
+    }
+
+    /// Starts to hold the log. Returns false if other work must end first.
+    pub fn hold(&mut self, io: &mut Io) -> bool {
+        let is_free = self.can_be_copied()
+            && matches!(self.maintenance, Maintenance::Idle)
+            && !self.snapshotter.has_open_file()
+            && !self.has_failed_write();
+        if is_free {
+            self.maintenance = Maintenance::Held;
+            io.held.insert(self.data.id(), Held::default());
+        }
+        is_free
+    }
+
+    /// Whether a write has found the disk full. Its rollback must not be held.
+    pub fn has_failed_write(&self) -> bool {
+        self.writer.disk_full().is_some()
+    }
+
+    /// Whether the files of a held log stand still and are synced. If not, requests the sync.
+    pub fn drain(&self, io: &mut Io) -> bool {
+        self.flush(io);
+        !io.ops.is_busy(self.data.id())
+            && self.reads.are_all_parked()
+            && self.data.syncable_end() <= self.data.offsets.synced
+    }
+
+    /// The entries that checkpoint files would get now.
+    pub fn checkpoint_entries(&mut self, mutants: &mut Mutants) -> Checkpointed {
+        let on_disk = self.data.checkpointed;
+        for kind in CheckpointKind::ALL {
+            self.checkpoint(kind, mutants);
+        }
+        std::mem::replace(&mut self.data.checkpointed, on_disk)
+    }
+
+    /// The bases of the segments that have an open file.
+    pub fn open_segments(&self) -> impl Iterator<Item = Offset> {
+        let segments = self.data.segments.iter();
+        let open = segments.filter(|segment| segment.file.is_some() && segment.creating.is_none());
+        open.map(|segment| segment.base)
+    }
+
+    /// Switches a held log to the copy in `folder`, whose checkpoint files have `entries`. `files` replace those of the
+    /// [`open_segments`](Log::open_segments).
+    pub(in crate::partition) fn relocate(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        folder: Folder,
+        files: Vec<(Offset, FileId)>,
+        entries: Checkpointed,
+    ) {
+        let (id, old) = (self.data.id(), self.data.folder());
+        let mut replaced = Vec::new();
+        for (base, copy) in files {
+            let segment = self.data.segment_mut(base);
+            match segment.and_then(|segment| segment.file.as_mut()) {
+                Some(file) => {
+                    replaced.push((*file, copy));
+                    io.close_segment(cx, old.dir, std::mem::replace(file, copy));
+                }
+                None => io.ops.close(cx, copy),
+            }
+        }
+        io.ops.detach(cx, old.close());
+        io.volumes[old.dir].sync_queue.remove(&id);
+        if let Some(held) = io.held.get_mut(&id) {
+            held.redirect(folder, &replaced);
+        }
+        (self.data.identity.folder, self.data.checkpointed) = (folder, entries);
+    }
+
+    /// Ends the hold, if there is one. The operations of a log that has gone out of service are dropped.
+    pub fn release(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let Some(held) = io.held.remove(&self.data.id()) else {
+            return;
+        };
+        self.maintenance = Maintenance::Idle;
+        if self.is_serving() && !io.has_failed(self.dir()) {
+            io.issue_held(cx, held, self.data.id(), self.dir());
+            self.unpark_reads(cx, io);
+            self.apply_retention(cx, io);
+        }
+    }
+}

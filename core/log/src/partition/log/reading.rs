@@ -1,0 +1,185 @@
+//! Serves reads from memory, and passes the others to the disk reader.
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::{FileId, Offset};
+
+use super::state::{Log, Maintenance};
+use crate::disk::{Io, Signal};
+use crate::instrumentation::Mutant;
+use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
+use crate::types::{LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery};
+
+impl Log {
+    fn check_readable(&self, io: &Io) -> Result<(), ReadError> {
+        let reason = io.volumes[self.dir()]
+            .failure
+            .as_deref()
+            .or(self.unavailable());
+        reason.map_or(Ok(()), |message| {
+            Err(ReadError::Offline(message.to_owned()))
+        })
+    }
+
+    pub fn read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        mut read: Read,
+    ) -> Result<ReadOutcome, ReadError> {
+        self.check_readable(io)?;
+        let data = &self.data;
+        let requested = read.from;
+        let nothing = || Ok(ReadOutcome::Ready(Records::empty(requested)));
+        if !self.is_recovering() {
+            let start = cx
+                .mutants
+                .instead(Mutant::ServeDeletedRecords, data.offsets.start, || {
+                    data.oldest_base()
+                });
+            if read.from < start || read.from > data.offsets.end {
+                return Err(data.out_of_range());
+            }
+            if read.from >= read.below.min(data.offsets.end) {
+                return nothing();
+            }
+            if let Some(records) = data.tail.read(read).or_else(|| {
+                read = io.blocks.skip_empty(data.id(), read);
+                (io.blocks.read(data.id(), read)).or_else(|| data.tail.read(read))
+            }) {
+                return Ok(ReadOutcome::Ready(records));
+            }
+        }
+        // A fetch that has reached its byte limit still reads its remaining partitions.
+        if read.max_bytes == 0 && !read.at_least_one {
+            return nothing();
+        }
+        if io.stopping && !self.is_recovering() {
+            return Err(ReadError::Stopping);
+        }
+        let segment = data
+            .segment_at(read.from)
+            .map_or(data.offsets.start, |index| data.segments[index].base);
+        let segment = match self.is_recovering() {
+            true => segment,
+            false => data.skip_empty_segments(segment, &mut read),
+        };
+        Ok(ReadOutcome::Later(self.start_read(
+            cx,
+            io,
+            Goal::Records(read),
+            segment,
+        )))
+    }
+
+    pub fn lookup_timestamp(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        query: TimestampQuery,
+    ) -> Result<LookupOutcome, ReadError> {
+        self.check_readable(io)?;
+        if self.data.offsets.start >= query.below.min(self.data.offsets.end)
+            && !self.is_recovering()
+        {
+            return Ok(LookupOutcome::Ready(None));
+        }
+        if io.stopping {
+            return Err(ReadError::Stopping);
+        }
+        let goal = Goal::Timestamp(Search::new(query));
+        Ok(LookupOutcome::Later(self.start_read(
+            cx,
+            io,
+            goal,
+            self.data.oldest_base(),
+        )))
+    }
+
+    pub fn is_in_memory(&self, io: &Io, offset: Offset) -> bool {
+        !self.is_recovering()
+            && (self.data.tail.covers(offset)
+                || io.blocks.block_of(self.data.id(), offset).is_some())
+    }
+
+    pub(super) fn start_read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        goal: Goal,
+        segment: Offset,
+    ) -> ReadId {
+        let parked = match &self.maintenance {
+            Maintenance::Cleaning(pass) if self.truncations.is_empty() => pass
+                .swap_range()
+                .is_some_and(|swap| goal.conflicts_with(segment, &swap)),
+            _ => self.parks_reads(),
+        };
+        let id = self.reads.add(io, &self.data, goal, segment, parked);
+        self.advance_read(cx, io, id, ReadInput::Start);
+        id
+    }
+
+    pub fn advance_read(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: ReadId, input: ReadInput) {
+        let swap = match &self.maintenance {
+            Maintenance::Cleaning(pass) => pass.swap_range(),
+            _ => None,
+        };
+        match self.reads.advance(cx, io, &mut self.data, id, input, swap) {
+            Progress::Nothing => {}
+            Progress::Ended => self.on_read_ended(cx, io),
+            Progress::MaxTimestampLoaded => {
+                self.on_read_ended(cx, io);
+                self.apply_retention(cx, io);
+                io.signal(Signal::TimestampLoaded);
+            }
+            Progress::Rebuilt(waiting) => {
+                self.on_read_ended(cx, io);
+                for id in waiting {
+                    io.signal(Signal::IndexRebuilt(id));
+                }
+            }
+            Progress::Corrupt(message) => self.on_corruption(cx, io, message),
+            Progress::AccessDenied => self.on_access_denied(cx, io),
+        }
+    }
+
+    fn on_read_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.release_durable_segments(cx, io);
+        if matches!(self.maintenance, Maintenance::AwaitingReaders) {
+            self.apply_retention(cx, io);
+        }
+        self.poll_swap(cx, io);
+    }
+
+    /// Starts the parked reads, unless they must still wait.
+    pub(super) fn unpark_reads(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if !self.parks_reads() {
+            for id in self.reads.ids() {
+                self.advance_read(cx, io, id, ReadInput::Unpark);
+            }
+        }
+    }
+
+    pub fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    pub fn fail_read(&mut self, io: &mut Io, id: ReadId, error: &ReadError) {
+        self.reads.fail(io, id, error);
+    }
+
+    /// See [`Reads::adopt_file`].
+    pub fn adopt_file(&mut self, io: &mut Io, id: ReadId, file: FileId) -> bool {
+        self.reads.adopt_file(io, &mut self.data, id, file)
+    }
+
+    /// Closes a rolled segment that was opened for reading. No read may be in progress.
+    pub fn close_read_file(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        if !self.data.is_active(base)
+            && let Some(segment) = self.data.segment_mut(base).filter(|segment| segment.sealed)
+            && let Some(file) = segment.file.take()
+        {
+            io.ops.close(cx, file);
+        }
+    }
+}

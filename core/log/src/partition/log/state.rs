@@ -1,0 +1,322 @@
+//! The state of a log, and read-only access to it.
+
+use std::collections::VecDeque;
+
+use trialog_base::io::Name;
+use trialog_base::time::Instant;
+use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+
+use crate::config::LogConfig;
+use crate::format::truncation::Target;
+use crate::partition::cleaning::Pass;
+use crate::partition::contents::{Contents, Identity};
+use crate::partition::epochs::Epochs;
+use crate::partition::offsets::Offsets;
+use crate::partition::read::Reads;
+use crate::partition::recovery::Recovery;
+use crate::partition::snapshotter::Snapshotter;
+use crate::partition::sync::SyncState;
+use crate::partition::view::LogView;
+use crate::partition::writer::Writer;
+use crate::types::ProducerState;
+
+/// The log of one partition.
+#[derive(Clone, Debug)]
+pub struct Log {
+    pub(super) state: State,
+    pub(super) maintenance: Maintenance,
+    pub(super) data: Contents,
+    pub(super) writer: Writer,
+    pub(super) sync: SyncState,
+    pub(super) snapshotter: Snapshotter,
+    pub(super) reads: Reads,
+    /// Requested truncations. The first is in progress, or starts when nothing uses the files.
+    pub(super) truncations: VecDeque<Target>,
+    pub(super) cleanup: Cleanup,
+    /// After a failed cleaning pass, the time of the next attempt.
+    pub(super) cleaning_retry: Option<Instant>,
+    /// The oldest segment that was sealed since files were last released.
+    pub(super) newly_sealed: Option<Offset>,
+    /// The log's files have lost or changed synced data.
+    pub(super) is_corrupt: bool,
+    /// The log is being copied to another log directory.
+    pub(super) is_moving: bool,
+    /// The base of the oldest segment that was truncated since the copier last looked.
+    pub(super) truncated_from: Option<Offset>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// The files are created once this many checkpoints have dropped an earlier log of the same name.
+    Creating {
+        stale_checkpoints: usize,
+    },
+    /// Found at startup, and being recovered.
+    Opening,
+    Online,
+    /// Closed, or being closed, for a clean shutdown.
+    Closed,
+    /// `has_handles` is false if the log was never created, so that its file and directory ids are not open.
+    Offline {
+        message: String,
+        has_handles: bool,
+    },
+    /// The directory is being renamed.
+    Deleting {
+        disposal: Disposal,
+        has_handles: bool,
+    },
+    /// The log is dropped when its last operation has completed.
+    Deleted {
+        disposal: Disposal,
+        has_handles: bool,
+    },
+}
+
+/// How the files of a deleted log are disposed of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
+    Remove,
+    /// They are left to the operator, in a `-stray` directory.
+    Keep,
+    /// The same, under a name that marks the start of a repair.
+    Repair,
+}
+
+/// The work that changes a log's existing segments. At most one is in progress.
+#[derive(Clone, Debug)]
+pub(super) enum Maintenance {
+    Idle,
+    /// The opening of the log or, if it is online, a truncation.
+    Recovering(Box<Recovery>),
+    /// The oldest segment is deleted once no read uses it.
+    AwaitingReaders,
+    DeletingSegment,
+    /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
+    Cleaning(Box<Pass>),
+    /// The files stand still for the end of a move.
+    Held,
+}
+
+/// Which segments may be deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cleanup {
+    /// Nothing, because the topic's configuration is not known yet.
+    Unconfigured,
+    /// Segments below the log start.
+    BelowStart,
+    /// Also expired segments below this offset: the high watermark when the periodic retention check reached the log.
+    ExpiredBelow(Offset),
+}
+
+impl Log {
+    pub(super) fn new(data: Contents, state: State, cleanup: Cleanup) -> Log {
+        Log {
+            state,
+            maintenance: Maintenance::Idle,
+            data,
+            writer: Writer::default(),
+            sync: SyncState::default(),
+            snapshotter: Snapshotter::default(),
+            reads: Reads::default(),
+            truncations: VecDeque::new(),
+            cleanup,
+            cleaning_retry: None,
+            newly_sealed: None,
+            is_corrupt: false,
+            is_moving: false,
+            truncated_from: None,
+        }
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.data.identity
+    }
+
+    /// The index of the log's directory in `log.dirs`.
+    pub fn dir(&self) -> usize {
+        self.data.folder().dir
+    }
+
+    pub fn config(&self) -> &LogConfig {
+        &self.data.config
+    }
+
+    pub fn offsets(&self) -> &Offsets {
+        &self.data.offsets
+    }
+
+    pub fn epochs(&self) -> &Epochs {
+        &self.data.epochs
+    }
+
+    pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
+        self.data.producers.states()
+    }
+
+    pub fn producer(&self, id: ProducerId) -> Option<ProducerState> {
+        self.data.producers.state(id)
+    }
+
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        self.data.last_stable_offset(high_watermark)
+    }
+
+    pub fn aborted(
+        &self,
+        from: Offset,
+        below: Offset,
+    ) -> impl Iterator<Item = (ProducerId, Offset)> {
+        self.data
+            .aborted
+            .within(from, below)
+            .map(|entry| (entry.producer, entry.first))
+    }
+
+    pub fn metadata_snapshots(&self) -> &[Name] {
+        &self.data.metadata_snapshots
+    }
+
+    pub(super) fn is_recovering(&self) -> bool {
+        matches!(self.maintenance, Maintenance::Recovering(_))
+    }
+
+    /// Whether new reads from disk must wait, because the files are about to change.
+    pub(super) fn parks_reads(&self) -> bool {
+        !self.truncations.is_empty()
+            || matches!(self.maintenance, Maintenance::Held)
+            || matches!(&self.maintenance, Maintenance::Cleaning(pass) if pass.blocks_reads())
+    }
+
+    /// Whether the log is online and its contents are loaded.
+    pub fn is_serving(&self) -> bool {
+        self.state == State::Online && !self.is_recovering()
+    }
+
+    pub fn is_deleted(&self) -> bool {
+        matches!(self.state, State::Deleting { .. } | State::Deleted { .. })
+    }
+
+    pub(super) fn is_out_of_service(&self) -> bool {
+        self.is_deleted() || matches!(self.state, State::Offline { .. })
+    }
+
+    /// Whether the log's operations stay inside its own directory. Creation and deletion also use the log directory.
+    pub fn is_self_contained(&self) -> bool {
+        matches!(
+            self.state,
+            State::Opening | State::Online | State::Offline { .. }
+        )
+    }
+
+    /// Why the log can be neither read nor written.
+    pub(super) fn unavailable(&self) -> Option<&str> {
+        match &self.state {
+            State::Online | State::Closed => None,
+            State::Offline { message, .. } => Some(message),
+            State::Creating { .. } | State::Opening => Some("the log is not open yet"),
+            State::Deleting { .. } | State::Deleted { .. } => Some(crate::types::DELETED),
+        }
+    }
+
+    #[inline]
+    pub fn view(&self) -> LogView<'_> {
+        let Contents {
+            identity,
+            offsets,
+            config,
+            segments,
+            ..
+        } = &self.data;
+        LogView {
+            topic: &identity.topic,
+            topic_id: identity.topic_id,
+            partition: identity.partition,
+            dir: identity.folder.dir,
+            config,
+            start: offsets.start,
+            durable_start: offsets.durable_start,
+            end: offsets.end,
+            written: offsets.written,
+            durable: offsets.acknowledged,
+            synced: offsets.synced,
+            high_watermark: offsets.high_watermark,
+            last_epoch: self.data.epochs.latest().unwrap_or(LeaderEpoch::NONE),
+            all_segments: segments,
+            segments: segments.len(),
+            producers: self.data.producers.len(),
+            is_uncleanable: config.compact && self.cleaning_retry.is_some(),
+            is_corrupt: self.is_corrupt,
+            online: matches!(self.state, State::Online),
+            offline: if let State::Offline { message, .. } = &self.state {
+                Some(message)
+            } else {
+                None
+            },
+        }
+    }
+
+    /// Asserts the invariants of a serving log. The simulator calls this between steps, so it takes constant time.
+    pub fn check(&self) {
+        let Contents {
+            identity, offsets, ..
+        } = &self.data;
+        macro_rules! require {
+            ($($rule:expr),+) => {{$(
+                assert!($rule, "{} violates `{}`: {offsets:?}", identity.name(), stringify!($rule));
+            )+}};
+        }
+        let Offsets {
+            first_base,
+            durable_start,
+            start,
+            synced,
+            acknowledged,
+            written,
+            end,
+            ..
+        } = *offsets;
+        require!(
+            first_base <= durable_start,
+            durable_start <= start,
+            start <= end
+        );
+        require!(
+            synced <= acknowledged,
+            acknowledged <= written,
+            written <= end
+        );
+        require!(
+            self.data
+                .segments
+                .last()
+                .is_some_and(|active| active.base <= end)
+        );
+        if let [.., previous, active] = &self.data.segments[..] {
+            require!(previous.base < active.base);
+        }
+        match self.writer.in_flight_range() {
+            Some((first, in_flight_end)) => require!(written <= first, in_flight_end == end),
+            None => require!(written == end),
+        }
+        if let Some(cached) = self.data.tail.iter().next_back() {
+            require!(cached.last.next() == end);
+        }
+        if let [.., (previous_epoch, previous_start), (epoch, epoch_start)] =
+            self.data.epochs.entries()
+        {
+            require!(previous_epoch < epoch, previous_start <= epoch_start);
+        }
+    }
+}
+
+#[cfg(test)]
+impl Log {
+    pub fn contents(&mut self) -> &mut Contents {
+        &mut self.data
+    }
+
+    pub fn is_deleting_segment(&self) -> bool {
+        matches!(self.maintenance, Maintenance::DeletingSegment)
+    }
+}

@@ -1,0 +1,571 @@
+//! The state of a log's idempotent and transactional producers. Kafka's `ProducerStateManager`; KIP-98, KIP-360.
+//!
+//! Owns the rules of epoch, sequence and duplicates, which transactions are open, and the bytes of producer snapshots. The state is a
+//! function of the batches of the log (less what has expired): a snapshot and the batches after it give the same state.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::{Buf, Bytes};
+use trialog_base::mutant::Mutants;
+use trialog_base::work::EndMarker;
+use trialog_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, crc32c, increment_sequence};
+use trialog_wire::ids::{Offset, ProducerId};
+
+use crate::format::transaction_index::Aborted;
+use crate::instrumentation::Mutant;
+use crate::types::{AppendError, Origin, ProducerState};
+
+/// Batches of a producer that are remembered to recognise duplicates.
+const BATCHES_REMEMBERED: usize = 5;
+/// Batches that are also remembered from earlier leader epochs: enough for three leader changes within a request timeout.
+const INHERITED_MAX: usize = 3 * BATCHES_REMEMBERED;
+const NO_EPOCH: i16 = -1;
+/// Since this `transaction.version` each transaction has an epoch of its own, and its marker the next.
+const MARKER_HAS_NEXT_EPOCH: i8 = 2;
+const SNAPSHOT_VERSION: i16 = 1;
+/// Bytes of version and CRC: the CRC covers what follows.
+const SNAPSHOT_HEADER: usize = 6;
+const SNAPSHOT_ENTRY: usize = 46;
+
+/// One batch of a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducedBatch {
+    pub last_sequence: i32,
+    pub last_offset: Offset,
+    pub offset_delta: i32,
+    pub timestamp: i64,
+}
+
+impl ProducedBatch {
+    fn first_sequence(&self) -> i32 {
+        increment_sequence(self.last_sequence, -self.offset_delta)
+    }
+
+    /// Offset of the batch's first record.
+    pub fn base(&self) -> Offset {
+        Offset(self.last_offset.0 - i64::from(self.offset_delta))
+    }
+}
+
+/// One producer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Producer {
+    epoch: i16,
+    coordinator_epoch: i32,
+    last_timestamp: i64,
+    /// The first offset of the open transaction.
+    transaction: Option<Offset>,
+    /// At most five, oldest first; all of the present epoch.
+    batches: VecDeque<ProducedBatch>,
+    /// The last batches of earlier leader epochs that have left `batches`, oldest first. Not in snapshots.
+    inherited: VecDeque<ProducedBatch>,
+    /// See [`ProducerState::last_marker`]. Not in snapshots.
+    last_marker: Option<Offset>,
+}
+
+impl Default for Producer {
+    fn default() -> Producer {
+        Producer {
+            epoch: NO_EPOCH,
+            coordinator_epoch: -1,
+            last_timestamp: NO_TIMESTAMP,
+            transaction: None,
+            batches: VecDeque::new(),
+            inherited: VecDeque::new(),
+            last_marker: None,
+        }
+    }
+}
+
+impl Producer {
+    fn last_sequence(&self) -> i32 {
+        self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
+    }
+
+    fn state(&self, id: ProducerId) -> ProducerState {
+        ProducerState {
+            id,
+            epoch: self.epoch,
+            last_sequence: self.last_sequence(),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: self.coordinator_epoch,
+            transaction: self.transaction,
+            last_marker: self.last_marker,
+        }
+    }
+
+    fn remember(&mut self, batch: ProducedBatch) {
+        if self.batches.len() == BATCHES_REMEMBERED {
+            self.batches.pop_front();
+        }
+        self.batches.push_back(batch);
+    }
+
+    fn enter_epoch(&mut self, epoch: i16) {
+        if self.epoch != epoch {
+            self.batches.clear();
+            self.inherited.clear();
+            self.epoch = epoch;
+        }
+    }
+}
+
+/// All producers of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Producers {
+    producers: BTreeMap<ProducerId, Producer>,
+    /// The first offsets of the open transactions.
+    open: BTreeSet<(Offset, ProducerId)>,
+    /// The first offsets of the transactions whose marker may be above the high watermark, by the marker's offset.
+    ended: BTreeMap<Offset, Offset>,
+}
+
+/// A producer's state before a batch, and the batch's offset if it ended a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undo(ProducerId, Option<Producer>, Option<Offset>);
+
+/// The producers in a `.snapshot` file; `None` if it is corrupt or of another version.
+#[must_use]
+pub fn decode_producer_snapshot(file: Bytes) -> Option<Vec<ProducerState>> {
+    Some(Producers::decode(file)?.states().collect())
+}
+
+impl Producers {
+    pub fn len(&self) -> usize {
+        self.producers.len()
+    }
+
+    pub fn knows(&self, id: ProducerId) -> bool {
+        self.producers.contains_key(&id)
+    }
+
+    /// Before the producer's next batch pushes its oldest one out of the window, keeps that one if the leader has changed since.
+    ///
+    /// A leader appends all pipelined requests of a connection, so five batches may be replicated but unacknowledged when it hangs.
+    /// Java's producer sends newer batches to the new leader before it retries those five, and never gives up on a rejected retry.
+    pub fn inherit(&mut self, id: ProducerId, leader_epoch_start: Offset, mutants: &mut Mutants) {
+        if let Some(producer) = self.producers.get_mut(&id)
+            && producer.batches.len() == BATCHES_REMEMBERED
+            && producer.batches[0].last_offset < leader_epoch_start
+            && !mutants.has(Mutant::ForgetBatchesOfOldLeader)
+        {
+            if producer.inherited.len() == INHERITED_MAX {
+                producer.inherited.pop_front();
+            }
+            producer.inherited.push_back(producer.batches[0]);
+        }
+    }
+
+    /// Checks whether the batch may be appended. For a duplicate, returns the original.
+    ///
+    /// # Errors
+    /// By KIP-98's rules of epoch and sequence. A producer without state may begin with any sequence (KIP-360).
+    pub fn check(
+        &self,
+        header: &BatchHeader,
+        marker: Option<EndMarker>,
+        origin: Origin,
+        mutants: &mut Mutants,
+    ) -> Result<Option<ProducedBatch>, AppendError> {
+        let Some(known) = self.producers.get(&header.producer_id) else {
+            return Ok(None);
+        };
+        if origin == Origin::Client {
+            let duplicate = known.batches.iter().chain(&known.inherited).find(|batch| {
+                batch.first_sequence() == header.base_sequence
+                    && batch.last_sequence == header.last_sequence()
+            });
+            if let Some(duplicate) = duplicate
+                && (header.producer_epoch == known.epoch
+                    || (header.is_transactional() && mutants.has(Mutant::DeduplicateAcrossEpochs)))
+                && !mutants.has(Mutant::RejectRetriedBatch)
+            {
+                return Ok(Some(*duplicate));
+            }
+        }
+        // A coordinator repeats a marker after a failover or a lost response, and the first one has set the epoch (KAFKA-19999).
+        let may_repeat = known.transaction.is_none();
+        let min_epoch = match origin {
+            Origin::Marker { version } if version >= MARKER_HAS_NEXT_EPOCH && !may_repeat => {
+                known.epoch.saturating_add(1)
+            }
+            _ => known.epoch,
+        };
+        if header.producer_epoch < min_epoch {
+            return Err(AppendError::InvalidProducerEpoch {
+                producer: header.producer_id,
+                epoch: header.producer_epoch,
+                current: known.epoch,
+            });
+        }
+        if let Some(marker) = marker {
+            if marker.coordinator_epoch < known.coordinator_epoch {
+                return Err(AppendError::CoordinatorFenced {
+                    epoch: marker.coordinator_epoch,
+                    current: known.coordinator_epoch,
+                });
+            }
+            return Ok(None);
+        }
+        if origin == Origin::Client {
+            check_sequence(header, known)?;
+        }
+        if known.transaction.is_some() && !header.is_transactional() {
+            return Err(AppendError::InvalidTxnState(header.producer_id));
+        }
+        Ok(None)
+    }
+
+    /// The lowest first offset of a transaction that is open, or whose marker is not yet below `high_watermark`.
+    pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
+        let open = self.open.first().map(|(first, _)| *first);
+        let ended = self.ended.range(high_watermark..).map(|(_, first)| *first);
+        open.into_iter().chain(ended).min()
+    }
+
+    /// Forgets the transactions whose markers are committed.
+    pub fn note_high_watermark(&mut self, high_watermark: Offset) {
+        while let Some(marker) = self.ended.first_entry()
+            && *marker.key() < high_watermark
+        {
+            marker.remove();
+        }
+    }
+
+    /// Every producer that is known, by id.
+    pub fn states(&self) -> impl Iterator<Item = ProducerState> {
+        self.producers
+            .iter()
+            .map(|(id, producer)| producer.state(*id))
+    }
+
+    pub fn state(&self, id: ProducerId) -> Option<ProducerState> {
+        Some(self.producers.get(&id)?.state(id))
+    }
+
+    /// Applies a batch at offset `base`. Returns its undo record, and the transaction that it aborts.
+    pub fn apply(
+        &mut self,
+        header: &BatchHeader,
+        base: Offset,
+        marker: Option<EndMarker>,
+    ) -> (Undo, Option<Aborted>) {
+        let id = header.producer_id;
+        let mut undo = Undo(id, self.producers.get(&id).cloned(), None);
+        if header.is_control() && marker.is_none() {
+            return (undo, None);
+        }
+        let producer = self.producers.entry(id).or_default();
+        let ends_older_epoch =
+            producer.transaction.is_some() && producer.epoch < header.producer_epoch;
+        if marker.is_some() && !ends_older_epoch {
+            producer.last_marker = Some(base);
+        }
+        producer.enter_epoch(header.producer_epoch);
+        producer.last_timestamp = header.max_timestamp;
+        if let Some(marker) = marker {
+            producer.coordinator_epoch = marker.coordinator_epoch;
+            // A marker without a transaction changes nothing for readers.
+            let Some(first) = producer.transaction.take() else {
+                return (undo, None);
+            };
+            undo.2 = Some(base);
+            self.open.remove(&(first, id));
+            self.ended.insert(base, first);
+            let stable = self.open.first().map_or(base.next(), |(first, _)| *first);
+            let aborted = Aborted {
+                producer: id,
+                first,
+                last: base,
+                stable,
+            };
+            return (undo, (!marker.commit).then_some(aborted));
+        }
+        producer.remember(ProducedBatch {
+            last_sequence: header.last_sequence(),
+            last_offset: Offset(base.0 + i64::from(header.last_offset_delta)),
+            offset_delta: header.last_offset_delta,
+            timestamp: header.max_timestamp,
+        });
+        if header.is_transactional() && producer.transaction.is_none() {
+            producer.transaction = Some(base);
+            self.open.insert((base, id));
+        }
+        (undo, None)
+    }
+
+    /// Undoes the latest [`apply`](Producers::apply). If that leaves the producer unknown, returns its id, its epoch and the batch's first
+    /// sequence.
+    pub fn undo(&mut self, Undo(id, before, marker): Undo) -> Option<(ProducerId, i16, i32)> {
+        let is_unknown = before.is_none();
+        if let Some(marker) = marker {
+            self.ended.remove(&marker);
+        }
+        let was_open = before.as_ref().and_then(|before| before.transaction);
+        let after = match before {
+            Some(before) => self.producers.insert(id, before),
+            None => self.producers.remove(&id),
+        };
+        let first = after.as_ref().filter(|_| is_unknown).and_then(|after| {
+            let batch = after.batches.back()?;
+            Some((id, after.epoch, batch.first_sequence()))
+        });
+        let is_open = after.and_then(|after| after.transaction);
+        if is_open != was_open {
+            self.open.extend(was_open.map(|first| (first, id)));
+            is_open.map(|first| self.open.remove(&(first, id)));
+        }
+        first
+    }
+
+    /// Forgets producers that were idle for `expiration_ms` and have no transaction under way.
+    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, mutants: &mut Mutants) {
+        self.producers.retain(|_, producer| {
+            let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
+            let latest = producer.last_timestamp;
+            // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
+            let last_batch = || is_recent(producer.batches.back().map_or(0, |b| b.timestamp));
+            let is_active = mutants.instead(
+                Mutant::ExpireProducerDespiteMarker,
+                is_recent(latest),
+                last_batch,
+            );
+            let first = producer.batches.front();
+            let first = || is_recent(first.map_or(latest, |batch| batch.timestamp));
+            let rule = Mutant::ExpireBusyProducer;
+            producer.transaction.is_some() || mutants.instead(rule, is_active, first)
+        });
+    }
+
+    /// The `.snapshot` file.
+    ///
+    /// A producer has one entry for each batch that is remembered, the latest last. Kafka writes the latest only, so that a
+    /// retry of an earlier batch is rejected after a restart; it reads ours as its own, since a later entry replaces an earlier.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut body = vec![0; 4];
+        let mut count: i32 = 0;
+        let none = ProducedBatch {
+            last_sequence: NO_SEQUENCE,
+            last_offset: Offset(-1),
+            offset_delta: 0,
+            timestamp: NO_TIMESTAMP,
+        };
+        for (id, producer) in &self.producers {
+            let latest = ProducedBatch {
+                timestamp: producer.last_timestamp,
+                ..producer.batches.back().copied().unwrap_or(none)
+            };
+            let earlier = producer.batches.len().saturating_sub(1);
+            for batch in producer.batches.iter().take(earlier).chain([&latest]) {
+                count = count.saturating_add(1);
+                body.extend_from_slice(&id.0.to_be_bytes());
+                body.extend_from_slice(&producer.epoch.to_be_bytes());
+                body.extend_from_slice(&batch.last_sequence.to_be_bytes());
+                body.extend_from_slice(&batch.last_offset.0.to_be_bytes());
+                body.extend_from_slice(&batch.offset_delta.to_be_bytes());
+                body.extend_from_slice(&batch.timestamp.to_be_bytes());
+                body.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
+                body.extend_from_slice(&producer.transaction.map_or(-1, |o| o.0).to_be_bytes());
+            }
+        }
+        body[..4].copy_from_slice(&count.to_be_bytes());
+        let mut file = Vec::with_capacity(SNAPSHOT_HEADER + body.len());
+        file.extend_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
+        file.extend_from_slice(&crc32c(&body).to_be_bytes());
+        file.extend_from_slice(&body);
+        file
+    }
+
+    /// From a `.snapshot` file; `None` if it is damaged or of another version.
+    pub fn decode(mut file: Bytes) -> Option<Producers> {
+        if file.len() < SNAPSHOT_HEADER + 4 || file.get_i16() != SNAPSHOT_VERSION {
+            return None;
+        }
+        let crc = file.get_u32();
+        if crc32c(&file) != crc {
+            return None;
+        }
+        let count = usize::try_from(file.get_i32()).ok()?;
+        if file.len() < count.checked_mul(SNAPSHOT_ENTRY)? {
+            return None;
+        }
+        let mut producers: BTreeMap<ProducerId, Producer> = BTreeMap::new();
+        for _ in 0..count {
+            let producer = producers.entry(ProducerId(file.get_i64())).or_default();
+            producer.enter_epoch(file.get_i16());
+            let last_sequence = file.get_i32();
+            let last_offset = file.get_i64();
+            let offset_delta = file.get_i32();
+            producer.last_timestamp = file.get_i64();
+            producer.coordinator_epoch = file.get_i32();
+            let transaction = file.get_i64();
+            producer.transaction = (transaction >= 0).then_some(Offset(transaction));
+            if last_offset >= 0 {
+                producer.remember(ProducedBatch {
+                    last_sequence,
+                    last_offset: Offset(last_offset),
+                    offset_delta,
+                    timestamp: producer.last_timestamp,
+                });
+            }
+        }
+        let first = |(id, producer): (&ProducerId, &Producer)| Some((producer.transaction?, *id));
+        Some(Producers {
+            open: producers.iter().filter_map(first).collect(),
+            producers,
+            ended: BTreeMap::new(),
+        })
+    }
+
+    /// The last offsets of the producer's batches whose retries are recognized.
+    pub fn recent_offsets(&self, id: ProducerId) -> impl Iterator<Item = Offset> {
+        let producer = self.producers.get(&id).into_iter();
+        producer
+            .flat_map(|producer| producer.batches.iter().chain(&producer.inherited))
+            .map(|batch| batch.last_offset)
+    }
+}
+
+fn check_sequence(header: &BatchHeader, known: &Producer) -> Result<(), AppendError> {
+    let sequence = header.base_sequence;
+    let in_order = if header.producer_epoch != known.epoch {
+        sequence == 0 || known.epoch == NO_EPOCH
+    } else {
+        let last = known.last_sequence();
+        known.epoch == NO_EPOCH
+            || i64::from(sequence) == i64::from(last) + 1
+            || (sequence == 0 && last == i32::MAX)
+    };
+    if in_order {
+        return Ok(());
+    }
+    Err(AppendError::OutOfOrderSequence {
+        producer: header.producer_id,
+        sequence,
+        last: known.last_sequence(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+
+    use super::*;
+
+    fn batch(epoch: i16, sequence: i32, count: usize) -> BatchHeader {
+        let records = vec![
+            RecordToWrite {
+                timestamp: 5,
+                ..RecordToWrite::default()
+            };
+            count
+        ];
+        let options = BatchOptions {
+            producer_id: ProducerId(7),
+            producer_epoch: epoch,
+            base_sequence: sequence,
+            ..BatchOptions::default()
+        };
+        BatchHeader::decode(&encode_batch(options, &records)).expect("valid")
+    }
+
+    fn client(producers: &Producers, header: &BatchHeader) -> Result<Option<i64>, i16> {
+        producers
+            .check(header, None, Origin::Client, &mut Mutants::default())
+            .map(|duplicate| duplicate.map(|d| d.base().0))
+            .map_err(|error| error.code())
+    }
+
+    #[test]
+    fn sequences_duplicates_and_epochs_follow_kip_98() {
+        let mut producers = Producers::default();
+        // Without state any first sequence goes.
+        assert_eq!(client(&producers, &batch(3, 40, 2)), Ok(None));
+        for n in 0..7 {
+            let header = batch(3, n * 10, 10);
+            assert_eq!(client(&producers, &header), Ok(None));
+            producers.apply(&header, Offset(100 + i64::from(n) * 10), None);
+        }
+        assert_eq!(client(&producers, &batch(3, 60, 10)), Ok(Some(160)));
+        assert_eq!(client(&producers, &batch(3, 20, 10)), Ok(Some(120)));
+        assert_eq!(
+            client(&producers, &batch(3, 10, 10)),
+            Err(45),
+            "out of the window"
+        );
+        assert_eq!(client(&producers, &batch(3, 71, 1)), Err(45));
+        assert_eq!(client(&producers, &batch(2, 70, 1)), Err(47));
+        assert_eq!(client(&producers, &batch(4, 70, 1)), Err(45));
+        assert_eq!(client(&producers, &batch(4, 0, 1)), Ok(None));
+        let (undo, _) = producers.apply(&batch(4, 0, 1), Offset(170), None);
+        assert_eq!(client(&producers, &batch(3, 70, 1)), Err(47));
+        producers.undo(undo);
+        assert_eq!(client(&producers, &batch(3, 70, 1)), Ok(None));
+    }
+
+    #[test]
+    fn sequences_wrap_after_the_greatest() {
+        let mut producers = Producers::default();
+        let last = batch(0, i32::MAX - 1, 2);
+        producers.apply(&last, Offset(0), None);
+        assert_eq!(client(&producers, &batch(0, 0, 1)), Ok(None));
+        assert_eq!(client(&producers, &batch(0, 1, 1)), Err(45));
+        assert_eq!(client(&producers, &last), Ok(Some(0)));
+        let across = batch(0, i32::MAX, 3);
+        let mut producers = Producers::default();
+        producers.apply(&across, Offset(0), None);
+        assert_eq!(client(&producers, &batch(0, 2, 1)), Ok(None));
+        assert_eq!(client(&producers, &across), Ok(Some(0)));
+    }
+
+    #[test]
+    fn snapshots_round_trip_and_damage_is_seen() {
+        let mut producers = Producers::default();
+        for n in 0..7 {
+            let header = batch(3, n * 10, 10);
+            producers.apply(&header, Offset(5 + i64::from(n) * 10), None);
+        }
+        let file = producers.encode();
+        let back = Producers::decode(Bytes::from(file.clone())).expect("valid");
+        assert_eq!(back, producers);
+        assert_eq!(
+            client(&back, &batch(3, 20, 10)),
+            Ok(Some(25)),
+            "the whole window"
+        );
+        for position in 0..file.len() {
+            let mut bad = file.clone();
+            bad[position] ^= 0x10;
+            assert_eq!(Producers::decode(Bytes::from(bad)), None, "byte {position}");
+        }
+        assert_eq!(Producers::decode(Bytes::from_static(b"\0\x01")), None);
+    }
+
+    #[test]
+    fn a_producer_expires_by_its_last_batch() {
+        let stays = |mut mutants: Mutants| {
+            let mut producers = Producers::default();
+            for (sequence, time) in [(0, 5), (1, 90)] {
+                let header = BatchHeader {
+                    max_timestamp: time,
+                    ..batch(0, sequence, 1)
+                };
+                let _ = producers.apply(&header, Offset(i64::from(sequence)), None);
+            }
+            producers.expire(150, 100, &mut mutants);
+            !producers.producers.is_empty()
+        };
+        assert!(stays(Mutants::NONE));
+        assert!(!stays(Mutants::only(Mutant::ExpireBusyProducer)));
+    }
+
+    #[test]
+    fn idle_producers_expire() {
+        let mut producers = Producers::default();
+        producers.apply(&batch(3, 0, 10), Offset(5), None);
+        producers.expire(104, 100, &mut Mutants::default());
+        assert_eq!(producers.len(), 1);
+        producers.expire(105, 100, &mut Mutants::default());
+        assert_eq!(producers.len(), 0);
+    }
+}

@@ -1,0 +1,547 @@
+//! One read from disk: finds a position through the index, then reads and verifies blocks until it reaches its goal.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, DiskOp, Token};
+use trialog_base::work::{Job, JobResult, ScanRest, Scanned, TimestampTarget};
+use trialog_wire::ids::{LeaderEpoch, Offset};
+
+use super::lookup::Search;
+use super::rebuild::Rebuild;
+use crate::cache::{Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
+use crate::config::BATCH_MAX;
+use crate::disk::{FileUse, Io, LogOp};
+use crate::format::index::{IndexFiles, SegmentIndex};
+use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
+
+const BLOCK_BYTES_MIN: u64 = 256 * 1024;
+const BLOCK_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Debug)]
+pub enum Goal {
+    Records(Read),
+    Timestamp(Search),
+    /// The maximum timestamp of the segment, for retention.
+    MaxTimestamp,
+    Rebuild(Box<Rebuild>),
+}
+
+impl Goal {
+    /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
+    /// segment may, because it is parked if it reaches them.
+    pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {
+        !matches!(self, Goal::Records(_)) || swap.contains(&segment)
+    }
+}
+
+/// Where a cursor stands after a step.
+pub(super) enum Status {
+    Waiting,
+    Records(Result<Records, ReadError>),
+    Found(Option<FoundTimestamp>),
+    MaxTimestampLoaded,
+    /// A rebuild has read all batches.
+    EndOfSegment,
+    /// The segment's indexes must be rebuilt first. See [`Rebuild::is_wrong`].
+    NeedsRebuild {
+        is_wrong: bool,
+    },
+    /// There is no valid batch at this position, for this reason.
+    Invalid(u64, &'static str),
+    Failed(ReadError),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Cursor {
+    id: ReadId,
+    pub(super) goal: Goal,
+    pub(super) segment: Offset,
+    /// The position of the current block.
+    pub(super) position: u64,
+    /// The requested length of that block.
+    requested: u64,
+    block: Bytes,
+    index_files: IndexFiles,
+    /// The offset for which the index returned `position`. The batch there must not start above it.
+    indexed_offset: Option<Offset>,
+    pub(super) job: Option<Token>,
+    /// The read starts when the log's maintenance has ended.
+    pub(super) parked: bool,
+    /// The segments that the cleaner is replacing, as of the current input.
+    pub(super) swap: Option<Range<Offset>>,
+}
+
+impl Cursor {
+    pub(super) fn new(id: ReadId, goal: Goal, segment: Offset, parked: bool) -> Cursor {
+        Cursor {
+            id,
+            goal,
+            segment,
+            position: 0,
+            requested: 0,
+            block: Bytes::new(),
+            index_files: IndexFiles::default(),
+            indexed_offset: None,
+            job: None,
+            parked,
+            swap: None,
+        }
+    }
+
+    pub(super) fn start(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        match self.goal {
+            _ if self.parked => Status::Waiting,
+            Goal::MaxTimestamp
+                if data
+                    .segment(self.segment)
+                    .is_some_and(|segment| segment.max.is_some()) =>
+            {
+                Status::NeedsRebuild { is_wrong: false }
+            }
+            Goal::MaxTimestamp => self.load_index(cx, io, data),
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::Rebuild(_) => self.seek(cx, io, data),
+        }
+    }
+
+    /// Starts a parked read, on segments that may have changed.
+    pub(super) fn unpark(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        if !std::mem::take(&mut self.parked) {
+            return Status::Waiting;
+        }
+        self.segment = match self.goal {
+            Goal::Records(read)
+                if read.from < data.offsets.start || read.from > data.offsets.end =>
+            {
+                return Status::Failed(data.out_of_range());
+            }
+            Goal::Records(read) if read.from == data.offsets.end => {
+                return Status::Records(Ok(Records::empty(read.from)));
+            }
+            Goal::Records(read) => data.segments[data.segment_at(read.from).unwrap_or(0)].base,
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => data.oldest_base(),
+        };
+        self.seek(cx, io, data)
+    }
+
+    /// Finds the position to read. It is called again whenever an index has been loaded.
+    pub(super) fn seek(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        match self.goal {
+            Goal::Records(read) => {
+                match io.blocks.position_after(data.id(), self.segment, read.from) {
+                    Some(position) => self.read_block(cx, io, data, position, 0),
+                    None => self.seek_offset(cx, io, data, read.from),
+                }
+            }
+            Goal::Timestamp(search) => self.seek_timestamp(cx, io, data, search),
+            Goal::MaxTimestamp => Status::MaxTimestampLoaded,
+            Goal::Rebuild(_) => self.read_block(cx, io, data, 0, 0),
+        }
+    }
+
+    fn seek_offset(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        offset: Offset,
+    ) -> Status {
+        let Some(index) = self.index(io, data) else {
+            return self.load_index(cx, io, data);
+        };
+        let position = u64::from(index.position(self.segment, offset));
+        if position > 0 {
+            self.indexed_offset = Some(offset);
+        }
+        self.read_block(cx, io, data, position, 0)
+    }
+
+    fn seek_timestamp(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        mut search: Search,
+    ) -> Status {
+        // The high watermark may have passed the bound since the request, and the batches in between may have left memory.
+        if data.offsets.high_watermark > search.query.below
+            && !cx.mutants.has(Mutant::KeepLookupBound)
+        {
+            search.query.below = data.offsets.high_watermark;
+        }
+        if let Some(unknown) = data.segments.iter().find(|segment| segment.max.is_none()) {
+            self.segment = unknown.base;
+            return self.load_index(cx, io, data);
+        }
+        self.segment = match search.choose_segment(data) {
+            Ok(Some(segment)) => segment,
+            Ok(None) => return Status::Found(None),
+            Err(error) => return Status::Failed(error),
+        };
+        self.goal = Goal::Timestamp(search);
+        let Some(index) = self.index(io, data) else {
+            return self.load_index(cx, io, data);
+        };
+        let from = match search.query.target {
+            TimestampTarget::AtLeast(timestamp) => index.offset_before(self.segment, timestamp),
+            TimestampTarget::Max => search.max_batch.unwrap_or(self.segment),
+        };
+        self.search_tail(cx, io, data, from)
+            .unwrap_or_else(|| self.seek_offset(cx, io, data, from))
+    }
+
+    /// Continues a timestamp search in memory, if the tail reaches back to `from`.
+    fn search_tail(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        from: Offset,
+    ) -> Option<Status> {
+        let Goal::Timestamp(search) = &mut self.goal else {
+            return None;
+        };
+        if !data.tail.covers(from) {
+            return None;
+        }
+        let bound = search.lower_bound(data.offsets.start);
+        let bound = cx.mutants.instead(Mutant::FindDeletedRecord, bound, || {
+            search.lower_bound(Offset(0))
+        });
+        let Some(batch) = data
+            .tail
+            .iter_from(from)
+            .find(|batch| search.matches(bound, batch.max_timestamp, batch.last))
+        else {
+            return Some(Status::Found(None));
+        };
+        search.examined = Some((batch.last, batch.epoch));
+        let job = Job::FindTimestamp {
+            block: batch.parts.to_bytes(),
+            target: search.query.target,
+            from: bound,
+        };
+        Some(self.start_job(cx, io, data, job))
+    }
+
+    fn index<'a>(&self, io: &'a Io, data: &'a Contents) -> Option<&'a SegmentIndex> {
+        let growing = data.segment(self.segment)?.index.as_ref();
+        growing.or_else(|| io.blocks.index(data.id(), self.segment))
+    }
+
+    fn load_index(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        for suffix in [OFFSET_INDEX, TIME_INDEX] {
+            io.read_file(
+                cx,
+                data.folder(),
+                file_name(self.segment, suffix),
+                FileUse::Index(self.id, suffix),
+            );
+        }
+        Status::Waiting
+    }
+
+    pub(super) fn on_index_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        suffix: &str,
+        content: Option<Bytes>,
+    ) -> Status {
+        if !self.index_files.add(suffix, content) {
+            return Status::Waiting;
+        }
+        let extent = data.end_of(self.segment).0 - self.segment.0;
+        let Some(segment) = data.segment_mut(self.segment) else {
+            return Status::Failed(data.out_of_range());
+        };
+        // The time index of a rolled segment ends with its maximum timestamp, unless its records have none.
+        let is_complete = |index: &SegmentIndex| {
+            segment.size == 0 || segment.verified || index.last_time().is_some()
+        };
+        let Some(index) = self
+            .index_files
+            .take(segment.size, extent)
+            .filter(is_complete)
+        else {
+            return Status::NeedsRebuild { is_wrong: true };
+        };
+        if segment.max.is_none() {
+            segment.load_max_timestamp(&index);
+        }
+        io.blocks
+            .insert_index(data.id(), self.segment, index, io.config.cold_bytes);
+        self.seek(cx, io, data)
+    }
+
+    /// Reads at least `len_min` bytes at `position`, opening the file first if needed. At the end of the segment, moves to the next.
+    pub(super) fn read_block(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        position: u64,
+        len_min: u64,
+    ) -> Status {
+        self.position = position;
+        let new_file = io.ops.new_file();
+        let Some(segment) = data.segment(self.segment) else {
+            return Status::Failed(data.out_of_range());
+        };
+        let remaining = u64::from(segment.size).saturating_sub(position);
+        if remaining == 0 {
+            return self.next_segment(cx, io, data);
+        }
+        let Some(file) = segment.file.filter(|_| segment.creating.is_none()) else {
+            let open = data.folder().open(segment.name(LOG), new_file);
+            io.ops
+                .issue_for_log(cx, data.id(), LogOp::OpenSegment(self.id, new_file), open);
+            return Status::Waiting;
+        };
+        let read_ahead = if let Goal::Records(read) = self.goal {
+            u64::from(read.max_bytes) * READ_AHEAD_FACTOR as u64
+        } else {
+            0
+        };
+        self.requested = remaining.min(
+            read_ahead
+                .clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
+                .max(len_min),
+        );
+        let op = DiskOp::Read {
+            file,
+            at: position,
+            len: u32::try_from(self.requested).unwrap_or(u32::MAX),
+        };
+        io.ops
+            .issue_for_log(cx, data.id(), LogOp::Read(self.id), op);
+        Status::Waiting
+    }
+
+    fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        let mut next = data.next_base(self.segment);
+        if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
+            *base = data.skip_empty_segments(*base, read);
+        }
+        let (next, from_memory) = match (next, &self.goal) {
+            (_, Goal::Rebuild(_)) => return Status::EndOfSegment,
+            (None, Goal::Records(read)) => return Status::Records(Ok(Records::empty(read.from))),
+            (None, _) => return Status::Found(None),
+            (Some(next), Goal::Records(read)) => (
+                next,
+                data.tail
+                    .read(*read)
+                    .map(|records| Status::Records(Ok(records))),
+            ),
+            (Some(next), _) => (next, self.search_tail(cx, io, data, next)),
+        };
+        from_memory.unwrap_or_else(|| {
+            // The swap has not waited for this read, which starts again afterwards.
+            if let Some(swap) = &self.swap
+                && !self.goal.conflicts_with(self.segment, swap)
+                && swap.contains(&next)
+            {
+                self.parked = true;
+                return Status::Waiting;
+            }
+            self.segment = next;
+            self.read_block(cx, io, data, 0, 0)
+        })
+    }
+
+    pub(super) fn on_block(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        block: Bytes,
+    ) -> Status {
+        self.block = block.clone();
+        self.start_job(cx, io, data, Job::Scan { block })
+    }
+
+    fn start_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, job: Job) -> Status {
+        self.job = Some(io.ops.start_job(cx, data.id(), LogOp::Read(self.id), job));
+        Status::Waiting
+    }
+
+    pub(super) fn on_job(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        result: JobResult,
+    ) -> Status {
+        self.job = None;
+        match (result, &self.goal) {
+            (JobResult::Scanned(scanned), _) => self.on_scanned(cx, io, data, &scanned),
+            (JobResult::Found(found), &Goal::Timestamp(search)) => match found {
+                Ok(Some((timestamp, offset))) => {
+                    let epoch = search
+                        .examined
+                        .map_or(LeaderEpoch::NONE, |(_, epoch)| epoch);
+                    let found = FoundTimestamp {
+                        timestamp,
+                        offset,
+                        epoch,
+                    };
+                    Status::Found((offset < search.query.below).then_some(found))
+                }
+                Ok(None) if search.query.target == TimestampTarget::Max => Status::Found(None),
+                // The batch's matching records are deleted, but a later batch may have one.
+                Ok(None) => self.seek(cx, io, data),
+                // The CRC is valid, so the batch arrived like this, and no other replica is better.
+                Err(fault) => Status::Failed(ReadError::Damaged(fault.message)),
+            },
+            (
+                JobResult::Found(_)
+                | JobResult::Validated(_)
+                | JobResult::Unpacked(_)
+                | JobResult::Mapped(_)
+                | JobResult::Cleaned(_),
+                _,
+            ) => Status::Waiting,
+        }
+    }
+
+    fn on_scanned(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        scanned: &Scanned,
+    ) -> Status {
+        let block = std::mem::take(&mut self.block);
+        if let Err((position, defect)) = self.verify(cx, data, scanned) {
+            return Status::Invalid(position, defect);
+        }
+        let valid = || scanned.batches.iter().filter(|batch| batch.crc_holds);
+        if let Goal::Timestamp(search) = &mut self.goal {
+            let from = search.lower_bound(data.offsets.start);
+            if let Some(batch) = valid().find(|batch| {
+                search.matches(from, batch.header.max_timestamp, batch.header.last_offset())
+            }) {
+                search.examined = Some((batch.header.last_offset(), batch.header.leader_epoch));
+                let block = block.slice(batch.at as usize..batch.at as usize + batch.header.size());
+                let job = Job::FindTimestamp {
+                    block,
+                    target: search.query.target,
+                    from,
+                };
+                return self.start_job(cx, io, data, job);
+            }
+        }
+        let mut consumed = 0;
+        if let Some(last) = valid().next_back() {
+            consumed = last.at as usize + last.header.size();
+            self.cache_block(io, data, &block, consumed, scanned);
+            if let Goal::Records(read) = &mut self.goal {
+                *read = io.blocks.skip_empty(data.id(), *read);
+            }
+            if let Goal::Records(read) = self.goal
+                && last.header.last_offset() >= read.from
+            {
+                let records = io.blocks.read(data.id(), read);
+                return Status::Records(
+                    records.ok_or_else(|| ReadError::Damaged("the block was lost".to_owned())),
+                );
+            }
+            if let Some(status) = self.search_tail(cx, io, data, last.header.next_offset()) {
+                return status;
+            }
+        }
+        let next = self.position + consumed as u64;
+        let size = data
+            .segment(self.segment)
+            .map_or(0, |segment| u64::from(segment.size));
+        // A short block with some batches proves nothing, because the write of the rest may be in flight.
+        let has_shrunk = (block.len() as u64) < self.requested && consumed == 0;
+        let defect = match scanned.rest {
+            _ if scanned.batches.iter().any(|batch| !batch.crc_holds) => "CRC mismatch",
+            ScanRest::Damage { .. } => "expected the start of a batch",
+            ScanRest::Short { need, .. } if need > u64::from(BATCH_MAX) => "invalid batch length",
+            _ if has_shrunk => "the file is shorter than it was",
+            ScanRest::Short { need, .. } if next + need > size => {
+                "the file ends in the middle of a batch"
+            }
+            ScanRest::Short { need, .. } => return self.read_block(cx, io, data, next, need),
+            ScanRest::Nothing => return self.read_block(cx, io, data, next, 0),
+        };
+        Status::Invalid(next, defect)
+    }
+
+    /// The CRC does not cover a batch's base offset and leader epoch. This checks them against the index, the segment, the neighbouring
+    /// batches and the epoch cache.
+    fn verify(
+        &mut self,
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        scanned: &Scanned,
+    ) -> Result<(), (u64, &'static str)> {
+        let mut allowed = self.segment..data.end_of(self.segment);
+        for batch in scanned.batches.iter().filter(|batch| batch.crc_holds) {
+            if self
+                .indexed_offset
+                .take()
+                .is_some_and(|offset| batch.header.base_offset > offset)
+            {
+                return Err((
+                    self.position,
+                    "the batch is not at the position in the index",
+                ));
+            }
+            if !data.is_plausible(&batch.header, &allowed) {
+                return Err((
+                    self.position + u64::from(batch.at),
+                    "the batch does not have the expected offset",
+                ));
+            }
+            allowed.start = batch.header.next_offset();
+        }
+        match &mut self.goal {
+            Goal::Rebuild(rebuild) => rebuild.add_block(cx, data, self.position, scanned),
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp => Ok(()),
+        }
+    }
+
+    /// Caches the first `len` bytes of the block, which hold at least one valid batch.
+    fn cache_block(
+        &self,
+        io: &mut Io,
+        data: &Contents,
+        block: &Bytes,
+        len: usize,
+        scanned: &Scanned,
+    ) {
+        let first = scanned.batches[0].header.base_offset;
+        let from = match self.goal {
+            Goal::Records(read) => read.from.min(first),
+            Goal::Timestamp(_) | Goal::MaxTimestamp => first,
+            Goal::Rebuild(_) => return,
+        };
+        let batches = scanned
+            .batches
+            .iter()
+            .filter(|batch| batch.crc_holds)
+            .map(|batch| BlockBatch {
+                at: batch.at,
+                len: u32::try_from(batch.header.size()).unwrap_or(u32::MAX),
+                base: batch.header.base_offset,
+                last: batch.header.last_offset(),
+                is_empty: batch.header.count == 0,
+            });
+        let block = Block {
+            log: data.id(),
+            segment: self.segment,
+            data: part_of(block, 0..len, 2),
+            batches: batches.collect(),
+            from,
+            next_position: self.position + len as u64,
+        };
+        io.blocks.insert_block(block, io.config.cold_bytes);
+    }
+}

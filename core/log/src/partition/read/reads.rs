@@ -1,0 +1,294 @@
+//! The reads of one log that are in progress.
+//!
+//! When a read finds invalid data, the index that led there is suspected first, and rebuilt. If the batches themselves are corrupt, the
+//! log goes offline: a replica must not serve only a part of its records.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use trialog_base::io::{Component, Cx, DiskDone, DiskError};
+use trialog_base::work::JobResult;
+use trialog_wire::ids::{FileId, Offset};
+
+use super::cursor::{Cursor, Goal, Status};
+use super::rebuild::Rebuild;
+use crate::disk::{DiskResult, FileError, FileResult, Io, Signal};
+use crate::format::names::{LOG, file_name};
+use crate::instrumentation::Mark;
+use crate::partition::contents::Contents;
+use crate::types::{LogEvent, ReadError, ReadId};
+
+#[derive(Clone, Debug, Default)]
+pub struct Reads(BTreeMap<ReadId, Cursor>);
+
+/// An input that advances a read.
+pub enum ReadInput {
+    Start,
+    Unpark,
+    IndexRebuilt,
+    /// An index file, by its suffix.
+    IndexFile(&'static str, FileResult),
+    /// A segment was opened, or a block was read.
+    Disk(DiskResult),
+    Job(JobResult),
+    /// The result is no longer needed. A read that is using a file still runs to its end.
+    Cancel,
+}
+
+/// The log's next action after a read has advanced.
+pub enum Progress {
+    Nothing,
+    /// The read no longer uses the log's files.
+    Ended,
+    /// It has ended, and retention has its timestamp.
+    MaxTimestampLoaded,
+    /// It has ended, and these reads can resume.
+    Rebuilt(Vec<ReadId>),
+    /// The log must go offline, with this message.
+    Corrupt(String),
+    AccessDenied,
+}
+
+impl Reads {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, id: ReadId) -> bool {
+        self.0.contains_key(&id)
+    }
+
+    pub fn ids(&self) -> Vec<ReadId> {
+        self.0.keys().copied().collect()
+    }
+
+    pub fn are_all_parked(&self) -> bool {
+        self.0.values().all(|cursor| cursor.parked)
+    }
+
+    /// Whether a read in progress keeps the segments in `swap` from being replaced.
+    pub fn conflict_with(&self, swap: &Range<Offset>) -> bool {
+        let mut running = self.0.values().filter(|cursor| !cursor.parked);
+        running.any(|cursor| cursor.goal.conflicts_with(cursor.segment, swap))
+    }
+
+    /// Whether a read is in segment `base` or an earlier one.
+    pub fn use_segments_up_to(&self, base: Offset) -> bool {
+        self.0.values().any(|cursor| cursor.segment <= base)
+    }
+
+    /// The read that loads a timestamp for retention.
+    pub fn for_retention(&self) -> Option<ReadId> {
+        self.0
+            .iter()
+            .find_map(|(id, cursor)| matches!(cursor.goal, Goal::MaxTimestamp).then_some(*id))
+    }
+
+    /// Registers a read, which then needs [`ReadInput::Start`].
+    pub fn add(
+        &mut self,
+        io: &mut Io,
+        data: &Contents,
+        goal: Goal,
+        segment: Offset,
+        parked: bool,
+    ) -> ReadId {
+        let component = match goal {
+            Goal::Records(read) => read.component,
+            Goal::Timestamp(_) => Component::Api,
+            Goal::MaxTimestamp | Goal::Rebuild(_) => Component::Log,
+        };
+        let id = ReadId {
+            nth: io.ops.new_id(),
+            component,
+            log: Some(data.id()),
+        };
+        self.0.insert(id, Cursor::new(id, goal, segment, parked));
+        id
+    }
+
+    /// Gives the segment a file that was opened for a read. Returns false if the file is not needed any more.
+    pub fn adopt_file(&self, io: &mut Io, data: &mut Contents, id: ReadId, file: FileId) -> bool {
+        let log = data.id();
+        let segment = self
+            .0
+            .get(&id)
+            .and_then(|cursor| data.segment_mut(cursor.segment));
+        let Some(segment) = segment.filter(|segment| segment.file.is_none()) else {
+            return false;
+        };
+        segment.file = Some(file);
+        io.blocks.open_files.push_back((log, segment.base));
+        true
+    }
+
+    /// A read of records is parked before it enters `swap`, the segments that the cleaner is replacing.
+    pub fn advance(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        id: ReadId,
+        input: ReadInput,
+        swap: Option<Range<Offset>>,
+    ) -> Progress {
+        let Some(cursor) = self.0.get_mut(&id) else {
+            return Progress::Nothing;
+        };
+        cursor.swap = swap;
+        let position = cursor.position;
+        let status = match input {
+            ReadInput::Start => cursor.start(cx, io, data),
+            ReadInput::Unpark => cursor.unpark(cx, io, data),
+            ReadInput::IndexRebuilt => cursor.seek(cx, io, data),
+            // The log is intact, and a retry may find a free descriptor.
+            ReadInput::IndexFile(_, Err(FileError::Disk(error @ DiskError::TooManyOpen)))
+            | ReadInput::Disk(Err(error @ DiskError::TooManyOpen)) => Status::Failed(
+                ReadError::Offline(format!("{}: {error}", data.identity.path(io))),
+            ),
+            ReadInput::IndexFile(suffix, result) => {
+                cursor.on_index_file(cx, io, data, suffix, result.ok().flatten())
+            }
+            ReadInput::Disk(Ok(DiskDone::Read(block))) => cursor.on_block(cx, io, data, block),
+            ReadInput::Disk(Ok(_)) => cursor.read_block(cx, io, data, position, 0),
+            ReadInput::Disk(Err(DiskError::Denied)) => return Progress::AccessDenied,
+            ReadInput::Disk(Err(error)) => {
+                return self.report_corruption(cx, io, data, id, position, &error.to_string());
+            }
+            ReadInput::Job(result) => cursor.on_job(cx, io, data, result),
+            ReadInput::Cancel if cursor.job.is_some() => {
+                self.remove(io, id);
+                return Progress::Ended;
+            }
+            ReadInput::Cancel => Status::Waiting,
+        };
+        self.apply(cx, io, data, id, status)
+    }
+
+    fn apply(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        id: ReadId,
+        status: Status,
+    ) -> Progress {
+        match status {
+            Status::Waiting => Progress::Nothing,
+            Status::Records(result) => self.finish(io, id, LogEvent::ReadDone(id, result)),
+            Status::Found(found) => self.finish(io, id, LogEvent::LookupDone(id, Ok(found))),
+            Status::MaxTimestampLoaded => {
+                self.remove(io, id);
+                Progress::MaxTimestampLoaded
+            }
+            Status::EndOfSegment => match self.remove(io, id) {
+                Some(Goal::Rebuild(rebuild)) => Progress::Rebuilt(rebuild.install(cx, io, data)),
+                _ => Progress::Ended,
+            },
+            Status::NeedsRebuild { is_wrong } => self.await_rebuild(cx, io, data, id, is_wrong),
+            Status::Invalid(position, defect) => {
+                let cursor = &self.0[&id];
+                let is_index_suspect = data
+                    .segment(cursor.segment)
+                    .is_some_and(|segment| segment.sealed && !segment.verified);
+                match is_index_suspect && !matches!(cursor.goal, Goal::Rebuild(_)) {
+                    true => self.await_rebuild(cx, io, data, id, true),
+                    false => self.report_corruption(cx, io, data, id, position, defect),
+                }
+            }
+            Status::Failed(error) => {
+                self.fail(io, id, &error);
+                Progress::Nothing
+            }
+        }
+    }
+
+    fn rebuild_of(&mut self, segment: Offset) -> Option<&mut Rebuild> {
+        self.0
+            .values_mut()
+            .find_map(|cursor| match &mut cursor.goal {
+                Goal::Rebuild(rebuild) if cursor.segment == segment => Some(&mut **rebuild),
+                _ => None,
+            })
+    }
+
+    fn await_rebuild(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        id: ReadId,
+        is_wrong: bool,
+    ) -> Progress {
+        let segment = self.0[&id].segment;
+        if let Some(rebuild) = self.rebuild_of(segment) {
+            rebuild.is_wrong |= is_wrong;
+            rebuild.waiting.push(id);
+            return Progress::Nothing;
+        }
+        let rebuild = Rebuild::new(cx, segment, id, is_wrong);
+        if is_wrong {
+            rebuild.warn(cx, io, data);
+        }
+        let rebuild = self.add(io, data, Goal::Rebuild(Box::new(rebuild)), segment, false);
+        // A rebuild never leaves its segment, so it cannot enter a swap.
+        self.advance(cx, io, data, rebuild, ReadInput::Start, None)
+    }
+
+    fn report_corruption(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        id: ReadId,
+        position: u64,
+        defect: &str,
+    ) -> Progress {
+        let base = self.0[&id].segment;
+        let first_needed = if let Goal::Records(read) = self.0[&id].goal {
+            read.from.max(base)
+        } else {
+            base
+        };
+        let offset = self
+            .rebuild_of(base)
+            .map_or(first_needed, |rebuild| rebuild.expected);
+        let (path, file) = (data.identity.path(io), file_name(base, LOG));
+        let message = format!(
+            "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup and restart, or discard the records: move it away and recreate the topic"
+        );
+        cx.out.mark(Mark::RotDetected);
+        self.fail(io, id, &ReadError::Damaged(message.clone()));
+        Progress::Corrupt(message)
+    }
+
+    fn finish(&mut self, io: &mut Io, id: ReadId, result: LogEvent) -> Progress {
+        self.remove(io, id);
+        io.notify(result);
+        Progress::Ended
+    }
+
+    pub fn fail(&mut self, io: &mut Io, id: ReadId, error: &ReadError) {
+        match self.remove(io, id).zip(id.log) {
+            Some((Goal::Records(_), _)) => io.notify(LogEvent::ReadDone(id, Err(error.clone()))),
+            Some((Goal::Timestamp(_), _)) => {
+                io.notify(LogEvent::LookupDone(id, Err(error.clone())))
+            }
+            Some((Goal::MaxTimestamp, log)) => io.signal(Signal::TimestampUnavailable(log)),
+            Some((Goal::Rebuild(rebuild), _)) => {
+                for waiting in rebuild.waiting {
+                    self.fail(io, waiting, error);
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn remove(&mut self, io: &mut Io, id: ReadId) -> Option<Goal> {
+        let cursor = self.0.remove(&id)?;
+        if let Some(job) = cursor.job {
+            io.ops.cancel_job(job);
+        }
+        Some(cursor.goal)
+    }
+}

@@ -1,0 +1,112 @@
+//! The evidence that recovery has about a log before it reads any batch. This separates corruption from a torn tail.
+
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::Offset;
+
+use crate::format::frontier;
+use crate::format::truncation::Target;
+use crate::instrumentation::Mutant;
+
+#[derive(Clone, Debug)]
+pub struct Evidence {
+    /// The log directory was shut down cleanly.
+    pub(super) clean: bool,
+    /// Trialog wrote this log last, so it has no unrecorded gaps above `synced`. Apache Kafka may have compacted it there.
+    pub(super) has_frontier: bool,
+    /// Records below are intact on disk, with their indexes.
+    pub(super) recovery_point: Offset,
+    /// Records below are known to have been synced.
+    pub(super) synced: Offset,
+    /// The synced offset in the truncation file.
+    pub(super) synced_at_truncation: Offset,
+    pub(super) truncation: Option<Truncation>,
+}
+
+/// A truncation that recovery carries out.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Truncation {
+    pub(super) target: Target,
+    /// The truncation file names it, so the next startup would complete it.
+    pub(super) is_recorded: bool,
+}
+
+impl Evidence {
+    pub fn new(recovery_point: Offset, clean: bool, has_frontier: bool) -> Evidence {
+        Evidence {
+            clean,
+            has_frontier,
+            recovery_point,
+            synced: recovery_point,
+            synced_at_truncation: Offset(0),
+            truncation: None,
+        }
+    }
+
+    pub(super) fn for_truncation(
+        recovery_point: Offset,
+        synced: Offset,
+        target: Target,
+    ) -> Evidence {
+        let truncation = Some(Truncation {
+            target,
+            is_recorded: false,
+        });
+        let mut evidence = Evidence {
+            synced,
+            truncation,
+            ..Evidence::new(recovery_point, false, true)
+        };
+        evidence.limit_to_truncation();
+        evidence
+    }
+
+    /// Adds the log's last durable frontier entry, unless that predates the log's latest truncation.
+    pub(super) fn add_frontier(
+        &mut self,
+        mark: Option<frontier::Mark>,
+        truncations: u32,
+        mutants: &mut Mutants,
+    ) {
+        // The first sync round of a log covers everything that Apache Kafka left in it.
+        self.has_frontier |= mark.is_some();
+        let mark = mark.filter(|mark| {
+            mark.truncations >= truncations || mutants.has(Mutant::BelieveProofOfCut)
+        });
+        self.synced = self
+            .recovery_point
+            .max(mark.map_or(Offset(0), |mark| mark.end));
+        self.limit_to_truncation();
+        // Without a frontier, Apache Kafka used the directory last, and may have truncated the log further.
+        if !self.clean && self.has_frontier {
+            self.synced = self.synced.max(self.synced_at_truncation);
+        }
+    }
+
+    fn limit_to_truncation(&mut self) {
+        let Some(target) = self.target() else { return };
+        self.recovery_point = self.recovery_point.min(target.offset());
+        self.synced = match target {
+            Target::To(offset) => self.synced.min(offset),
+            Target::All(offset) => offset,
+        };
+    }
+
+    pub(super) fn target(&self) -> Option<Target> {
+        Some(self.truncation?.target)
+    }
+
+    /// Whether the truncation removes a batch that ends at `offset`, or a segment that starts there.
+    pub(super) fn truncates(&self, offset: Offset) -> bool {
+        matches!(self.target(), Some(Target::To(to)) if offset > to)
+    }
+
+    /// Whether missing offsets from `expected` up to `found` show that unsynced writes reached the disk out of order.
+    pub(super) fn is_torn_gap(&self, expected: Offset, found: Offset) -> bool {
+        found > expected && expected >= self.synced && self.has_frontier && !self.clean
+    }
+
+    /// Whether the gap spans the synced offset. Only `trialog-gaps` can permit such a gap; otherwise `found`, which no CRC covers, is corrupt.
+    pub(super) fn is_corrupt_gap(&self, expected: Offset, found: Offset) -> bool {
+        expected < self.synced && found >= self.synced && (self.has_frontier || self.clean)
+    }
+}

@@ -1,0 +1,98 @@
+//! Interprets the listing of a log's directory: finds the segments, and the leftovers of interrupted operations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_base::io::{Entry, Name};
+use trialog_base::time::WallMs;
+use trialog_wire::ids::{FileId, Offset, Uuid};
+
+use crate::format::index::{OFFSET_ENTRY, TIME_ENTRY};
+use crate::format::names::{
+    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
+    file_name, name, parse_file_name, parse_topic_marker,
+};
+use crate::format::{gaps, recovery_snapshot, truncation};
+use crate::partition::segment::Segment;
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) segments: Vec<Segment>,
+    pub(super) producer_snapshots: BTreeSet<Offset>,
+    /// Metadata snapshots, including incomplete ones. The quorum owns these files.
+    pub(super) metadata_snapshots: Vec<Name>,
+    pub(super) topic_marker: Option<Uuid>,
+    pub(super) has_recovery_snapshot: bool,
+    pub(super) has_truncation_file: bool,
+    pub(super) has_gaps_file: bool,
+    pub(super) unlink: Vec<Name>,
+}
+
+impl Listing {
+    pub(super) fn new(entries: &[Entry], clean: bool, now: WallMs) -> Listing {
+        let mut listing = Listing::default();
+        let files = listing.remove_leftovers(entries);
+        listing.has_recovery_snapshot = files.contains_key(recovery_snapshot::FILE);
+        listing.has_gaps_file = files.contains_key(gaps::FILE);
+        listing.has_truncation_file = files.contains_key(truncation::FILE);
+        for (text, entry) in &files {
+            let Some((offset, suffix)) = parse_file_name(text) else {
+                continue;
+            };
+            let len_of = |suffix| {
+                files
+                    .get(file_name(offset, suffix).as_str())
+                    .map(|file| file.len)
+            };
+            match suffix {
+                LOG => {
+                    // The time index of a rolled segment has at least its maximum timestamp.
+                    let has_indexes = len_of(OFFSET_INDEX)
+                        .is_some_and(|len| len % OFFSET_ENTRY as u64 == 0)
+                        && len_of(TIME_INDEX).is_some_and(|len| {
+                            len % TIME_ENTRY as u64 == 0 && (len > 0 || entry.len == 0)
+                        });
+                    listing.segments.push(Segment {
+                        size: u32::try_from(entry.len).unwrap_or(u32::MAX),
+                        file: None,
+                        creating: None,
+                        entry_synced: clean,
+                        sealed: has_indexes,
+                        has_aborted: len_of(TRANSACTION_INDEX).is_some(),
+                        index: None,
+                        max: None,
+                        modified: entry.modified.unwrap_or(now),
+                        ..Segment::new(offset, FileId(0), now)
+                    });
+                }
+                PRODUCER_SNAPSHOT => {
+                    listing.producer_snapshots.insert(offset);
+                }
+                OFFSET_INDEX | TIME_INDEX | TRANSACTION_INDEX if len_of(LOG).is_none() => {
+                    listing.unlink.push(name(*text))
+                }
+                _ => {}
+            }
+        }
+        listing
+    }
+
+    /// Returns the files that remain. Interrupted swaps have already been recovered.
+    fn remove_leftovers<'a>(&mut self, entries: &'a [Entry]) -> BTreeMap<&'a str, &'a Entry> {
+        let mut files = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| !entry.dir) {
+            let text = entry.name.as_str();
+            self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
+            if text.contains(".checkpoint") {
+                self.metadata_snapshots.push(entry.name.clone());
+            } else if LEFTOVER_SUFFIXES
+                .iter()
+                .any(|suffix| text.ends_with(suffix))
+            {
+                self.unlink.push(entry.name.clone());
+            } else {
+                files.insert(text, entry);
+            }
+        }
+        files
+    }
+}

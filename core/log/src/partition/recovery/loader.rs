@@ -1,0 +1,272 @@
+//! The first part of recovery: lists the directory, and reads every file but the segments and their indexes.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use trialog_base::event::Level;
+use trialog_base::io::{Cx, DiskDone, Entry, Name};
+use trialog_wire::ids::{Offset, Uuid};
+
+use super::evidence::{Evidence, Truncation};
+use super::listing::Listing;
+use super::swap::InterruptedSwap;
+use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
+use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
+use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
+use crate::format::truncation::{self, Target, TruncationFile};
+use crate::format::{gaps, recovery_snapshot};
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+use crate::partition::producers::Producers;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Loader {
+    entries: Vec<Entry>,
+    /// The small files that have not been read yet.
+    small_files: Vec<&'static str>,
+    /// From `partition.metadata`.
+    topic_id: Option<Uuid>,
+    /// Segments whose transaction index has not been read yet.
+    transaction_indexes: VecDeque<Offset>,
+    /// The first segment with an unusable transaction index. Producer state is replayed from there, to rebuild it.
+    replay_from: Option<Offset>,
+    has_corrupt_snapshot: bool,
+    tried_recovery_snapshot: bool,
+    /// While this is in progress, it gets all results. The directory is then listed again.
+    pub(super) swap: Option<InterruptedSwap>,
+}
+
+/// Reads a file of the log for recovery.
+pub(super) fn read_file(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, file: Name) {
+    io.read_file(
+        cx,
+        data.folder(),
+        file.clone(),
+        FileUse::Recovery(data.id(), file),
+    );
+}
+
+impl Loader {
+    /// The directory was opened, or a page of it was listed.
+    pub(super) fn on_disk(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        done: DiskDone,
+    ) {
+        let mut after = None;
+        if let DiskDone::Listed { entries, more } = done {
+            after = entries
+                .last()
+                .filter(|_| more)
+                .map(|entry| entry.name.clone());
+            self.entries.extend(entries);
+            if after.is_none() {
+                let entries = std::mem::take(&mut self.entries);
+                self.swap = InterruptedSwap::start(cx, io, data, &entries);
+                if self.swap.is_none() {
+                    let listing = Listing::new(&entries, evidence.clean, cx.now.wall);
+                    self.apply_listing(cx, io, data, listing);
+                }
+                return;
+            }
+        }
+        io.ops
+            .issue_for_log(cx, data.id(), LogOp::Recovery, data.folder().list(after));
+    }
+
+    fn apply_listing(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        listing: Listing,
+    ) {
+        // `partition.metadata` overrides the marker, if it is readable.
+        data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
+        data.segments = listing.segments;
+        data.has_recovery_snapshot = listing.has_recovery_snapshot;
+        data.snapshots = listing.producer_snapshots;
+        data.metadata_snapshots = listing.metadata_snapshots;
+        self.transaction_indexes = data
+            .segments
+            .iter()
+            .filter(|segment| segment.has_aborted)
+            .map(|segment| segment.base)
+            .collect();
+        self.small_files = vec![PARTITION_METADATA, LEADER_EPOCHS];
+        self.small_files
+            .extend(listing.has_truncation_file.then_some(truncation::FILE));
+        self.small_files
+            .extend(listing.has_gaps_file.then_some(gaps::FILE));
+        let unlink = data.folder().unlink_all(listing.unlink);
+        data.run(cx, io, [unlink], LogPlan::LeftoversRemoved);
+    }
+
+    pub(super) fn read_small_files(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+        for file in &self.small_files {
+            read_file(cx, io, data, name(*file));
+        }
+    }
+
+    pub(super) fn on_small_file(
+        &mut self,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &mut Evidence,
+        file: &str,
+        content: Option<Bytes>,
+    ) -> Result<(), String> {
+        match (file, content) {
+            (PARTITION_METADATA, Some(content)) => {
+                self.topic_id = decode_partition_metadata(&content)
+            }
+            (LEADER_EPOCHS, Some(content)) => data.epochs.load(&content),
+            // Without the limit, any gap may come from compaction. That loses no record.
+            (gaps::FILE, Some(content)) => {
+                data.gaps.limit = gaps::decode(content).unwrap_or(Offset(i64::MAX))
+            }
+            (truncation::FILE, Some(content)) => {
+                let recorded = TruncationFile::decode(content).ok_or_else(|| format!(
+                    "{}/{file} is damaged, so a pending truncation cannot be completed. Restore the directory from a backup, or move it away and restart",
+                    data.identity.path(io)
+                ))?;
+                data.offsets.truncations = recorded.truncations;
+                evidence.synced_at_truncation = recorded.synced;
+                // Trialog never stops cleanly with a pending truncation. Apache Kafka has used the log since, so all its records stay.
+                let target = recorded.pending.map(|target| {
+                    if evidence.clean {
+                        Target::To(Offset(i64::MAX))
+                    } else {
+                        target
+                    }
+                });
+                evidence.truncation = target.map(|target| Truncation {
+                    target,
+                    is_recorded: true,
+                });
+            }
+            _ => {}
+        }
+        self.small_files.retain(|pending| *pending != file);
+        if self.small_files.is_empty() {
+            io.signal(self.identify(io, data)?);
+        }
+        Ok(())
+    }
+
+    fn identify(&self, io: &Io, data: &Contents) -> Result<Signal, String> {
+        match self.topic_id {
+            Some(topic_id) => Ok(Signal::Identified(data.id(), topic_id)),
+            None if data.identity.is_metadata() => {
+                Ok(Signal::Identified(data.id(), Uuid::METADATA_TOPIC))
+            }
+            None if data
+                .segments
+                .iter()
+                .all(|segment| segment.base == Offset(0) && segment.size == 0) =>
+            {
+                Ok(Signal::NeverCreated(data.id()))
+            }
+            None => Err(format!(
+                "{}/partition.metadata is missing or damaged, so the topic of the log is unknown. Restore the file, or move the directory away and restart",
+                data.identity.path(io)
+            )),
+        }
+    }
+
+    /// Reads the next transaction index, or else the next usable snapshot. When there is nothing left to read, returns the
+    /// offset from which batches must be replayed into the producer state.
+    pub(super) fn load_producers(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        evidence: &Evidence,
+    ) -> Option<Offset> {
+        if let Some(base) = self.transaction_indexes.pop_front() {
+            read_file(cx, io, data, file_name(base, TRANSACTION_INDEX));
+            return None;
+        }
+        if data.has_recovery_snapshot && !evidence.clean && !self.tried_recovery_snapshot {
+            self.tried_recovery_snapshot = true;
+            read_file(cx, io, data, name(recovery_snapshot::FILE));
+            return None;
+        }
+        let mut limit = self.replay_from.unwrap_or(Offset(i64::MAX));
+        if !evidence.clean {
+            let first = data
+                .segments
+                .get(data.first_to_recover(evidence.recovery_point, cx.mutants));
+            limit = limit.min(first.map_or(Offset(0), |segment| segment.base));
+        }
+        if let Some(offset) = data.snapshots.range(..=limit).next_back() {
+            read_file(cx, io, data, file_name(*offset, PRODUCER_SNAPSHOT));
+            return None;
+        }
+        // As in Kafka, a clean shutdown without a snapshot means that there were no producers.
+        if evidence.clean
+            && self.replay_from.is_none()
+            && (!self.has_corrupt_snapshot || cx.mutants.has(Mutant::ForgetProducersOfLostSnapshot))
+        {
+            return Some(Offset(i64::MAX));
+        }
+        // Kafka skips the batches below the log start, and would append a late retry of one again.
+        Some(
+            cx.mutants
+                .instead(Mutant::ForgetProducersBelowStart, Offset(0), || {
+                    data.offsets.start
+                }),
+        )
+    }
+
+    pub(super) fn on_transaction_index(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        data: &mut Contents,
+        base: Offset,
+        content: Option<Bytes>,
+    ) {
+        let end = data.next_base(base).unwrap_or(Offset(i64::MAX));
+        if content.is_some_and(|content| data.aborted.load(content, base, end)) {
+            return;
+        }
+        if let Some(segment) = data.segment_mut(base) {
+            segment.sealed = false;
+        }
+        self.replay_from.get_or_insert(base);
+        let (path, file) = (data.identity.path(io), file_name(base, TRANSACTION_INDEX));
+        io.report(
+            cx,
+            Level::Warn,
+            format!("{path}/{file} does not match its segment or is too large, and is rebuilt from the log"),
+        );
+    }
+
+    /// Returns false, and removes the file, if the snapshot is unusable.
+    pub(super) fn on_snapshot(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        offset: Offset,
+        content: Option<Bytes>,
+    ) -> bool {
+        if let Some(producers) = content.and_then(Producers::decode) {
+            data.producers = producers;
+            return true;
+        }
+        data.snapshots.remove(&offset);
+        self.has_corrupt_snapshot = true;
+        let (path, file) = (data.identity.path(io), file_name(offset, PRODUCER_SNAPSHOT));
+        let message = format!(
+            "producer snapshot {path}/{file} is damaged or too large: rebuilding producer state from an earlier snapshot and the log"
+        );
+        io.report(cx, Level::Warn, message);
+        io.ops.detach(cx, data.folder().unlink(file).op);
+        false
+    }
+}

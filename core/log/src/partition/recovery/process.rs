@@ -1,0 +1,668 @@
+//! Sequences a recovery: load, scan, remove the tail, and make the result durable before the log serves.
+//!
+//! A truncation is recorded in the truncation file before any segment changes, so every later startup completes it. It ends when the
+//! remaining records are durable and no checkpoint names an offset beyond them.
+
+use std::collections::BTreeSet;
+
+use trialog_base::event::Event;
+use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
+use trialog_base::work::Scanned;
+use trialog_wire::batch::HEADER_LEN;
+use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
+use trialog_wire::message_set;
+
+use super::evidence::{Evidence, Truncation};
+use super::loader::Loader;
+use super::scanner::{REMEDY, ScanStatus, Scanner};
+use crate::disk::{
+    DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
+};
+use crate::format::checkpoint::CheckpointKind;
+use crate::format::names::{
+    PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name, parse_file_name,
+};
+use crate::format::transaction_index::AbortedTransactions;
+use crate::format::truncation::{self, Target, TruncationFile};
+use crate::format::{frontier, recovery_snapshot};
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::contents::Contents;
+use crate::partition::producers::Producers;
+use crate::partition::rolling;
+
+#[derive(Clone, Debug)]
+pub struct Recovery {
+    phase: Phase,
+    evidence: Evidence,
+    loader: Loader,
+    scanner: Scanner,
+    removed_bytes: u64,
+    /// Checkpoint files that name an offset beyond the truncated log.
+    stale_checkpoints: Vec<CheckpointKind>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Loading,
+    Scanning,
+    /// Reads the timestamp of the active segment's first batch, for `segment.ms`.
+    ReadingFirstBatch,
+    /// Syncs what may only be in the page cache. `lost_epochs`: the epoch file may name epochs beyond the log end.
+    Syncing {
+        lost_epochs: bool,
+    },
+    CorrectingCheckpoints,
+}
+
+/// An input that advances a recovery.
+pub enum RecoveryInput {
+    Disk(DiskResult),
+    File(Name, FileResult),
+    Scanned(Scanned),
+    SwapRecovered,
+    LeftoversRemoved,
+    /// The log's last durable frontier entry.
+    Frontier(Option<frontier::Mark>),
+    StartTruncation,
+    TailRemoved,
+    CheckpointWritten(CheckpointKind),
+}
+
+impl RecoveryInput {
+    /// Whether it is an error that says nothing about the contents of the files.
+    pub fn is_obstructed(&self) -> bool {
+        let (RecoveryInput::Disk(Err(error)) | RecoveryInput::File(_, Err(FileError::Disk(error)))) =
+            self
+        else {
+            return false;
+        };
+        matches!(
+            error,
+            DiskError::Denied | DiskError::TooManyOpen | DiskError::Full
+        )
+    }
+}
+
+impl Recovery {
+    pub fn new(evidence: Evidence) -> Box<Recovery> {
+        Box::new(Recovery {
+            phase: Phase::Loading,
+            evidence,
+            loader: Loader::default(),
+            scanner: Scanner::default(),
+            removed_bytes: 0,
+            stale_checkpoints: Vec::new(),
+        })
+    }
+
+    /// Drops the derived state of an online log, so that [`RecoveryInput::StartTruncation`] can load it again.
+    pub fn for_truncation(
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        target: Target,
+    ) -> Box<Recovery> {
+        let evidence =
+            Evidence::for_truncation(data.recovery_point(cx.mutants), data.offsets.synced, target);
+        data.offsets.truncations = data.offsets.truncations.saturating_add(1);
+        let start = data
+            .checkpointed
+            .get(CheckpointKind::StartOffsets)
+            .max(Some(data.offsets.checkpointable_start()));
+        data.checkpointed.set(CheckpointKind::StartOffsets, start);
+        if !cx.mutants.has(Mutant::KeepProducersOfCut) {
+            data.producers = Producers::default();
+        }
+        for segment in &mut data.segments {
+            if let Some(file) = segment.file.take() {
+                io.close_segment(cx, data.identity.folder.dir, file);
+            }
+            segment.index = None;
+            segment.entry_synced = false;
+        }
+        Recovery::new(evidence)
+    }
+
+    pub fn advance(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        input: RecoveryInput,
+    ) -> Result<(), String> {
+        let status = match input {
+            RecoveryInput::Disk(result) if let Some(swap) = &mut self.loader.swap => {
+                let result = swap.on_disk(cx, io, data, result);
+                return result.map_err(|defect| corrupt_swap(cx, io, data, &defect));
+            }
+            RecoveryInput::Scanned(scanned) if let Some(swap) = &mut self.loader.swap => {
+                let result = swap.on_scanned(cx, io, data, scanned);
+                return result.map_err(|defect| corrupt_swap(cx, io, data, &defect));
+            }
+            RecoveryInput::SwapRecovered => {
+                self.loader.swap = None;
+                let list = data.folder().list(None);
+                io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, list);
+                ScanStatus::Waiting
+            }
+            RecoveryInput::Disk(result) => self.on_disk(cx, io, data, result)?,
+            RecoveryInput::File(file, result) if file.as_str() == recovery_snapshot::FILE => {
+                self.phase = Phase::Scanning;
+                self.scanner
+                    .start_at_snapshot(cx, io, data, &self.evidence, result.ok().flatten())
+            }
+            RecoveryInput::File(file, result) => {
+                self.on_file(cx, io, data, file.as_str(), result)?
+            }
+            RecoveryInput::Scanned(scanned) => {
+                self.scanner
+                    .on_scanned(cx, io, data, &self.evidence, &scanned)
+            }
+            RecoveryInput::LeftoversRemoved => {
+                self.loader.read_small_files(cx, io, data);
+                ScanStatus::Waiting
+            }
+            RecoveryInput::Frontier(mark) => {
+                self.evidence
+                    .add_frontier(mark, data.offsets.truncations, cx.mutants);
+                self.load(cx, io, data)
+            }
+            RecoveryInput::StartTruncation => self.load(cx, io, data),
+            RecoveryInput::TailRemoved => ScanStatus::Complete,
+            RecoveryInput::CheckpointWritten(kind) => {
+                if self.stale_checkpoints == [kind] && self.phase == Phase::CorrectingCheckpoints {
+                    end_truncation(cx, io, data);
+                }
+                self.stale_checkpoints.retain(|stale| *stale != kind);
+                ScanStatus::Waiting
+            }
+        };
+        self.on_status(cx, io, data, status)
+    }
+
+    fn on_status(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        status: ScanStatus,
+    ) -> Result<(), String> {
+        match status {
+            ScanStatus::Waiting => {}
+            ScanStatus::SnapshotRejected => {
+                (self.phase, self.scanner) = (Phase::Loading, Scanner::default());
+                let status = self.load(cx, io, data);
+                return self.on_status(cx, io, data, status);
+            }
+            ScanStatus::Complete => return self.on_scan_complete(cx, io, data),
+            ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
+            ScanStatus::Corrupt(message) => {
+                cx.out.mark(Mark::RotDetected);
+                return Err(message);
+            }
+        }
+        Ok(())
+    }
+
+    fn on_disk(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        result: DiskResult,
+    ) -> Result<ScanStatus, String> {
+        let done = match result {
+            Ok(done) => done,
+            // A copy-on-write file system without space keeps the bytes that are there.
+            Err(DiskError::Full) if self.scanner.is_rewriting() => DiskDone::Written,
+            Err(error) => {
+                return Err(format!(
+                    "cannot open {}: {error}. {} and restart the node",
+                    data.identity.path(io),
+                    error.remedy()
+                ));
+            }
+        };
+        match self.phase {
+            Phase::Loading => self.loader.on_disk(cx, io, data, &self.evidence, done),
+            Phase::Scanning => return Ok(self.scanner.on_disk(cx, io, data, &self.evidence, done)),
+            Phase::ReadingFirstBatch => {
+                if let DiskDone::Read(bytes) = done
+                    && let Ok(header) = message_set::decode(&bytes)
+                {
+                    data.active().first_timestamp = Some(header.max_timestamp);
+                }
+                self.adopt_findings(cx, io, data)?;
+            }
+            Phase::Syncing { .. } | Phase::CorrectingCheckpoints => {}
+        }
+        Ok(ScanStatus::Waiting)
+    }
+
+    fn on_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        file: &str,
+        result: FileResult,
+    ) -> Result<ScanStatus, String> {
+        let parsed = parse_file_name(file);
+        let content = match (result, parsed) {
+            (Ok(content), _) => content,
+            // These files can be rebuilt.
+            (Err(FileError::TooLarge(_)), Some((_, PRODUCER_SNAPSHOT | TRANSACTION_INDEX))) => None,
+            (Err(error), _) => {
+                let cause = if let FileError::Disk(cause) = error {
+                    cause
+                } else {
+                    DiskError::Failed
+                };
+                return Err(format!(
+                    "{}/{file}: {error}. {} and restart the node",
+                    data.identity.path(io),
+                    cause.remedy()
+                ));
+            }
+        };
+        Ok(match parsed {
+            None => {
+                self.loader
+                    .on_small_file(io, data, &mut self.evidence, file, content)?;
+                ScanStatus::Waiting
+            }
+            Some((base, TRANSACTION_INDEX)) => {
+                self.loader
+                    .on_transaction_index(cx, io, data, base, content);
+                self.load(cx, io, data)
+            }
+            Some((offset, PRODUCER_SNAPSHOT)) => {
+                match self.loader.on_snapshot(cx, io, data, offset, content) {
+                    true => self.scan(cx, io, data, offset),
+                    false => self.load(cx, io, data),
+                }
+            }
+            Some((_, suffix)) => {
+                self.scanner
+                    .on_index_file(cx, io, data, &self.evidence, suffix, content)
+            }
+        })
+    }
+
+    fn load(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> ScanStatus {
+        if let Some(Target::All(start)) = self.evidence.target() {
+            self.remove_all(cx, io, data, start);
+            return ScanStatus::Waiting;
+        }
+        match self.loader.load_producers(cx, io, data, &self.evidence) {
+            Some(producers_from) => self.scan(cx, io, data, producers_from),
+            None => ScanStatus::Waiting,
+        }
+    }
+
+    fn scan(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        producers_from: Offset,
+    ) -> ScanStatus {
+        self.phase = Phase::Scanning;
+        if !data.segments.is_empty() {
+            self.scanner
+                .start(cx, io, data, &self.evidence, producers_from)
+        } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
+            ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
+        } else {
+            ScanStatus::Complete
+        }
+    }
+
+    fn records_missing(&self, io: &Io, data: &Contents, end: Offset) -> String {
+        let (path, synced) = (data.identity.path(io), self.evidence.synced);
+        format!(
+            "{path} ends at offset {end}, although everything below offset {synced} had been synced: files were lost or replaced. {REMEDY}"
+        )
+    }
+
+    /// See [`ScanStatus::Truncate`].
+    fn remove_tail(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        end: Offset,
+        within: Option<(Offset, u64)>,
+    ) {
+        let (folder, size_before) = (data.folder(), data.size_bytes());
+        let mut truncate = Vec::new();
+        if let Some((base, len)) = within
+            && let Some(segment) = data.segment_mut(base)
+        {
+            truncate.extend(
+                segment
+                    .file
+                    .map(|file| Step::new(DiskOp::Truncate { file, len })),
+            );
+            segment.size = u32::try_from(len).unwrap_or(u32::MAX);
+        }
+        // An empty segment may start exactly at the end.
+        let last_kept = within.map_or(end, |(base, _)| base);
+        let removed = data
+            .segments
+            .extract_if(.., |segment| segment.base > last_kept);
+        let mut unlink = folder.unlink_all(
+            removed.flat_map(|segment| SEGMENT_FILES.map(|suffix| segment.name(suffix))),
+        );
+        if !unlink.is_empty() && cx.mutants.has(Mutant::LeaveSegmentsBehindCut) {
+            unlink.clear();
+        }
+        self.removed_bytes = size_before - data.size_bytes();
+        // A truncation inside a batch removes the whole batch.
+        self.evidence.synced = self.evidence.synced.min(end);
+        self.run_removal(cx, io, data, Target::To(end), vec![unlink, truncate]);
+    }
+
+    fn remove_all(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, start: Offset) {
+        let folder = data.folder();
+        let segments = data
+            .segments
+            .drain(..)
+            .flat_map(|segment| SEGMENT_FILES.map(|suffix| segment.name(suffix)));
+        let snapshots = std::mem::take(&mut data.snapshots)
+            .into_iter()
+            .map(|offset| file_name(offset, PRODUCER_SNAPSHOT));
+        let unlink = folder.unlink_all(segments.chain(snapshots));
+        data.aborted = AbortedTransactions::default();
+        data.offsets.start = start;
+        data.epochs.clear(start);
+        self.run_removal(cx, io, data, Target::All(start), vec![unlink]);
+    }
+
+    /// Runs `removal`. If it is part of a truncation, makes the record of that durable first.
+    fn run_removal(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        target: Target,
+        removal: Vec<Stage>,
+    ) {
+        self.scanner.found.end = Some(target.offset());
+        let stages = match self.evidence.truncation {
+            None => removal,
+            // A killed process may have renamed the file without syncing the directory.
+            Some(Truncation {
+                is_recorded: true, ..
+            }) => [vec![data.folder().sync(cx.mutants)], removal].concat(),
+            Some(_) => {
+                let record =
+                    write_truncation_file(cx, io, data, Some(target), self.evidence.synced);
+                match cx.mutants.has(Mutant::CutBeforeNoted) {
+                    false => [record, removal].concat(),
+                    true => [removal, record].concat(),
+                }
+            }
+        };
+        data.run(cx, io, stages, LogPlan::TailRemoved);
+    }
+
+    fn on_scan_complete(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+    ) -> Result<(), String> {
+        if let Some(active) = data.segments.last() {
+            let end = self.scanner.found.end.unwrap_or(data.offsets.start);
+            // This also holds after a clean shutdown: the recovery point may lag behind the end, but never exceeds it.
+            if end < self.evidence.synced
+                && !(self.evidence.clean && cx.mutants.has(Mutant::TrustMarkerOfShorterLog))
+            {
+                cx.out.mark(Mark::RotDetected);
+                return Err(self.records_missing(io, data, end));
+            }
+            if let Some(file) = active
+                .file
+                .filter(|_| active.size > 0 && active.first_timestamp.is_none())
+            {
+                self.phase = Phase::ReadingFirstBatch;
+                let read = DiskOp::Read {
+                    file,
+                    at: 0,
+                    len: HEADER_LEN as u32,
+                };
+                io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, read);
+                return Ok(());
+            }
+        }
+        self.adopt_findings(cx, io, data)
+    }
+
+    /// Sets the log's offsets and derived state to what the scan found, and starts to make that durable.
+    fn adopt_findings(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+    ) -> Result<(), String> {
+        let new_file = io.ops.new_file();
+        let (evidence, end) = (
+            &mut self.evidence,
+            self.scanner.found.end.unwrap_or(data.offsets.start),
+        );
+        if evidence.synced_at_truncation > end {
+            // Apache Kafka has truncated the log further, so the truncation file must be rewritten.
+            evidence.truncation.get_or_insert(Truncation {
+                target: Target::To(end),
+                is_recorded: true,
+            });
+        }
+        if evidence.truncation.is_some() {
+            data.offsets.limit_start(end);
+            self.stale_checkpoints = data.checkpointed.limit(data.offsets.start, end);
+        }
+        // A release without a cleaner may have truncated or recreated the log. As in Kafka, all of it is then dirty.
+        let cleaner = CheckpointKind::CleanerOffsets;
+        if data.checkpointed.or_zero(cleaner) > end {
+            data.checkpointed.set(cleaner, None);
+            io.signal(Signal::WriteCheckpoint(
+                data.folder().dir,
+                cleaner,
+                data.id(),
+            ));
+        }
+        let (start, oldest) = (data.offsets.start, data.oldest_base());
+        if start > end {
+            return Err(format!(
+                "{} ends at offset {end}, below its log start offset {start}: files were lost. Restore the directory from a backup, or move it away and restart",
+                data.identity.path(io)
+            ));
+        }
+        let start = cx
+            .mutants
+            .instead(Mutant::RestoreDeletedRecords, start.max(oldest), || oldest);
+        data.offsets.start = start;
+        data.offsets
+            .reset_end(end, if evidence.clean { end } else { evidence.synced });
+        data.offsets.high_watermark = data.offsets.high_watermark.min(end).max(start);
+        if evidence.clean {
+            data.confirm_first_segment();
+        }
+        let lost_epochs = evidence.truncation.is_some()
+            || data
+                .epochs
+                .entries()
+                .last()
+                .is_some_and(|(_, start)| *start > end);
+        self.phase = Phase::Syncing { lost_epochs };
+        data.epochs.truncate_end(end);
+        if start > Offset(0) {
+            data.epochs.truncate_start(start, end);
+        }
+        data.producers.expire(
+            cx.now.wall.0,
+            io.config.producer_id_expiration_ms,
+            cx.mutants,
+        );
+        if data.producers.len() > 0 && cx.mutants.has(Mutant::ForgetProducerState) {
+            data.producers = Producers::default();
+        }
+        data.aborted.truncate_end(end);
+        self.persist(cx, io, data, new_file);
+        io.signal(Signal::Scanned(data.id()));
+        Ok(())
+    }
+
+    fn persist(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, new_file: FileId) {
+        let (folder, found) = (data.folder(), &mut self.scanner.found);
+        let mut unlink = folder.unlink_all(
+            take_stale_snapshots(data)
+                .into_iter()
+                .map(|offset| file_name(offset, PRODUCER_SNAPSHOT)),
+        );
+        if data.has_recovery_snapshot && !self.evidence.clean && !found.used_recovery_snapshot {
+            data.has_recovery_snapshot = false;
+            unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
+        }
+        let active = data.segments.last().map(|segment| segment.base);
+        for segment in &mut data.segments {
+            segment.verified = found.rebuilt.contains(&segment.base);
+            segment.sealed = !segment.verified && active != Some(segment.base);
+            segment.evicted_max = segment.max.unwrap_or_default();
+        }
+        match data.segments.last() {
+            None => rolling::add_segment(cx, io, data, data.offsets.start, new_file),
+            // A tail that this or a killed process removed must not come back below new records, and neither must its snapshots.
+            Some(active) if !self.evidence.clean => {
+                let mut sync = folder.sync(cx.mutants);
+                sync.extend(active.file.map(|file| folder.sync_files(vec![file])));
+                data.run(
+                    cx,
+                    io,
+                    [std::mem::take(&mut unlink), sync],
+                    LogPlan::EntriesSynced(active.base),
+                );
+            }
+            Some(_) => {}
+        }
+        for step in unlink {
+            io.ops.detach(cx, step.op);
+        }
+        for &base in found.rebuilt.iter().filter(|base| active != Some(**base)) {
+            let snapshot = data
+                .next_base(base)
+                .and_then(|next| found.snapshots.remove(&next));
+            rolling::seal(cx, io, data, base, snapshot);
+        }
+    }
+
+    /// The end of the scanned log, if it needs a sync round.
+    pub fn unsynced_end(&self, data: &Contents) -> Option<frontier::Mark> {
+        let (epoch, crc) = self
+            .scanner
+            .found
+            .last_batch
+            .unwrap_or((LeaderEpoch::NONE, 0));
+        let (truncations, end) = (data.offsets.truncations, data.offsets.end);
+        (end > data.offsets.synced).then_some(frontier::Mark {
+            truncations,
+            end,
+            epoch,
+            crc,
+        })
+    }
+
+    pub fn is_syncing(&self) -> bool {
+        matches!(self.phase, Phase::Syncing { .. })
+    }
+
+    /// Takes the next step once the log is durable. Returns true if it may serve. A truncation instead ends with [`LogPlan::TruncationEnded`].
+    pub fn poll(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> bool {
+        let Phase::Syncing { lost_epochs } = self.phase else {
+            return false;
+        };
+        if data.offsets.synced < data.offsets.end {
+            return false;
+        }
+        // While the file names lost epochs, new batches at their offsets would look corrupt.
+        if lost_epochs
+            && data.epochs.unsynced_from().is_some()
+            && !cx.mutants.has(Mutant::OpenOverLostEpochs)
+        {
+            data.write_epochs(cx, io);
+            return false;
+        }
+        if self.evidence.truncation.is_some()
+            && data.segments.iter().all(|segment| segment.entry_synced)
+        {
+            self.phase = Phase::CorrectingCheckpoints;
+            for kind in &self.stale_checkpoints {
+                io.signal(Signal::WriteCheckpoint(data.folder().dir, *kind, data.id()));
+            }
+            if self.stale_checkpoints.is_empty() {
+                end_truncation(cx, io, data);
+            }
+        }
+        self.evidence.truncation.is_none()
+    }
+
+    pub fn report_opened(&self, cx: &mut Cx<'_>, data: &Contents) {
+        let (log, start, end) = (data.identity.name(), data.offsets.start, data.offsets.end);
+        if self.removed_bytes > 0 {
+            cx.out.mark(Mark::TornTailCut);
+            cx.out.event(Event::TailTruncated {
+                log: log.clone(),
+                end,
+                bytes: self.removed_bytes,
+            });
+        }
+        cx.out.event(Event::LogOpened {
+            log,
+            start,
+            end,
+            recovered: !self.evidence.clean,
+        });
+    }
+}
+
+fn corrupt_swap(cx: &mut Cx<'_>, io: &Io, data: &Contents, defect: &str) -> String {
+    cx.out.mark(Mark::RotDetected);
+    format!("{}/{defect}. {REMEDY}", data.identity.path(io))
+}
+
+fn write_truncation_file(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &Contents,
+    pending: Option<Target>,
+    synced: Offset,
+) -> Vec<Stage> {
+    let file = TruncationFile {
+        truncations: data.offsets.truncations,
+        pending,
+        synced,
+    };
+    files::replace(cx, io, data.folder(), truncation::FILE, file.encode())
+}
+
+fn end_truncation(cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+    let stages = write_truncation_file(cx, io, data, None, data.offsets.synced);
+    data.run(cx, io, stages, LogPlan::TruncationEnded);
+}
+
+/// Like Kafka, keeps the producer snapshots at segment bases, and the latest one if it is in the active segment.
+fn take_stale_snapshots(data: &mut Contents) -> BTreeSet<Offset> {
+    let mut stale = data.snapshots.split_off(&data.offsets.end.next());
+    let latest = data
+        .snapshots
+        .last()
+        .filter(|latest| data.next_base(**latest).is_none());
+    stale.extend(
+        data.snapshots
+            .iter()
+            .filter(|offset| data.segment(**offset).is_none() && Some(*offset) != latest),
+    );
+    data.snapshots.retain(|offset| !stale.contains(offset));
+    stale
+}

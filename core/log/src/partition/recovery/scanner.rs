@@ -1,0 +1,530 @@
+//! The second part of recovery: scans segments block by block, up to the end or the first invalid batch. Kafka's `LogSegment.recover`.
+//!
+//! An invalid batch below the synced offset is corruption, and takes the log offline. Above it, the tail is torn, and is truncated.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, DiskDone, DiskOp};
+use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
+use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
+
+use super::evidence::Evidence;
+use super::loader::read_file;
+use super::snapshot;
+use crate::config::BATCH_MAX;
+use crate::disk::{Io, LogOp, Step};
+use crate::format::index::{IndexFiles, relative};
+use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
+use crate::format::recovery_snapshot::RecoverySnapshot;
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::contents::Contents;
+use crate::types::has_producer;
+
+const BLOCK_BYTES: u64 = 256 * 1024;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Scanner {
+    /// Batches from this offset on are replayed into the producer state.
+    producers_from: Offset,
+    active_index: IndexFiles,
+    /// The snapshot that the first block must confirm.
+    snapshot: Option<RecoverySnapshot>,
+    tasks: VecDeque<Task>,
+    scan: Option<Scan>,
+    /// The scan has stopped at the first batch that a truncation removes.
+    reached_truncation: bool,
+    pub(super) found: Findings,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Findings {
+    /// The end offset of the valid batches so far. `None` while it is unknown.
+    pub(super) end: Option<Offset>,
+    /// The epoch and CRC of the last valid batch.
+    pub(super) last_batch: Option<(LeaderEpoch, u32)>,
+    pub(super) used_recovery_snapshot: bool,
+    /// Segments whose indexes were rebuilt.
+    pub(super) rebuilt: BTreeSet<Offset>,
+    /// The missing producer snapshots at the ends of those segments. Retention needs them before it deletes a segment.
+    pub(super) snapshots: BTreeMap<Offset, Bytes>,
+}
+
+/// A segment to scan.
+#[derive(Clone, Copy, Debug)]
+struct Task {
+    base: Offset,
+    /// The position at which the scan starts.
+    from: u64,
+    /// Batches before this position are already indexed.
+    indexed: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Scan {
+    task: Task,
+    file: FileId,
+    len: u64,
+    /// The position of `block`.
+    position: u64,
+    block: Bytes,
+    /// The length of the valid batches in `block`, and what follows them.
+    valid: usize,
+    rest: ScanRest,
+}
+
+pub(super) enum ScanStatus {
+    Waiting,
+    Complete,
+    /// The log must end at this offset. If that is inside a segment, also holds its base and its new length.
+    Truncate(Offset, Option<(Offset, u64)>),
+    Corrupt(String),
+    /// The recovery snapshot is unusable. Recovery must start again without it.
+    SnapshotRejected,
+}
+
+impl Scanner {
+    /// Chooses the segments to scan. The log has at least one.
+    pub(super) fn start(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        producers_from: Offset,
+    ) -> ScanStatus {
+        self.producers_from = producers_from;
+        let count = data.segments.len();
+        let recover_from = if evidence.clean {
+            count
+        } else {
+            data.first_to_recover(evidence.recovery_point, cx.mutants)
+        };
+        let replay_from = data.segment_at(producers_from).unwrap_or(0);
+        if let Some(first) = data.segments.get(recover_from) {
+            // The scan finds these aborted transactions again.
+            data.aborted.truncate_end(first.base);
+        }
+        for (index, segment) in data.segments.iter_mut().enumerate() {
+            let rebuild = index >= recover_from || !segment.sealed;
+            if !segment.sealed && evidence.clean {
+                cx.out.mark(Mark::IndexRebuilt);
+            }
+            if rebuild {
+                segment.reset_indexes();
+                self.found.rebuilt.insert(segment.base);
+            }
+            if rebuild || index >= replay_from {
+                self.tasks.push_back(Task {
+                    base: segment.base,
+                    from: 0,
+                    indexed: 0,
+                });
+            }
+        }
+        let active = data.active().base;
+        if self.found.rebuilt.contains(&active) {
+            return self.next_segment(cx, io, data, evidence);
+        }
+        for suffix in [OFFSET_INDEX, TIME_INDEX] {
+            read_file(cx, io, data, file_name(active, suffix));
+        }
+        ScanStatus::Waiting
+    }
+
+    /// Scans the active segment from the last batch of the recovery snapshot in `file`.
+    pub(super) fn start_at_snapshot(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        file: Option<Bytes>,
+    ) -> ScanStatus {
+        self.snapshot = file
+            .and_then(RecoverySnapshot::decode)
+            .filter(|snapshot| snapshot::applies(snapshot, data, evidence, cx.mutants));
+        let Some(snapshot) = &self.snapshot else {
+            return ScanStatus::SnapshotRejected;
+        };
+        self.tasks.push_back(Task {
+            base: snapshot.segment,
+            from: snapshot.last_batch.position.into(),
+            indexed: snapshot.last_batch.end_position().into(),
+        });
+        self.next_segment(cx, io, data, evidence)
+    }
+
+    /// An index file of the active segment, after a clean shutdown.
+    pub(super) fn on_index_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        suffix: &str,
+        content: Option<Bytes>,
+    ) -> ScanStatus {
+        if !self.active_index.add(suffix, content) {
+            return ScanStatus::Waiting;
+        }
+        let active = data.active();
+        let base = active.base;
+        let index = self.active_index.take(active.size, i64::MAX);
+        let index = index
+            .filter(|index| index.last_time().is_some() || index.last_position(base).is_none());
+        if let Some((index, task)) = index.zip(self.tasks.back_mut()) {
+            task.indexed = index
+                .last_position(base)
+                .map_or(0, |(_, position)| u64::from(position));
+            task.from = u64::from(index.position(base, self.producers_from));
+            active.load_max_timestamp(&index);
+            active.index = Some(index);
+        } else {
+            cx.out.mark(Mark::IndexRebuilt);
+            active.reset_indexes();
+            self.found.rebuilt.insert(base);
+        }
+        self.next_segment(cx, io, data, evidence)
+    }
+
+    fn next_segment(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+    ) -> ScanStatus {
+        let file = io.ops.new_file();
+        let Some(task) = self.tasks.pop_front() else {
+            return ScanStatus::Complete;
+        };
+        let base = task.base;
+        if let Some(end) = self.found.end
+            && (evidence.is_torn_gap(end, base) || evidence.truncates(base))
+        {
+            return ScanStatus::Truncate(end, None);
+        }
+        self.found.end = self.found.end.max(Some(base)).filter(|_| task.from == 0);
+        let previous = data
+            .segment_at(Offset(base.0 - 1))
+            .map(|index| data.segments[index].base);
+        if previous.is_some_and(|previous| self.found.rebuilt.contains(&previous))
+            && self.producers_from < base
+            && !data.snapshots.contains(&base)
+        {
+            self.found.snapshots.insert(base, data.producer_snapshot());
+        }
+        self.scan = Some(Scan {
+            task,
+            file,
+            len: 0,
+            position: task.from,
+            block: Bytes::new(),
+            valid: 0,
+            rest: ScanRest::Nothing,
+        });
+        if let Some(segment) = data.segment_mut(base) {
+            segment.file = Some(file);
+        }
+        issue(cx, io, data, data.folder().open(file_name(base, LOG), file))
+    }
+
+    fn scan(&mut self) -> &mut Scan {
+        self.scan.as_mut().expect("a segment is being scanned")
+    }
+
+    /// Whether the operation in flight writes a block again.
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.scan
+            .as_ref()
+            .is_some_and(|scan| !scan.block.is_empty())
+    }
+
+    pub(super) fn on_disk(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        done: DiskDone,
+    ) -> ScanStatus {
+        match done {
+            DiskDone::Opened { len } => {
+                self.scan().len = len;
+                if let Some(segment) = data.segment_mut(self.scan().task.base) {
+                    segment.size = u32::try_from(len).unwrap_or(u32::MAX);
+                }
+                let first_batch = self
+                    .snapshot
+                    .as_ref()
+                    .map_or(0, |snapshot| snapshot.last_batch.len);
+                self.read_block(cx, io, data, evidence, BLOCK_BYTES.max(first_batch.into()))
+            }
+            DiskDone::Read(block) => {
+                self.scan().block = block.clone();
+                io.ops
+                    .start_job(cx, data.id(), LogOp::Recovery, Job::Scan { block });
+                ScanStatus::Waiting
+            }
+            DiskDone::Written => self.next_block(cx, io, data, evidence),
+            DiskDone::Done | DiskDone::Synced | DiskDone::Listed { .. } => ScanStatus::Waiting,
+        }
+    }
+
+    fn read_block(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        len_max: u64,
+    ) -> ScanStatus {
+        let Scan {
+            file,
+            len,
+            position,
+            ..
+        } = *self.scan();
+        match u32::try_from(len.saturating_sub(position).min(len_max)).unwrap_or(u32::MAX) {
+            0 => self.finish_segment(cx, io, data, evidence),
+            len => issue(
+                cx,
+                io,
+                data,
+                DiskOp::Read {
+                    file,
+                    at: position,
+                    len,
+                },
+            ),
+        }
+    }
+
+    pub(super) fn on_scanned(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        scanned: &Scanned,
+    ) -> ScanStatus {
+        if let Some(snapshot) = self.snapshot.take() {
+            let Some(last_batch) = snapshot::restore(snapshot, scanned, data, cx.mutants) else {
+                io.ops.close(cx, self.scan().file);
+                data.active().file = None;
+                return ScanStatus::SnapshotRejected;
+            };
+            self.producers_from = last_batch.end;
+            self.found.used_recovery_snapshot = true;
+        }
+        let Scan {
+            task,
+            position: start,
+            ..
+        } = *self.scan();
+        let (mut valid, mut rest, mut unsynced_from) = (0, scanned.rest, None);
+        for batch in &scanned.batches {
+            let position = start + u64::from(batch.at);
+            if !self.accepts(cx, data, evidence, task.base, batch) {
+                // Trialog never writes the old formats, so such a message is not a torn tail.
+                if is_old_message(batch)
+                    && !self.reached_truncation
+                    && !cx.mutants.has(Mutant::CutOldMessages)
+                {
+                    let (path, file) = (data.identity.path(io), file_name(task.base, LOG));
+                    let (offset, expected) = (
+                        batch.header.base_offset,
+                        self.found.end.unwrap_or(task.base),
+                    );
+                    return ScanStatus::Corrupt(format!(
+                        "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. Restore the directory from a backup, or move it away and recreate the topic"
+                    ));
+                }
+                rest = ScanRest::Damage { at: batch.at };
+                break;
+            }
+            self.replay(cx, data, task, batch, position);
+            if batch.header.next_offset() > evidence.synced
+                && !evidence.clean
+                && !cx.mutants.has(Mutant::TrustPageCache)
+            {
+                unsynced_from.get_or_insert(batch.at as usize);
+            }
+            valid = batch.at as usize + batch.header.size();
+        }
+        let scan = self.scan();
+        (scan.valid, scan.rest) = (valid, rest);
+        match unsynced_from {
+            // After a failed sync, the kernel marks the unwritten pages clean. No later sync covers them unless they are written again.
+            Some(from) => issue(
+                cx,
+                io,
+                data,
+                Step::write(
+                    scan.file,
+                    start + from as u64,
+                    scan.block.slice(from..valid),
+                )
+                .op,
+            ),
+            None => self.next_block(cx, io, data, evidence),
+        }
+    }
+
+    /// Whether the batch is valid and stays in the log.
+    fn accepts(
+        &mut self,
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        evidence: &Evidence,
+        segment: Offset,
+        batch: &ScannedBatch,
+    ) -> bool {
+        let (header, base) = (&batch.header, batch.header.base_offset);
+        let expected = self.found.end.unwrap_or(base);
+        // The CRC does not cover the leader epoch.
+        let is_intact = batch.crc_holds && data.epochs.allows(base, header.leader_epoch);
+        if !(is_intact || cx.mutants.has(Mutant::SkipTornTailCheck))
+            || (is_old_message(batch) && cx.mutants.has(Mutant::CutOldMessages))
+            || base < expected
+            || relative(segment, header.last_offset()).is_none()
+        {
+            return false;
+        }
+        let may_follow_gap = base <= data.gaps.limit;
+        if evidence.truncates(header.next_offset()) {
+            // Only compaction leaves a gap here, and Apache Kafka's is not recorded. Otherwise the offset is corrupt, and truncating would
+            // drop synced records.
+            let skips_synced = base > expected && expected < evidence.synced;
+            self.reached_truncation = !skips_synced || may_follow_gap || data.config.compact;
+            return false;
+        }
+        may_follow_gap
+            || !(evidence.is_torn_gap(expected, base) || evidence.is_corrupt_gap(expected, base))
+    }
+
+    /// Adds a batch to the indexes, the epochs and the producer state.
+    fn replay(
+        &mut self,
+        cx: &mut Cx<'_>,
+        data: &mut Contents,
+        task: Task,
+        batch: &ScannedBatch,
+        position: u64,
+    ) {
+        let header = &batch.header;
+        self.found.end = Some(header.next_offset());
+        self.found.last_batch = Some((header.leader_epoch, header.crc));
+        let interval = data.config.index_interval_bytes;
+        if let Some(segment) = data
+            .segment_mut(task.base)
+            .filter(|segment| segment.index.is_some() && position >= task.indexed)
+        {
+            segment.note(
+                header,
+                u32::try_from(position).unwrap_or(u32::MAX),
+                interval,
+                cx.mutants,
+            );
+        }
+        if data.epochs.is_news(header.base_offset, header.leader_epoch) {
+            data.epochs.assign(header.leader_epoch, header.base_offset);
+        }
+        let (last, from) = (header.last_offset(), self.producers_from);
+        if has_producer(header)
+            && cx
+                .mutants
+                .instead(Mutant::SkipBatchAtProducerSnapshot, last >= from, || {
+                    last > from
+                })
+            && let (_, Some(aborted)) =
+                data.producers
+                    .apply(header, header.base_offset, batch.marker)
+        {
+            data.aborted.insert(aborted);
+        }
+    }
+
+    fn next_block(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+    ) -> ScanStatus {
+        let scan = self.scan();
+        let was_empty = std::mem::take(&mut scan.block).is_empty();
+        scan.position += scan.valid as u64;
+        match scan.rest {
+            ScanRest::Nothing if was_empty => self.finish_segment(cx, io, data, evidence),
+            ScanRest::Nothing => self.read_block(cx, io, data, evidence, BLOCK_BYTES),
+            ScanRest::Short { need, .. }
+                if scan.position + need <= scan.len && need <= u64::from(BATCH_MAX) =>
+            {
+                self.read_block(cx, io, data, evidence, need.max(BLOCK_BYTES))
+            }
+            ScanRest::Short { .. } | ScanRest::Damage { .. } => {
+                self.stop_at_invalid_batch(io, data, evidence)
+            }
+        }
+    }
+
+    fn finish_segment(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+    ) -> ScanStatus {
+        let base = self.scan().task.base;
+        self.found.end.get_or_insert(base);
+        if !data.is_active(base)
+            && let Some(segment) = data.segment_mut(base)
+        {
+            segment.finish_index(cx.mutants);
+            // After a crash the file stays open for the first sync round.
+            if let Some(file) = segment.file.take_if(|_| evidence.clean) {
+                io.ops.close(cx, file);
+            }
+        }
+        self.next_segment(cx, io, data, evidence)
+    }
+
+    fn stop_at_invalid_batch(
+        &mut self,
+        io: &Io,
+        data: &Contents,
+        evidence: &Evidence,
+    ) -> ScanStatus {
+        let Scan { task, position, .. } = *self.scan();
+        let offset = self.found.end.unwrap_or(task.base);
+        if self.reached_truncation || (!evidence.clean && offset >= evidence.synced) {
+            return ScanStatus::Truncate(offset, Some((task.base, position)));
+        }
+        let proof = match evidence.clean {
+            true => "the node was stopped cleanly after it was written".to_owned(),
+            false => format!(
+                "everything below offset {} had been synced",
+                evidence.synced
+            ),
+        };
+        let (path, file) = (data.identity.path(io), file_name(task.base, LOG));
+        ScanStatus::Corrupt(format!(
+            "{path}/{file} is damaged at byte {position}, offset {offset}, although {proof}: records were lost on the disk. {REMEDY}"
+        ))
+    }
+}
+
+/// The advice in the error message of a log that has lost records.
+pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
+
+fn issue(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, op: DiskOp) -> ScanStatus {
+    io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, op);
+    ScanStatus::Waiting
+}
+
+/// Whether this is an intact v0 or v1 message. Those have no leader epoch.
+fn is_old_message(batch: &ScannedBatch) -> bool {
+    batch.crc_holds && batch.header.leader_epoch == LeaderEpoch::NONE
+}

@@ -1,0 +1,65 @@
+//! Decides whether recovery may start from a [`RecoverySnapshot`].
+//!
+//! A recovery that does not use the file removes it durably before the log grows again, so the file never outlives a truncation. Apache Kafka
+//! and older releases ignore it, so the scan must also find the snapshot's last batch in its place.
+
+use trialog_base::mutant::Mutants;
+use trialog_base::work::Scanned;
+use trialog_wire::ids::Offset;
+
+use super::evidence::Evidence;
+use crate::format::recovery_snapshot::{BatchIdentity, RecoverySnapshot};
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+use crate::partition::producers::Producers;
+
+/// Whether the snapshot covers only records that are known to be synced and that stay, and nothing before it needs a rebuild.
+pub(super) fn applies(
+    snapshot: &RecoverySnapshot,
+    data: &Contents,
+    evidence: &Evidence,
+    mutants: &mut Mutants,
+) -> bool {
+    let last = snapshot.last_batch;
+    data.segments.split_last().is_some_and(|(active, rolled)| {
+        active.base == snapshot.segment
+            && active.size >= last.end_position()
+            && rolled.iter().all(|segment| segment.sealed)
+            && data.epochs.at(Offset(last.end.0 - 1)) == last.epoch
+            && (last.end <= evidence.synced
+                || mutants.has(Mutant::TrustRecoverySnapshotBeyondSynced))
+    })
+}
+
+/// Loads the snapshot into `data`, if `scanned` starts with its last batch. Returns that batch.
+pub(super) fn restore(
+    snapshot: RecoverySnapshot,
+    scanned: &Scanned,
+    data: &mut Contents,
+    mutants: &mut Mutants,
+) -> Option<BatchIdentity> {
+    let last = snapshot.last_batch;
+    scanned.batches.first().filter(|batch| {
+        batch.crc_holds && BatchIdentity::new(&batch.header, last.position) == last
+    })?;
+    let producers = Producers::decode(snapshot.producers)?;
+    data.aborted.truncate_end(snapshot.segment);
+    if !data
+        .aborted
+        .load(snapshot.aborted, snapshot.segment, last.end)
+    {
+        return None;
+    }
+    if producers.len() == 0 || !mutants.has(Mutant::ForgetProducersOfRecoverySnapshot) {
+        data.producers = producers;
+    }
+    let active = data.active();
+    active.index = Some(snapshot.index);
+    active.max = Some(snapshot.max);
+    // The process that wrote the snapshot may have taken the maximum from a `.timeindex` file.
+    active.max_is_from_index = true;
+    active.first_timestamp = Some(snapshot.first_timestamp);
+    active.last_batch = Some(last);
+    active.snapshot_size = last.end_position();
+    Some(last)
+}

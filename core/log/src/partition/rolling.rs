@@ -1,0 +1,110 @@
+//! Ends the active segment: rolls and seals it, or closes it for a clean shutdown.
+
+use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_wire::ids::{FileId, Offset};
+
+use super::contents::Contents;
+use super::segment::Segment;
+use crate::disk::{Io, LogPlan, Step, files};
+use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
+use crate::instrumentation::{Mark, Mutant};
+
+/// Starts a new segment at the log end, and seals the previous one.
+pub fn roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, file: FileId) {
+    let previous = data.active();
+    if !cx.mutants.has(Mutant::LeaveLastTimeOut) {
+        previous.finish_index(cx.mutants);
+    }
+    let previous = previous.base;
+    cx.out.mark(Mark::SegmentRolled);
+    add_segment(cx, io, data, data.offsets.end, file);
+    seal(cx, io, data, previous, Some(data.producer_snapshot()));
+}
+
+/// Adds an empty active segment, and creates its file.
+pub fn add_segment(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, base: Offset, file: FileId) {
+    data.segments.push(Segment::new(base, file, cx.now.wall));
+    let create = data.folder().create(file_name(base, LOG), file);
+    data.run(cx, io, [vec![create]], LogPlan::SegmentCreated(base));
+}
+
+/// Writes the indexes of a rolled segment and, if given, the producer snapshot at its end.
+pub fn seal(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    base: Offset,
+    snapshot: Option<Bytes>,
+) {
+    let (folder, next) = (data.folder(), data.next_base(base));
+    let aborted = data.aborted.encode(base, data.end_of(base));
+    let Some(segment) = data
+        .segment_mut(base)
+        .filter(|segment| segment.index.is_some())
+    else {
+        return;
+    };
+    let mut contents = segment.index_files();
+    let stale = segment.add_transaction_index(aborted, &mut contents);
+    if let Some((end, snapshot)) = next.zip(snapshot) {
+        data.snapshots.insert(end);
+        contents.push((file_name(end, PRODUCER_SNAPSHOT), snapshot));
+    }
+    // Always atomic: a rebuilt segment may be below the recovery point, where a torn index would be trusted.
+    let mut stages = files::replace_all(cx, io, folder, contents);
+    stages[0].extend(folder.unlink_all(stale));
+    data.run(cx, io, stages, LogPlan::Sealed(base));
+}
+
+/// Closes the files and drops the indexes of rolled segments that have become durable. No read may be in progress.
+///
+/// Seals may complete in any order. `sealed` is the oldest segment that was sealed since the last call.
+pub fn release_durable_segments(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    sealed: Option<Offset>,
+) {
+    let dir = data.folder().dir;
+    for next in (1..data.segments.len()).rev() {
+        let is_synced = data.segments[next].base <= data.offsets.synced;
+        let segment = &mut data.segments[next - 1];
+        if segment.sealed && is_synced {
+            match (segment.file.take(), segment.index.take()) {
+                (None, None) if sealed.is_none_or(|base| segment.base <= base) => break,
+                (Some(file), _) => io.close_segment(cx, dir, file),
+                (None, _) => {}
+            }
+        }
+    }
+}
+
+/// Writes the active segment's indexes and a producer snapshot, and closes all files.
+pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+    let (folder, end) = (data.folder(), data.offsets.end);
+    let mut contents = Vec::new();
+    if end > data.snapshots.last().copied().unwrap_or_default() {
+        contents.push((file_name(end, PRODUCER_SNAPSHOT), data.producer_snapshot()));
+        data.snapshots.insert(end);
+    }
+    let base = data.active().base;
+    let aborted = data.aborted.encode(base, end);
+    let active = data.active();
+    active.finish_index(cx.mutants);
+    let stale = active.add_transaction_index(aborted, &mut contents);
+    contents.extend(active.index_files());
+
+    let mut stages = files::write(io, folder, contents);
+    stages[0].extend(folder.unlink_all(stale));
+    let open = data
+        .segments
+        .iter_mut()
+        .filter_map(|segment| segment.file.take());
+    stages.extend([
+        folder.sync_unless(Mutant::TrustNamesAtStop, cx.mutants),
+        open.map(Step::close).collect(),
+        vec![Step::new(folder.close())],
+    ]);
+    data.run(cx, io, stages, LogPlan::Closed);
+}

@@ -1,0 +1,107 @@
+//! Decides when a log joins a sync round, and how far that round syncs it.
+
+use std::collections::VecDeque;
+
+use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
+use trialog_wire::ids::{FileId, Offset};
+
+use super::contents::Contents;
+use crate::disk::{Io, Signal, Timer};
+use crate::format::frontier::Mark;
+use crate::instrumentation::Mutant;
+
+#[derive(Clone, Debug, Default)]
+pub struct SyncState {
+    /// The ends of written batches above [`Contents::syncable_end`].
+    blocked: VecDeque<Mark>,
+    /// The end of the last batch that the next round may sync.
+    target: Option<Mark>,
+    /// The deadline of the `flush.ms` timer, while it is set.
+    flush_at: Option<Instant>,
+    /// The end of the last batch whose sync something waits for.
+    awaited_end: Offset,
+}
+
+impl SyncState {
+    pub fn note_awaited(&mut self, end: Offset) {
+        self.awaited_end = end;
+    }
+
+    pub fn note_written(&mut self, mark: Mark) {
+        self.blocked.push_back(mark);
+    }
+
+    pub fn note_synced(&mut self, end: Offset) {
+        self.target.take_if(|mark| mark.end <= end);
+    }
+
+    /// Forgets the unsynced batches of a log that is being truncated.
+    pub fn reset(&mut self) {
+        self.blocked.clear();
+        self.target = None;
+        self.awaited_end = Offset(0);
+    }
+
+    /// Queues the log for a round, or sets its flush timer. `urgent` overrides relaxed flushing.
+    pub fn schedule(&mut self, cx: &Cx<'_>, io: &mut Io, data: &Contents, urgent: bool) {
+        let end = data.syncable_end();
+        while let Some(mark) = self.blocked.pop_front_if(|mark| mark.end <= end) {
+            self.target = Some(mark);
+        }
+        let dir = data.folder().dir;
+        if end > data.offsets.synced {
+            if !urgent && !data.config.has_relaxed_flush() {
+                io.volumes[dir].queue_sync(data.id(), self.awaited_end > data.offsets.synced);
+            } else if urgent || is_flush_due(data, end) {
+                io.volumes[dir].queue_sync(data.id(), true);
+            } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
+                self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
+            }
+        }
+        if io.volumes[dir].needs_round() {
+            io.signal(Signal::StartRound(dir));
+        }
+    }
+
+    pub fn on_flush_timer(&mut self, mutants: &mut Mutants) {
+        if !mutants.has(Mutant::ForgetFlushTimer) {
+            self.flush_at = None;
+        }
+    }
+
+    pub fn cancel_flush_timer(&self, io: &mut Io, data: &Contents) {
+        if let Some(deadline) = self.flush_at {
+            io.schedule
+                .timers
+                .remove(&(deadline, Timer::Flush(data.id())));
+        }
+    }
+
+    /// How far a round that starts now syncs the log, and which files that takes.
+    pub fn target(&self, data: &Contents) -> Option<(Mark, Vec<FileId>)> {
+        let (mark, synced) = (self.target?, data.offsets.synced);
+        let segments = data.segments[data.segment_at(synced).unwrap_or(0)..].iter();
+        let unsynced = segments
+            .filter(|segment| segment.base < mark.end && data.end_of(segment.base) > synced);
+        Some((mark, unsynced.filter_map(|segment| segment.file).collect()))
+    }
+}
+
+/// Whether a log with relaxed flushing must be synced up to `end` now.
+fn is_flush_due(data: &Contents, end: Offset) -> bool {
+    let offsets = &data.offsets;
+    let has_enough = data
+        .config
+        .flush_messages
+        .is_some_and(|limit| end.0 - offsets.synced.0 >= limit);
+    // As in Kafka, a roll flushes the rolled segment. Retention, the recovery point and open files wait for that.
+    let next = data
+        .segment_at(offsets.synced)
+        .and_then(|index| data.segments.get(index + 1));
+    let has_rolled = next.is_some_and(|next| next.base <= end);
+    // These records were written before flushing was relaxed, so a producer waits for their sync.
+    let is_awaited = offsets.acknowledged < end;
+    has_enough || has_rolled || is_awaited || offsets.start_awaits_sync()
+}

@@ -1,0 +1,97 @@
+//! The most recent batches of a log, in memory.
+
+use std::collections::VecDeque;
+
+use trialog_wire::Parts;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+
+use crate::cache::TailBudget;
+use crate::types::{Read, Records};
+
+#[derive(Clone, Debug)]
+pub struct CachedBatch {
+    /// See [`TailBudget::appended`].
+    sequence: u64,
+    pub base: Offset,
+    pub last: Offset,
+    pub max_timestamp: i64,
+    pub epoch: LeaderEpoch,
+    pub parts: Parts,
+}
+
+/// Every batch from some offset to the log end. A batch stays at least until it is durable.
+#[derive(Clone, Debug, Default)]
+pub struct Tail(VecDeque<CachedBatch>);
+
+impl Tail {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &CachedBatch> {
+        self.0.iter()
+    }
+
+    /// The batches that end at or after `offset`.
+    pub fn iter_from(&self, offset: Offset) -> impl Iterator<Item = &CachedBatch> {
+        self.0
+            .range(self.0.partition_point(|batch| batch.last < offset)..)
+    }
+
+    pub fn covers(&self, offset: Offset) -> bool {
+        self.0.front().is_some_and(|oldest| oldest.base <= offset)
+    }
+
+    /// Returns `None` if the tail does not reach back far enough.
+    pub fn read(&self, read: Read) -> Option<Records> {
+        if !self.covers(read.from) {
+            return None;
+        }
+        let mut records = Records::empty(read.from);
+        for batch in self.iter_from(read.from) {
+            if !read.admits(records.parts.len(), batch.last, batch.parts.len()) {
+                break;
+            }
+            if records.parts.is_empty() {
+                records.first = batch.base;
+            }
+            records.parts.append(batch.parts.clone());
+            records.next = batch.last.next();
+        }
+        Some(records)
+    }
+
+    pub fn push(&mut self, budget: &mut TailBudget, header: &BatchHeader, parts: Parts) {
+        budget.appended += 1;
+        budget.bytes += parts.len() as u64;
+        self.0.push_back(CachedBatch {
+            sequence: budget.appended,
+            base: header.base_offset,
+            last: header.last_offset(),
+            max_timestamp: header.max_timestamp,
+            epoch: header.leader_epoch,
+            parts,
+        });
+    }
+
+    /// Offers the oldest batch for eviction if it is below `durable`.
+    pub fn allow_eviction(&self, budget: &mut TailBudget, id: LogId, durable: Offset) {
+        if let Some(oldest) = self.0.front().filter(|batch| batch.last < durable) {
+            budget.evictable.insert((oldest.sequence, id));
+        }
+    }
+
+    pub fn pop_oldest(&mut self, budget: &mut TailBudget, id: LogId) -> Option<CachedBatch> {
+        let oldest = self.0.pop_front()?;
+        budget.evictable.remove(&(oldest.sequence, id));
+        budget.bytes -= oldest.parts.len() as u64;
+        Some(oldest)
+    }
+
+    pub fn truncate(&mut self, budget: &mut TailBudget, end: Offset) {
+        while let Some(batch) = self.0.pop_back_if(|batch| batch.base >= end) {
+            budget.bytes -= batch.parts.len() as u64;
+        }
+    }
+
+    pub fn clear(&mut self, budget: &mut TailBudget, id: LogId) {
+        while self.pop_oldest(budget, id).is_some() {}
+    }
+}

@@ -1,0 +1,62 @@
+//! The public view of a log's state.
+
+use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+
+use super::segment::Segment;
+use crate::config::LogConfig;
+
+/// The state of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogView<'a> {
+    /// Topic name.
+    pub topic: &'a str,
+    /// Topic id.
+    pub topic_id: Uuid,
+    /// Partition index.
+    pub partition: PartitionIndex,
+    /// Index in `log.dirs`.
+    pub dir: usize,
+    /// The topic's configuration.
+    pub config: &'a LogConfig,
+    /// The log start offset.
+    pub start: Offset,
+    /// The log start offset that survives power loss.
+    pub durable_start: Offset,
+    /// One past the last accepted record.
+    pub end: Offset,
+    /// One past the last record that survives a killed process.
+    pub written: Offset,
+    /// One past the last record that may be acknowledged: `synced` or, with relaxed flushing, `written`.
+    pub durable: Offset,
+    /// One past the last record that survives power loss, however the log is flushed.
+    pub synced: Offset,
+    /// The high watermark that was checkpointed at the last stop or noted since.
+    pub high_watermark: Offset,
+    /// The latest leader epoch of a batch or of [`LogStore::begin_epoch`](crate::LogStore::begin_epoch).
+    pub last_epoch: LeaderEpoch,
+    /// For [`LogView::size_bytes`].
+    pub(super) all_segments: &'a [Segment],
+    /// The number of segments.
+    pub segments: usize,
+    /// The number of producers with state.
+    pub producers: usize,
+    /// Whether the log serves reads and, unless it is being truncated, appends.
+    pub online: bool,
+    /// Whether the last cleaning pass failed.
+    pub is_uncleanable: bool,
+    /// Whether the log has lost synced data. It stays online if only the cleaner has noticed.
+    pub is_corrupt: bool,
+    /// The message for the operator, if the log is offline.
+    pub offline: Option<&'a str>,
+}
+
+impl LogView<'_> {
+    /// Bytes in all segments. It adds them up, so Produce and Fetch do not call it.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.all_segments
+            .iter()
+            .map(|segment| u64::from(segment.size))
+            .sum()
+    }
+}

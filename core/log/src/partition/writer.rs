@@ -1,0 +1,480 @@
+//! Appends batches and tracks their writes. When the disk is full, it rolls back the appends that did not fit.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use trialog_base::io::{Cx, DiskOp};
+use trialog_base::work::ValidBatch;
+use trialog_wire::Parts;
+use trialog_wire::batch::{
+    BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, PREFIX_LEN, header_and_body, prefix,
+};
+use trialog_wire::ids::{FileId, LogId, Offset, ProducerId};
+
+use super::contents::Contents;
+use super::producers::Undo;
+use super::rejected::Rejected;
+use super::rolling;
+use super::segment::QueuedWrite;
+use crate::config::BATCH_MAX;
+use crate::disk::{Io, LogOp, LogPlan, Purpose, Stage, Step};
+use crate::format::frontier;
+use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
+use crate::instrumentation::{Mark, Mutant};
+use crate::types::{Append, AppendError, Appended, LogEvent, Origin, has_producer};
+
+/// A smaller batch is copied, so that it does not keep its whole request frame in memory.
+const COPY_BELOW: usize = 2048;
+
+#[derive(Clone, Debug, Default)]
+pub struct Writer {
+    /// The batches between the written offset and the log end.
+    in_flight: VecDeque<InFlight>,
+    rejected: Rejected,
+    /// Set from the write that finds the disk full until the rollback is complete. Holds the error message.
+    disk_full: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+struct InFlight {
+    /// The log end before the batch. A replicated batch may start above it.
+    base: Offset,
+    segment: Offset,
+    position: u32,
+    state: WriteState,
+    /// The end of the batch.
+    mark: frontier::Mark,
+    undo: Option<Undo>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteState {
+    Pending,
+    Done,
+    Failed,
+}
+
+impl Writer {
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.is_empty() && self.disk_full.is_none()
+    }
+
+    pub fn disk_full(&self) -> Option<&str> {
+        self.disk_full.as_deref()
+    }
+
+    /// The first offset and the end of the batches in flight.
+    pub fn in_flight_range(&self) -> Option<(Offset, Offset)> {
+        Some((
+            self.in_flight.front()?.base,
+            self.in_flight.back()?.mark.end,
+        ))
+    }
+
+    /// The segment and position of the oldest batch in flight.
+    pub fn first_in_flight(&self) -> Option<(Offset, u32)> {
+        let first = self.in_flight.front()?;
+        Some((first.segment, first.position))
+    }
+
+    /// See [`Rejected`].
+    pub fn note_rejected(&mut self, data: &Contents, header: &BatchHeader) {
+        if has_producer(header) && !data.producers.knows(header.producer_id) {
+            self.rejected.note(
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+            );
+        }
+    }
+
+    /// Checks the size and the producer's sequence. For a duplicate, returns where the original is.
+    pub fn check(
+        &self,
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        append: &Append,
+    ) -> Result<Option<Appended>, AppendError> {
+        let (header, origin) = (&append.batch.header, append.origin);
+        let size = PREFIX_LEN + append.batch.body.len();
+        // A follower replicates whatever the leader accepted, even if `segment.bytes` has shrunk since.
+        let limit = if origin == Origin::Leader {
+            BATCH_MAX
+        } else {
+            data.config.segment_bytes.min(BATCH_MAX)
+        };
+        if size > limit as usize {
+            return Err(AppendError::TooLarge { size, limit });
+        }
+        if !has_producer(header) || origin == Origin::Leader {
+            return Ok(None);
+        }
+        let (producer, sequence) = (header.producer_id, header.base_sequence);
+        let is_held_back = origin == Origin::Client
+            && self
+                .rejected
+                .holds_back(producer, header.producer_epoch, sequence)
+            && !data.producers.knows(producer);
+        let checked = match is_held_back {
+            true => Err(AppendError::OutOfOrderSequence {
+                producer,
+                sequence,
+                last: NO_SEQUENCE,
+            }),
+            false => data
+                .producers
+                .check(header, append.batch.marker, origin, cx.mutants),
+        };
+        match checked {
+            Ok(None) => {}
+            Ok(Some(_)) => cx.out.mark(Mark::DuplicateBatch),
+            Err(AppendError::InvalidProducerEpoch { .. }) => cx.out.mark(Mark::ProducerFenced),
+            Err(_) => cx.out.mark(Mark::OutOfOrderSequence),
+        }
+        Ok(checked?.map(|original| Appended {
+            base: original.base(),
+            last: original.last_offset,
+            // As in Kafka: the original's maximum timestamp, whether the producer or the broker set it.
+            log_append_time: original.timestamp,
+            duplicate: true,
+        }))
+    }
+
+    /// Appends a checked batch. Also returns whether it starts a leader epoch.
+    pub fn append(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        append: Append,
+    ) -> (Appended, bool) {
+        let Append {
+            batch,
+            epoch,
+            origin,
+        } = append;
+        let mut starts_epoch = false;
+        while origin == Origin::Leader
+            && let Some(filler) = gap_filler(data, &batch.header)
+        {
+            starts_epoch |= self.append(cx, io, data, filler).1;
+        }
+        let end = data.offsets.end;
+        let base = if origin == Origin::Leader {
+            batch.header.base_offset.max(end)
+        } else {
+            end
+        };
+        let header = BatchHeader {
+            base_offset: base,
+            leader_epoch: epoch,
+            ..batch.header
+        };
+        let (id, last, now) = (data.id(), header.last_offset(), cx.now.wall);
+        let must_roll = data.segments.last().is_some_and(|active| {
+            let age_max = active.age_max_ms(&data.config, cx.rng, id);
+            active.must_roll(
+                &data.config,
+                age_max,
+                PREFIX_LEN + batch.body.len(),
+                header.max_timestamp,
+                last,
+                now,
+            )
+        });
+        if must_roll {
+            self.roll(cx, io, data);
+        }
+
+        starts_epoch |= data.epochs.assign(epoch, base);
+        if let Some((_, epoch_start)) = data.epochs.entries().last() {
+            data.producers
+                .inherit(header.producer_id, *epoch_start, cx.mutants);
+        }
+        let applied =
+            has_producer(&header).then(|| data.producers.apply(&header, base, batch.marker));
+        let (undo, aborted) = applied.unzip();
+        if let Some(aborted) = aborted.flatten() {
+            data.aborted.insert(aborted);
+        }
+        self.rejected.forget(header.producer_id);
+
+        let mut parts = Parts::from(Bytes::copy_from_slice(&prefix(base, header.length, epoch)));
+        parts.push(if batch.body.len() < COPY_BELOW {
+            Bytes::copy_from_slice(&batch.body)
+        } else {
+            batch.body
+        });
+        data.tail.push(&mut io.tails, &header, parts.clone());
+        data.offsets.end = last.next();
+        let mark = frontier::Mark {
+            truncations: data.offsets.truncations,
+            end: last.next(),
+            epoch,
+            crc: header.crc,
+        };
+        let interval = data.config.index_interval_bytes;
+        let segment = data.active();
+        let position = segment.push(&header, interval, now, cx.mutants);
+        self.in_flight.push_back(InFlight {
+            base: end,
+            segment: segment.base,
+            position,
+            state: WriteState::Pending,
+            mark,
+            undo,
+        });
+        let write = QueuedWrite {
+            last,
+            position,
+            data: parts,
+        };
+        if let Some(queue) = &mut segment.creating {
+            queue.push(write);
+        } else if let Some(file) = segment.file {
+            issue_write(cx, io, id, file, write);
+        }
+        let appended = Appended {
+            base,
+            last,
+            log_append_time: batch.log_append_time,
+            duplicate: false,
+        };
+        (appended, starts_epoch)
+    }
+
+    /// Rolls the active segment, unless a rollback is pending.
+    pub fn roll(&self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+        let file = io.ops.new_file();
+        if self.disk_full.is_none() {
+            rolling::roll(cx, io, data, file);
+        }
+    }
+
+    fn index_of(&self, last: Offset) -> Option<usize> {
+        self.in_flight
+            .binary_search_by_key(&last.next(), |batch| batch.mark.end)
+            .ok()
+    }
+
+    pub fn is_in_flight(&self, last: Offset) -> bool {
+        self.index_of(last).is_some()
+    }
+
+    pub fn complete(&mut self, last: Offset, state: WriteState) {
+        if let Some(index) = self.index_of(last) {
+            self.in_flight[index].state = state;
+        }
+    }
+
+    /// Fails the batches of a segment whose file could not be created.
+    pub fn fail_segment(&mut self, base: Offset) {
+        for batch in self
+            .in_flight
+            .iter_mut()
+            .filter(|batch| batch.segment == base)
+        {
+            batch.state = WriteState::Failed;
+        }
+    }
+
+    pub fn note_disk_full(&mut self, message: String) {
+        self.disk_full.get_or_insert(message);
+    }
+
+    /// Removes the oldest batch if it is written, and returns its end.
+    pub fn pop_written(&mut self) -> Option<frontier::Mark> {
+        Some(
+            self.in_flight
+                .pop_front_if(|batch| batch.state == WriteState::Done)?
+                .mark,
+        )
+    }
+
+    /// Repeats a write that waited for disk space.
+    pub fn retry(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, last: Offset) {
+        if let Some(batch) = self.index_of(last).map(|index| &self.in_flight[index])
+            && batch.state == WriteState::Pending
+            && let Some(file) = data.segment(batch.segment).and_then(|segment| segment.file)
+            && let Some(cached) = data.tail.iter().find(|cached| cached.last == last)
+        {
+            let write = QueuedWrite {
+                last,
+                position: batch.position,
+                data: cached.parts.clone(),
+            };
+            issue_write(cx, io, data.id(), file, write);
+        }
+    }
+
+    /// If the disk was full and all writes have completed, undoes the appends from the first failed one on.
+    pub fn roll_back_if_drained(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+        let Some(message) = &self.disk_full else {
+            return;
+        };
+        if self
+            .in_flight
+            .iter()
+            .any(|batch| batch.state == WriteState::Pending)
+            || data
+                .segments
+                .iter()
+                .any(|segment| segment.creating.is_some())
+        {
+            return;
+        }
+        let (end, base, position) = match (self.in_flight.front(), data.segments.last()) {
+            (Some(first), _) => {
+                io.notify(LogEvent::AppendsLost(
+                    data.id(),
+                    first.base,
+                    message.clone(),
+                ));
+                (first.base, first.segment, first.position)
+            }
+            // Only the file of an empty segment could not be created.
+            (None, Some(active)) if active.file.is_none() => {
+                (data.offsets.end, active.base, active.size)
+            }
+            // The rollback has already started.
+            (None, _) => return,
+        };
+        for undo in self
+            .in_flight
+            .drain(..)
+            .rev()
+            .filter_map(|batch| batch.undo)
+        {
+            if !cx.mutants.has(Mutant::KeepRefusedSequence)
+                && let Some((producer, epoch, sequence)) = data.producers.undo(undo)
+            {
+                self.rejected.note(producer, epoch, sequence);
+            }
+        }
+        data.tail.truncate(&mut io.tails, end);
+        data.offsets.end = end;
+        data.aborted.truncate_end(end);
+        data.epochs.truncate_end(end);
+        let stages = roll_back_segments(cx, io, data, base, position);
+        data.run(cx, io, stages, LogPlan::RolledBack);
+        if !cx.mutants.has(Mutant::SealTwiceAtOnce) {
+            cancel_rolls(cx, io, data.id(), base);
+        }
+    }
+
+    /// Accepts appends again, and returns true, if the last plan of a rollback has ended.
+    pub fn finish_rollback(&mut self, io: &Io, id: LogId) -> bool {
+        let rollback =
+            [LogPlan::RolledBack, LogPlan::RollCancelled].map(|plan| Purpose::Log(id, plan));
+        !io.plans().any(|plan| rollback.contains(&plan.purpose)) && self.disk_full.take().is_some()
+    }
+}
+
+/// An empty batch to append first, if `next` ends too far beyond the log end.
+///
+/// A new segment starts at the log end, and its indexes hold offsets of 31 bits. Kafka's cleaner leaves larger gaps (KAFKA-5413).
+fn gap_filler(data: &Contents, next: &BatchHeader) -> Option<Append> {
+    let limit = data.offsets.end.0.saturating_add(i32::MAX.into());
+    if next.last_offset().0 <= limit {
+        return None;
+    }
+    let last_epoch = data.epochs.entries().last();
+    let mut header = BatchHeader {
+        base_offset: Offset(limit.min(next.base_offset.0 - 1)),
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: NO_TIMESTAMP,
+        max_timestamp: NO_TIMESTAMP,
+        producer_id: ProducerId(-1),
+        producer_epoch: -1,
+        base_sequence: NO_SEQUENCE,
+        count: 0,
+        ..*next
+    };
+    Some(Append {
+        batch: ValidBatch::trusted(&header_and_body(&mut header, &[]))?,
+        epoch: last_epoch.map_or(next.leader_epoch, |(epoch, _)| *epoch),
+        origin: Origin::Leader,
+    })
+}
+
+pub fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write: QueuedWrite) {
+    let op = DiskOp::Write {
+        file,
+        at: u64::from(write.position),
+        data: write.data,
+    };
+    match io.held.get_mut(&id) {
+        Some(held) => held.writes.push((write.last, op)),
+        None => io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op),
+    }
+}
+
+/// Makes segment `base` active again, ending at `position`. Returns the stages that do the same on disk.
+fn roll_back_segments(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    base: Offset,
+    position: u32,
+) -> [Stage; 3] {
+    let (folder, end) = (data.folder(), data.offsets.end);
+    let snapshots = data.snapshots.split_off(&end.next()).into_iter();
+    let mut unlink =
+        folder.unlink_all(snapshots.map(|offset| file_name(offset, PRODUCER_SNAPSHOT)));
+    for segment in data.segments.extract_if(.., |segment| segment.base > base) {
+        if let Some(file) = segment.file {
+            io.close_segment(cx, folder.dir, file);
+        }
+        unlink.extend(folder.unlink_all(segment.file_names()));
+    }
+    let cached: Vec<_> = data
+        .tail
+        .iter()
+        .map(|batch| (batch.max_timestamp, batch.last))
+        .collect();
+    let active = data.active();
+    active.size = cx
+        .mutants
+        .instead(Mutant::KeepPositionOfRefused, position, || active.size);
+    active.sealed = false;
+    active.truncate_indexes(end, &cached);
+    let Some(file) = active.file else {
+        let file = *active.file.insert(io.ops.new_file());
+        active.creating = Some(Vec::new());
+        return [
+            unlink,
+            vec![folder.create(active.name(LOG), file)],
+            folder.sync(cx.mutants),
+        ];
+    };
+    // If a power loss undid the truncation below later segments, it would look like corruption. A segment that came back would hide
+    // the records that were acknowledged in its place.
+    let mut sync = vec![folder.sync_files(vec![file])];
+    sync.extend(folder.sync_unless(Mutant::KeepRolledBackSegment, cx.mutants));
+    let len = u64::from(position);
+    [
+        unlink,
+        vec![Step::new(DiskOp::Truncate { file, len })],
+        sync,
+    ]
+}
+
+/// Cancels the plans of the rolls that a rollback to segment `base` undoes. The next roll must not find them running, and a late directory
+/// sync must not count for the next segment's entry.
+fn cancel_rolls(cx: &mut Cx<'_>, io: &mut Io, id: LogId, base: Offset) {
+    let undone = io.plans().filter(|plan| match plan.purpose {
+        Purpose::Log(log, LogPlan::Sealed(segment)) => log == id && segment >= base,
+        Purpose::Log(log, LogPlan::EntriesSynced(segment)) => log == id && segment > base,
+        _ => false,
+    });
+    for plan in undone.map(|plan| plan.id).collect::<Vec<_>>() {
+        io.update_plan(cx, plan, |plan, _, _| {
+            plan.purpose = Purpose::Log(id, LogPlan::RollCancelled);
+            plan.skip_remaining_stages();
+            if plan.waits_for_space() {
+                plan.stop_waiting();
+            }
+        });
+    }
+}

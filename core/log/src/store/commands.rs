@@ -1,0 +1,475 @@
+//! The part of the store's public interface that starts work. Results that need the disk arrive as [`LogEvent`]s.
+
+use bytes::Bytes;
+use trialog_base::event::Level;
+use trialog_base::io::{Component, Cx, Name};
+use trialog_base::time::Instant;
+use trialog_wire::batch::BatchHeader;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
+
+use super::state::LogStore;
+use crate::config::{CleanerConfig, LogConfig};
+use crate::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
+use crate::format::truncation::Target;
+use crate::instrumentation::Mutant;
+use crate::partition::{Disposal, ReadInput};
+use crate::types::{
+    Append, AppendError, Appended, DELETED, LogEvent, LookupOutcome, NewLog, Read, ReadError,
+    ReadId, ReadOutcome, TimestampQuery,
+};
+
+impl LogStore {
+    /// Loads the log directories. [`LogEvent::MetadataLogOpened`], [`LogEvent::Opened`] and [`LogEvent::AllOpened`] follow, or [`LogEvent::Fatal`].
+    pub fn start(&mut self, cx: &mut Cx<'_>) {
+        if self.dirs.is_empty() {
+            self.io
+                .notify(LogEvent::Fatal("log.dirs names no directory".to_owned()));
+        }
+        for directory in &self.dirs {
+            directory.list(cx, &mut self.io, None);
+        }
+    }
+
+    /// Starts a clean shutdown, which ends with [`LogEvent::Stopped`]. From now on appends and reads from disk fail, and requests for small
+    /// files are ignored. `broker_epoch` goes into the marker (KIP-966); it is -1 if the node never registered.
+    pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
+        if !self.io.stopping {
+            self.stop_moves(cx);
+            self.shutdown.start(
+                cx,
+                &mut self.io,
+                &mut self.logs,
+                &mut self.dirs,
+                broker_epoch,
+            );
+            self.dispatch_signals(cx);
+            self.advance_shutdown(cx);
+        }
+    }
+
+    /// Takes the oldest pending event.
+    pub fn next_event(&mut self) -> Option<LogEvent> {
+        self.io.next_event()
+    }
+
+    /// Sets `producer.id.expiration.ms`.
+    pub fn expire_producers_after(&mut self, ms: i64) {
+        self.io.config.producer_id_expiration_ms = ms;
+    }
+
+    /// Sets the `log.cleaner.*` properties. A pass in progress keeps its key map.
+    pub fn configure_cleaner(&mut self, now: Instant, config: CleanerConfig) {
+        if std::mem::replace(&mut self.io.config.cleaner, config) == config {
+            return;
+        }
+        // The old backoff or rate may have set a timer that is hours away.
+        self.io.throttle.resumes_at = now;
+        let timers = &mut self.io.schedule.timers;
+        let is_outdated =
+            |(_, timer): &(_, _)| matches!(timer, Timer::Cleaner | Timer::Throttle(_));
+        let outdated: Vec<_> = timers.extract_if(.., is_outdated).collect();
+        timers.extend(outdated.into_iter().map(|(_, timer)| (now, timer)));
+    }
+
+    /// Responds to [`LogEvent::Cleanable`]. Every replica of the partition has the records below `replicated`, so the pass may remove
+    /// expired tombstones and markers among them.
+    pub fn clean(&mut self, cx: &mut Cx<'_>, id: LogId, replicated: Offset) {
+        self.with_log(cx, id, |log, cx, io| log.start_cleaning(cx, io, replicated));
+        self.cleaner.on_started(&mut self.io, id);
+    }
+
+    /// Whether a replicated batch may start at `base`, above the log end. If not, the log starts to record that it has gaps up to `limit`,
+    /// and a later call succeeds.
+    pub fn permit_gap(&mut self, cx: &mut Cx<'_>, id: LogId, base: Offset, limit: Offset) -> bool {
+        self.with_log(cx, id, |log, cx, io| log.permit_gap(cx, io, base, limit)) == Some(true)
+    }
+
+    /// Adds `incarnation` to every directory's list, and drops the entries before `since`, or all of them.
+    /// [`has_incarnation`](LogStore::has_incarnation) shows when that is durable.
+    pub fn add_incarnation(&mut self, cx: &mut Cx<'_>, incarnation: Uuid, since: Option<Uuid>) {
+        for directory in &mut self.dirs {
+            directory
+                .incarnations
+                .add(cx, &mut self.io, incarnation, since);
+        }
+    }
+
+    /// Creates a log. [`LogEvent::Opened`] or [`LogEvent::Offline`] follows.
+    pub fn create(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
+        let online = (0..self.dirs.len()).filter(|dir| self.holds_partitions(*dir));
+        let dir = new
+            .dir
+            .or_else(|| online.min_by_key(|dir| self.logs.in_directory(*dir).len()))
+            .unwrap_or(0);
+        self.shutdown.note_unclosable_log(dir);
+        let id = self.dirs[dir].create_log(cx, &mut self.io, &mut self.logs, new);
+        self.dispatch_signals(cx);
+        id
+    }
+
+    /// Replaces a log's configuration. Nothing is deleted from a log that was found at startup before this call.
+    pub fn configure(&mut self, id: LogId, config: LogConfig) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.configure(config);
+            self.dirs[log.dir()]
+                .index_intervals
+                .update(&mut self.io, log);
+        }
+    }
+
+    /// Makes `id` the log of its partition in topic `topic_id`. If its `partition.metadata` disagrees, that file is corrupt: the log goes
+    /// offline, and no empty log replaces it.
+    pub fn claim(&mut self, cx: &mut Cx<'_>, id: LogId, topic_id: Uuid) {
+        let Some(stored) = self.logs.get(id).map(|log| log.identity().topic_id) else {
+            return;
+        };
+        self.logs.claim(id, topic_id);
+        if stored != topic_id {
+            let message = format!(
+                "{}/partition.metadata is damaged: it has the topic id {stored}, but the metadata has {topic_id}. Correct the id in the file, check the disk, and restart",
+                self.path_of(id)
+            );
+            self.with_log(cx, id, |log, cx, io| log.on_corruption(cx, io, message));
+        }
+    }
+
+    /// Records the space of a log directory.
+    pub fn note_usage(&mut self, dir: usize, usage: crate::types::DiskUsage) {
+        if let Some(volume) = self.io.volumes.get_mut(dir) {
+            volume.usage = Some(usage);
+        }
+    }
+
+    /// Takes two logs of one partition offline, because either could be the outdated one.
+    pub fn reject_duplicates(&mut self, cx: &mut Cx<'_>, logs: [LogId; 2]) {
+        let [first, second] = logs.map(|id| self.path_of(id));
+        let message = format!(
+            "{first} and {second} hold the same partition, and the metadata does not show which one is current. Move the outdated one away and restart the node"
+        );
+        for id in logs {
+            self.with_log(cx, id, |log, cx, io| {
+                log.take_offline(cx, io, message.clone())
+            });
+        }
+    }
+
+    /// Deletes a log. Its directory is renamed at once ([`LogEvent::Deleted`]), and removed after `file.delete.delay.ms`.
+    pub fn delete(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.cancel_repair(cx, id);
+        self.retire(cx, id, Disposal::Remove);
+    }
+
+    /// Deletes the log of a partition that has moved to other brokers, and may come back.
+    pub fn delete_moved(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.cancel_repair(cx, id);
+        self.retire_replica(cx, id, Disposal::Remove);
+    }
+
+    /// Renames to `-stray` a log that the metadata does not assign to this broker. As in Kafka, metadata that lost a topic must not cost its
+    /// records. Returns the log's path and new name, unless its log directory has failed.
+    pub fn set_aside(&mut self, cx: &mut Cx<'_>, id: LogId) -> Option<(String, Name)> {
+        if cx.mutants.has(Mutant::DeleteStray) {
+            self.delete(cx, id);
+            return None;
+        }
+        self.retire_replica(cx, id, Disposal::Keep)
+    }
+
+    /// Renames to `-stray` a log whose partition is served from another log directory.
+    pub fn set_aside_duplicate(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} duplicates a partition that this broker serves from another log directory. It is set aside as {renamed}: remove it if you do not need it"
+            );
+            self.io.report(cx, Level::Warn, message);
+        }
+    }
+
+    /// Renames to `-stray` the log of a replica that was reassigned away and back.
+    pub fn set_aside_outdated(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Remove that directory once the replica is in sync. Rename it back before an unclean election"
+            );
+            self.io.report(cx, Level::Warn, message);
+        }
+    }
+
+    /// Retires a log whose partition may get a new log here. Returns its path and new name, unless its log directory has failed.
+    pub(super) fn retire_replica(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        disposal: Disposal,
+    ) -> Option<(String, Name)> {
+        let log = self.logs.get(id)?;
+        self.logs
+            .note_departed(log.identity().key(), log.offsets().truncations);
+        self.retire(cx, id, disposal);
+        Some((
+            self.path_of(id),
+            self.logs.get(id)?.retired_name(cx, disposal),
+        ))
+    }
+
+    fn retire(&mut self, cx: &mut Cx<'_>, id: LogId, disposal: Disposal) {
+        self.end_move_of_deleted(cx, id);
+        if disposal != Disposal::Keep {
+            self.remove_idle_futures(cx, id);
+        }
+        if let Some(log) = self.logs.get_mut(id)
+            && log.delete(cx, &mut self.io, disposal)
+        {
+            let dir = log.dir();
+            self.dirs[dir].checkpoints.orphan(log);
+            self.logs.unclaim(id);
+            if self.io.has_failed(dir) {
+                self.logs.remove(&mut self.io, id);
+                self.io.notify(LogEvent::Deleted(id));
+            }
+            self.dispatch_signals(cx);
+        }
+    }
+
+    /// Assigns offsets to a batch and writes it. [`LogEvent::Written`] and [`LogEvent::Durable`] follow.
+    ///
+    /// # Errors
+    /// See [`AppendError`]. The log is unchanged.
+    pub fn append(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        append: Append,
+    ) -> Result<Appended, AppendError> {
+        self.append_with(cx, id, append, true)
+    }
+
+    /// The same, but unless `is_awaited`, a busy directory may sync the batch after a pause.
+    ///
+    /// # Errors
+    /// See [`AppendError`]. The log is unchanged.
+    pub fn append_with(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        append: Append,
+        is_awaited: bool,
+    ) -> Result<Appended, AppendError> {
+        let log = self
+            .logs
+            .get_mut(id)
+            .ok_or_else(|| AppendError::Offline(DELETED.to_owned()))?;
+        let admitted = self.dirs[log.dir()].reserve.admit(
+            &self.io,
+            log,
+            append.origin,
+            append.batch.body.len(),
+        );
+        admitted.inspect_err(|_| log.note_rejected(&append.batch.header))?;
+        let appended = log.append(cx, &mut self.io, append, is_awaited)?;
+        if !appended.duplicate {
+            self.logs.evict_batches(&mut self.io);
+        }
+        Ok(appended)
+    }
+
+    /// A request needs the log's batches, so their sync is not delayed. See [`LogStore::append_with`].
+    pub fn await_sync(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.with_log(cx, id, |log, cx, io| log.await_sync(cx, io));
+    }
+
+    /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later
+    /// batches are rejected too until this one is retried.
+    pub fn note_rejected(&mut self, id: LogId, header: &BatchHeader) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.note_rejected(header);
+        }
+    }
+
+    /// Starts a leader epoch at the log end. KIP-101.
+    pub fn begin_epoch(&mut self, cx: &mut Cx<'_>, id: LogId, epoch: LeaderEpoch) {
+        self.with_log(cx, id, |log, cx, io| log.begin_epoch(cx, io, epoch));
+    }
+
+    /// Raises the high watermark, which bounds retention and is checkpointed.
+    pub fn note_high_watermark(&mut self, id: LogId, offset: Offset) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.note_high_watermark(offset);
+        }
+    }
+
+    /// Reads whole batches, starting with the first that ends at or after `read.from`.
+    ///
+    /// # Errors
+    /// The offset is out of range, or the log is offline. Corruption on disk is reported in [`LogEvent::ReadDone`].
+    pub fn read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        read: Read,
+    ) -> Result<ReadOutcome, ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.read(cx, io, read))
+            .ok_or_else(deleted)?
+    }
+
+    /// Finds a record by its timestamp.
+    ///
+    /// # Errors
+    /// The log is offline. Corruption on disk is reported in [`LogEvent::LookupDone`].
+    pub fn lookup_timestamp(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        query: TimestampQuery,
+    ) -> Result<LookupOutcome, ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.lookup_timestamp(cx, io, query))
+            .ok_or_else(deleted)?
+    }
+
+    /// Cancels a read or lookup. One that is using a file still runs to its end, and reports its result.
+    pub fn cancel_read(&mut self, cx: &mut Cx<'_>, id: ReadId) {
+        self.advance_read(cx, id, ReadInput::Cancel);
+    }
+
+    /// Raises the log start offset to `to`. [`LogEvent::StartMoved`] follows when that is durable.
+    ///
+    /// # Errors
+    /// `to` is above the high watermark, or the log is offline, closed or being truncated.
+    pub fn delete_records(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        to: Offset,
+    ) -> Result<(), ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.delete_records(cx, io, to))
+            .ok_or_else(deleted)?
+    }
+
+    /// Removes every batch with a record at or above `to`. If `to` is below the log start, the log is emptied and starts there.
+    ///
+    /// [`LogEvent::Truncated`] reports the new end, unless the log goes offline, is deleted or is closed first. Until then appends fail with
+    /// [`AppendError::Truncating`], [`begin_epoch`](LogStore::begin_epoch) has no lasting effect, offsets and epochs may be the old or the
+    /// new ones, and reads from disk wait. Several truncations of a log run in order, and each is reported.
+    pub fn truncate(&mut self, cx: &mut Cx<'_>, id: LogId, to: Offset) {
+        self.request_truncation(cx, id, Target::To(to));
+    }
+
+    /// Removes every record, and restarts the log at `start`. Otherwise like [`truncate`](LogStore::truncate).
+    pub fn truncate_fully(&mut self, cx: &mut Cx<'_>, id: LogId, start: Offset) {
+        self.request_truncation(cx, id, Target::All(start));
+    }
+
+    fn request_truncation(&mut self, cx: &mut Cx<'_>, id: LogId, target: Target) {
+        self.with_log(cx, id, |log, cx, io| log.request_truncation(cx, io, target));
+        self.advance_maintenance(cx, id);
+    }
+
+    /// Reads a small file in a log's directory. [`LogEvent::FileRead`] follows.
+    pub fn read_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) -> ReadId {
+        self.read_small_file(cx, Some(id), self.folder_of(id), name)
+    }
+
+    /// Reads a small file in one of `log.dirs`. [`LogEvent::FileRead`] follows.
+    pub fn read_root_file(&mut self, cx: &mut Cx<'_>, dir: usize, name: Name) -> ReadId {
+        let root = self
+            .directory_online(dir)
+            .then(|| self.io.volumes[dir].root);
+        self.read_small_file(cx, None, root.ok_or("the log directory is offline"), name)
+    }
+
+    fn read_small_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        log: Option<LogId>,
+        folder: Result<Folder, &str>,
+        name: Name,
+    ) -> ReadId {
+        let request = self.new_file_request(log);
+        match folder {
+            _ if self.io.stopping => {}
+            Ok(folder) => self
+                .io
+                .read_file(cx, folder, name, FileUse::External(request)),
+            Err(message) => self
+                .io
+                .notify(LogEvent::FileRead(request, Err(message.to_owned()))),
+        }
+        request
+    }
+
+    /// Atomically and durably replaces a small file in a log's directory. [`LogEvent::FileReplaced`] follows.
+    pub fn replace_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        name: Name,
+        content: Bytes,
+    ) -> ReadId {
+        let request = self.new_file_request(Some(id));
+        match self.folder_of(id) {
+            _ if self.io.stopping => {}
+            _ if content.len() as u64 > self.io.config.file_max => {
+                let message = format!("cannot read {} bytes of {name}: too large", content.len());
+                self.io
+                    .notify(LogEvent::FileReplaced(request, Err(message)));
+            }
+            Ok(folder) => {
+                let mut stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
+                files::omit_sync_for(Mutant::RenameMetadataFileBeforeSync, cx, &mut stages);
+                self.io.run(
+                    cx,
+                    folder.dir,
+                    stages,
+                    Purpose::Log(id, LogPlan::Replaced(request)),
+                );
+            }
+            Err(message) => self
+                .io
+                .notify(LogEvent::FileReplaced(request, Err(message.to_owned()))),
+        }
+        request
+    }
+
+    /// Removes a small file in a log's directory. If that fails, the next startup finds the file again.
+    pub fn remove_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) {
+        let request = self.new_file_request(Some(id));
+        if let (Ok(folder), Some(log), false) =
+            (self.folder_of(id), self.logs.get_mut(id), self.io.stopping)
+        {
+            log.forget_metadata_snapshot(&name);
+            self.io.run(
+                cx,
+                folder.dir,
+                [vec![folder.unlink(name)]],
+                Purpose::Log(id, LogPlan::Replaced(request)),
+            );
+        }
+    }
+
+    /// Only the quorum uses small files.
+    fn new_file_request(&mut self, log: Option<LogId>) -> ReadId {
+        ReadId {
+            nth: self.io.ops.new_id(),
+            component: Component::Quorum,
+            log,
+        }
+    }
+
+    fn folder_of(&self, id: LogId) -> Result<Folder, &'static str> {
+        let folder = self.logs.get(id).map(|log| log.identity().folder);
+        folder
+            .filter(|folder| !self.io.has_failed(folder.dir))
+            .ok_or("the log is offline")
+    }
+
+    pub(super) fn path_of(&self, id: LogId) -> String {
+        self.logs
+            .get(id)
+            .map(|log| log.identity().path(&self.io))
+            .unwrap_or_default()
+    }
+}
+
+fn deleted() -> ReadError {
+    ReadError::Offline(DELETED.to_owned())
+}

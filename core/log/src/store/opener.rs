@@ -1,0 +1,171 @@
+//! Opens the logs at startup, once every directory is ready: the metadata log first, then the others a few at a time.
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::{PartitionIndex, Uuid};
+
+use crate::directory::Directory;
+use crate::disk::{Io, Task, Timer};
+use crate::format::checkpoint::decode_meta_properties;
+use crate::format::names::{METADATA_LOG, METADATA_TOPIC};
+use crate::partition::Logs;
+use crate::types::{LogEvent, NewLog};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Opener {
+    #[default]
+    AwaitingDirectories,
+    /// Holds the number of logs in recovery, not counting the metadata log.
+    Opening(usize),
+    Done,
+}
+
+impl Opener {
+    /// Opens or creates the metadata log, if every directory is ready or has failed.
+    pub fn on_directory_settled(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) {
+        if *self != Opener::AwaitingDirectories
+            || !dirs
+                .iter()
+                .all(|directory| directory.is_ready() || directory.has_failed(io))
+        {
+            return;
+        }
+        *self = Opener::Opening(0);
+        let (expected, mut exists) = (io.config.metadata_dir, false);
+        for (dir, directory) in dirs.iter_mut().enumerate() {
+            let is_here = directory
+                .startup
+                .as_mut()
+                .is_some_and(|startup| startup.unopened.remove(METADATA_LOG));
+            if is_here && dir != expected {
+                let (found, expected) = (io.path(dir), io.path(expected));
+                return io.notify(LogEvent::Fatal(format!(
+                    "log directory {found} holds the metadata log, but the configuration expects it in {expected}: set metadata.log.dir={found} (or, if that log is obsolete, move its directory {METADATA_LOG} away) and restart"
+                )));
+            }
+            exists |= is_here;
+        }
+        let startup = dirs[expected].startup.as_ref();
+        let partition = startup.and_then(|startup| startup.unopened.first());
+        if let Some(partition) = partition.filter(|_| io.config.is_metadata_dir_separate) {
+            let path = io.path(expected);
+            return io.notify(LogEvent::Fatal(format!(
+                "metadata.log.dir={path} holds the partition {partition}, but is not one of log.dirs: add it to log.dirs and restart"
+            )));
+        }
+        if exists {
+            return dirs[expected].open_log(cx, io, logs, METADATA_LOG);
+        }
+        let new = NewLog {
+            topic: METADATA_TOPIC.to_owned(),
+            topic_id: Uuid::METADATA_TOPIC,
+            partition: PartitionIndex(0),
+            config: io.config.metadata_config.clone(),
+            dir: Some(expected),
+        };
+        dirs[expected].create_log(cx, io, logs, new);
+    }
+
+    pub fn on_metadata_log_opened(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) {
+        io.schedule
+            .after(cx, io.config.checkpoint_interval_ms, Timer::Checkpoint);
+        io.schedule
+            .after(cx, io.config.retention_check_interval_ms, Timer::Retention);
+        io.schedule
+            .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);
+        self.resume(cx, io, logs, dirs);
+    }
+
+    pub fn on_opening_ended(&mut self, io: &mut Io) {
+        if let Opener::Opening(count) = self {
+            *count -= 1;
+        }
+        io.schedule.resume(Task::OpenLogs);
+    }
+
+    pub fn resume(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) {
+        let (Opener::Opening(count), false) = (&mut *self, io.stopping) else {
+            return;
+        };
+        while *count < io.config.concurrency.max(1)
+            && let Some((dir, entry)) = take_next(io, dirs)
+        {
+            *count += 1;
+            dirs[dir].open_log(cx, io, logs, &entry);
+        }
+        if *count == 0 {
+            *self = Opener::Done;
+            for directory in dirs.iter_mut() {
+                directory.finish_startup(cx, io, logs);
+            }
+            for directory in dirs {
+                directory.reserve.acquire(cx, io);
+            }
+            io.notify(LogEvent::AllOpened);
+        }
+    }
+}
+
+/// The first unopened log by name. Several directories may have one of that name, if its topic was recreated while one was offline.
+fn take_next(io: &Io, dirs: &mut [Directory]) -> Option<(usize, String)> {
+    let online = dirs
+        .iter()
+        .enumerate()
+        .filter(|(dir, _)| !io.has_failed(*dir));
+    let (_, dir) = online
+        .filter_map(|(dir, directory)| Some((directory.startup.as_ref()?.unopened.first()?, dir)))
+        .min()?;
+    Some((dir, dirs[dir].startup.as_mut()?.unopened.pop_first()?))
+}
+
+/// Checks that a directory belongs to this node and cluster, and records its id. The error is a message for the operator.
+pub fn adopt_meta_properties(
+    io: &mut Io,
+    dirs: &mut [Directory],
+    dir: usize,
+    content: &[u8],
+) -> Result<(), String> {
+    let (path, node_id) = (&io.volumes[dir].path, io.config.node_id);
+    let meta = decode_meta_properties(content)
+        .map_err(|why| format!("{path}/meta.properties cannot be used: {why}"))?;
+    if let Some(owner) = meta.node_id.filter(|owner| *owner != node_id.0) {
+        return Err(format!(
+            "{path}/meta.properties belongs to node {owner}, this is node {node_id}: correct node.id or log.dirs"
+        ));
+    }
+    let found = meta
+        .cluster_id
+        .ok_or_else(|| format!("{path}/meta.properties has no cluster.id"))?;
+    let expected = io.config.cluster_id.get_or_insert_with(|| found.clone());
+    if *expected != found {
+        return Err(format!(
+            "{path}/meta.properties belongs to cluster {found}, not to {expected}: remove the directory from log.dirs"
+        ));
+    }
+    let id = meta.directory_id.filter(|id| *id != Uuid::ZERO);
+    if let Some(other) = dirs.iter().position(|other| id.is_some() && other.id == id) {
+        return Err(format!(
+            "{path} and {} have the same directory.id: one is a copy of the other",
+            io.path(other)
+        ));
+    }
+    dirs[dir].id = id;
+    Ok(())
+}

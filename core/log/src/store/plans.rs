@@ -1,0 +1,277 @@
+//! Routes the result of each plan. A full disk or a denied access affects one operation or one log. Any other failure, above all of a sync,
+//! puts the whole log directory in doubt.
+
+use std::mem::take;
+
+use trialog_base::event::Level;
+use trialog_base::io::{Cx, DiskError};
+use trialog_wire::ids::LogId;
+
+use super::state::LogStore;
+use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose};
+use crate::instrumentation::Mutant;
+use crate::partition::{CleaningInput, Log, RecoveryInput};
+use crate::types::LogEvent;
+
+impl LogStore {
+    pub(super) fn on_plan_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: PlanId,
+        step: usize,
+        result: &DiskResult,
+    ) {
+        if let Err(shortage @ (DiskError::Full | DiskError::TooManyOpen)) = *result
+            && let Some(dir) = self.io.plan(id).map(|plan| plan.dir)
+            && self.dirs[dir].reserve.defer_step(
+                cx,
+                &mut self.io,
+                &mut self.logs,
+                id,
+                step,
+                shortage,
+            )
+        {
+            return self
+                .io
+                .update_plan(cx, id, |plan, _, ops| plan.defer_step(ops));
+        }
+        self.io
+            .update_plan(cx, id, |plan, _, _| plan.complete_step(step, result));
+    }
+
+    pub(super) fn on_plan_ended(
+        &mut self,
+        cx: &mut Cx<'_>,
+        dir: usize,
+        purpose: Purpose,
+        result: Result<(), DiskError>,
+    ) {
+        if let Purpose::Log(_, LogPlan::Closed) = purpose {
+            self.shutdown.on_log_closed();
+        }
+        if let Purpose::Log(id, LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base)) = purpose {
+            self.on_indexes_replaced(cx, id, base);
+        }
+        match (purpose, result) {
+            _ if self.io.has_failed(dir) => {}
+            (Purpose::Log(id, plan), Ok(())) => self.on_log_plan_done(cx, id, plan),
+            (Purpose::Log(id, plan), Err(error)) => self.on_log_plan_failed(cx, id, plan, error),
+            (Purpose::Directory(plan), Ok(())) => self.on_directory_plan_done(cx, dir, plan),
+            (Purpose::Directory(plan), Err(DiskError::Full)) => {
+                self.on_directory_plan_out_of_space(cx, dir, plan)
+            }
+            (Purpose::Directory(_), Err(error)) => self.fail_with_plan(cx, dir, purpose, error),
+        }
+        if let Purpose::Log(
+            id,
+            plan @ (LogPlan::Cleaned | LogPlan::CleanedSynced | LogPlan::Swapped),
+        ) = purpose
+        {
+            // The plan of a failed directory skips its remaining stages, and may then look successful.
+            let result = match result {
+                _ if self.io.has_failed(dir) => Err("the log directory has failed".to_owned()),
+                Err(DiskError::Full) => Err(self.dirs[dir].reserve.describe_shortage(&self.io)),
+                result => result.map_err(|error| error.to_string()),
+            };
+            let input = match plan == LogPlan::CleanedSynced {
+                true => CleaningInput::Synced(result),
+                false => CleaningInput::Plan(result),
+            };
+            self.advance_cleaning(cx, id, input);
+        }
+        let succeeded = result.is_ok() && !self.io.has_failed(dir);
+        if let Purpose::Directory(DirectoryPlan::FuturePromoted(number)) = purpose {
+            self.on_future_promoted(cx, number, succeeded);
+        } else if let Purpose::Directory(DirectoryPlan::OriginalRetired(number)) = purpose {
+            self.on_original_retired(cx, number, succeeded);
+        }
+        if let (Some(id), Err(_)) = (purpose.log(), result) {
+            self.drop_if_deleted(cx, id);
+        }
+    }
+
+    fn fail_with_plan(&mut self, cx: &mut Cx<'_>, dir: usize, purpose: Purpose, error: DiskError) {
+        self.fail_directory(cx, dir, &format!("{purpose}: {error}"), error);
+    }
+
+    fn on_log_plan_done(&mut self, cx: &mut Cx<'_>, id: LogId, plan: LogPlan) {
+        let (io, Some(log)) = (&mut self.io, self.logs.get_mut(id)) else {
+            return;
+        };
+        match plan {
+            LogPlan::Created => log.on_created(io),
+            LogPlan::SegmentCreated(base) => log.on_segment_created(cx, io, base),
+            LogPlan::EntriesSynced(base) => {
+                log.on_entries_synced(cx, io, base);
+                self.dispatch_signals(cx);
+                self.with_log(cx, id, Log::poll_recovery);
+                self.with_log(cx, id, Log::apply_retention);
+            }
+            LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
+            LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
+            LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
+            LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
+            LogPlan::SwapRecovered => log.recover(cx, io, RecoveryInput::SwapRecovered),
+            LogPlan::GapsRecorded(limit) => log.on_gaps_recorded(cx, io, Some(limit)),
+            LogPlan::TailRemoved => log.recover(cx, io, RecoveryInput::TailRemoved),
+            LogPlan::TruncationEnded => log.finish_recovery(cx, io),
+            LogPlan::SegmentRemoved => log.on_segment_deleted(cx, io),
+            LogPlan::Renamed => log.on_renamed(io),
+            LogPlan::RolledBack | LogPlan::RollCancelled => {
+                if self.with_log(cx, id, Log::finish_rollback) == Some(true) {
+                    self.with_log(cx, id, Log::write_epochs);
+                    self.with_log(cx, id, Log::apply_retention);
+                }
+            }
+            LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
+            LogPlan::Closed
+            | LogPlan::Cleaned
+            | LogPlan::CleanedSynced
+            | LogPlan::Swapped
+            | LogPlan::SegmentUnlinked
+            | LogPlan::IndexRebuilt(_) => {}
+        }
+    }
+
+    /// Most plans wait for space, and fail with `Full` only during shutdown or after their log was deleted.
+    fn on_log_plan_failed(&mut self, cx: &mut Cx<'_>, id: LogId, plan: LogPlan, error: DiskError) {
+        let (io, Some(log)) = (&mut self.io, self.logs.get_mut(id)) else {
+            return;
+        };
+        let (dir, is_serving) = (log.dir(), log.is_serving());
+        let directory = &mut self.dirs[dir];
+        let shortage = directory.reserve.describe_shortage(io);
+        // With a clean shutdown marker, the next startup would trust the outdated files.
+        let leaves_stale_files = match plan {
+            _ if error != DiskError::Full => false,
+            LogPlan::Sealed(_) | LogPlan::IndexRebuilt(_) | LogPlan::EpochsSynced(_) => {
+                is_serving && !cx.mutants.has(Mutant::MarkCleanWithoutEpochs)
+            }
+            LogPlan::RolledBack => is_serving,
+            _ => plan == LogPlan::Closed,
+        };
+        if leaves_stale_files {
+            directory.require_recovery(cx, io);
+        }
+        match (plan, error) {
+            (LogPlan::RollCancelled, DiskError::Full) => self.on_log_plan_done(cx, id, plan),
+            (LogPlan::Replaced(read), DiskError::Full) => {
+                io.notify(LogEvent::FileReplaced(read, Err(shortage)))
+            }
+            (LogPlan::Created, DiskError::Full) => log.on_creation_failed(cx, io, &shortage),
+            (LogPlan::Created, DiskError::Exists | DiskError::Denied) => {
+                let cause = format!("{}: {error}", io.path(dir));
+                log.on_creation_failed(cx, io, &cause);
+            }
+            (LogPlan::SegmentCreated(base), DiskError::Full) => {
+                let message = directory.reserve.on_shortage(cx, io, &mut self.logs, error);
+                self.complete_writes(cx, id, |log| log.on_segment_not_created(base, message));
+            }
+            (LogPlan::RecoverySnapshot, DiskError::Full) => {
+                log.on_snapshot_plan_ended(cx, io, false)
+            }
+            (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
+            (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
+            (LogPlan::RolledBack, DiskError::Full) => log.on_rollback_failed(),
+            (LogPlan::EpochsSynced(_), DiskError::Full) => log.on_epochs_not_written(),
+            (LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base), DiskError::Full) => {
+                let path = log.identity().path(io);
+                let message = format!(
+                    "{shortage}: the indexes of segment {base} of {path} could not be written; they are rebuilt when they are needed"
+                );
+                io.report(cx, Level::Warn, message);
+            }
+            // The next startup recovers the log, and completes a recorded truncation.
+            (
+                LogPlan::TailRemoved
+                | LogPlan::TruncationEnded
+                | LogPlan::SwapRecovered
+                | LogPlan::Closed,
+                DiskError::Full,
+            ) => {}
+            // A later rebuild of the same segment has taken over the temporary files.
+            (LogPlan::IndexRebuilt(_), DiskError::NotFound) => {}
+            (_, DiskError::Denied) if log.is_self_contained() => log.on_access_denied(cx, io),
+            _ => self.fail_with_plan(cx, dir, Purpose::Log(id, plan), error),
+        }
+    }
+
+    fn on_directory_plan_done(&mut self, cx: &mut Cx<'_>, dir: usize, plan: DirectoryPlan) {
+        let (io, logs, directory) = (&mut self.io, &mut self.logs, &mut self.dirs[dir]);
+        match plan {
+            DirectoryPlan::ReserveCreated => directory.reserve.on_created(cx, io),
+            DirectoryPlan::ReserveAllocated => directory.reserve.on_allocated(cx, io, logs),
+            DirectoryPlan::DirectoryReady => {
+                for deleted in directory.on_ready() {
+                    self.removals.remove_now(cx, io, dir, deleted);
+                }
+                let found = directory.startup.as_mut();
+                let found =
+                    found.map(|found| (take(&mut found.futures), take(&mut found.set_aside)));
+                self.opener
+                    .on_directory_settled(cx, io, logs, &mut self.dirs);
+                let (futures, set_aside) = found.unwrap_or_default();
+                for name in futures {
+                    self.add_idle_future(dir, name);
+                }
+                for name in set_aside {
+                    self.repairs.add(dir, name);
+                }
+            }
+            DirectoryPlan::FrontierReady => directory.frontier.on_next_created(true),
+            DirectoryPlan::Checkpointed(kind) => {
+                for id in directory.checkpoints.on_written(cx, io, kind) {
+                    self.with_log(cx, id, |log, cx, io| log.on_checkpointed(cx, io, kind));
+                    self.advance_maintenance(cx, id);
+                }
+                self.dirs[dir].build_checkpoints(cx, &mut self.io, &mut self.logs);
+            }
+            DirectoryPlan::IncarnationsWritten => directory.on_incarnations_written(cx, io, logs),
+            DirectoryPlan::IndexIntervalsWritten => {
+                directory.index_intervals.on_write_ended(cx, io, dir)
+            }
+            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
+            DirectoryPlan::MarkedClean => directory.on_marked_clean(cx, io),
+            DirectoryPlan::Stopped => self.shutdown.on_directory_stopped(dir),
+        }
+    }
+
+    fn on_directory_plan_out_of_space(&mut self, cx: &mut Cx<'_>, dir: usize, plan: DirectoryPlan) {
+        let (io, directory) = (&mut self.io, &mut self.dirs[dir]);
+        match plan {
+            DirectoryPlan::ReserveCreated => {
+                directory
+                    .reserve
+                    .on_not_acquired(cx, io, &mut self.logs, false)
+            }
+            DirectoryPlan::ReserveAllocated => {
+                directory
+                    .reserve
+                    .on_not_acquired(cx, io, &mut self.logs, true)
+            }
+            DirectoryPlan::DirectoryReady => {
+                self.fail_with_plan(cx, dir, Purpose::Directory(plan), DiskError::Full)
+            }
+            DirectoryPlan::FrontierReady => directory.frontier.on_next_created(false),
+            DirectoryPlan::Checkpointed(kind) => {
+                let message = format!(
+                    "{}: {} could not be written",
+                    directory.reserve.describe_shortage(io),
+                    kind.file()
+                );
+                io.report(cx, Level::Warn, message);
+                directory.checkpoints.on_not_written(kind);
+            }
+            DirectoryPlan::IncarnationsWritten => directory.incarnations.on_not_written(),
+            DirectoryPlan::IndexIntervalsWritten => {
+                directory.index_intervals.on_write_ended(cx, io, dir)
+            }
+            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
+            DirectoryPlan::MarkedClean | DirectoryPlan::Stopped => {
+                directory.require_recovery(cx, io);
+                self.shutdown.on_directory_stopped(dir);
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! A clean shutdown. Each log is synced and closed. Then each directory writes its checkpoints and the clean shutdown marker, and removes
+//! its frontier files. A directory with a log that could not be closed gets no marker.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::LogId;
+
+use crate::cache::BlockCache;
+use crate::directory::Directory;
+use crate::disk::{Io, Task};
+use crate::instrumentation::Mutant;
+use crate::partition::{Closing, Logs};
+use crate::types::{LogEvent, ReadError, ReadId};
+
+const LOGS_PER_STEP: usize = 64;
+
+#[derive(Clone, Debug, Default)]
+pub struct Shutdown {
+    phase: Phase,
+    broker_epoch: i64,
+    /// The id of the first log that has not been visited.
+    next: u32,
+    /// Logs that had operations in flight when they were visited.
+    busy: VecDeque<LogId>,
+    /// The number of logs that are writing their final files.
+    closing: usize,
+    /// Directories with a log that could not be closed.
+    unclean: BTreeSet<usize>,
+    /// Directories that are writing their marker.
+    marking: BTreeSet<usize>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    NotStarted,
+    ClosingLogs,
+    Checkpointing,
+    Marking,
+    Done,
+}
+
+impl Shutdown {
+    pub fn start(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+        broker_epoch: i64,
+    ) {
+        (self.phase, self.broker_epoch, io.stopping) = (Phase::ClosingLogs, broker_epoch, true);
+        io.schedule.timers.clear();
+        let reads: BTreeSet<ReadId> = logs.iter().flat_map(|log| log.reads().ids()).collect();
+        for read in reads {
+            if let Some(log) = read.log.and_then(|id| logs.get_mut(id)) {
+                log.fail_read(io, read, &ReadError::Stopping);
+            }
+        }
+        io.blocks = BlockCache::default();
+        for directory in dirs {
+            directory.reserve.release(cx, io);
+            directory.reserve.retry_deferred(cx, io, logs);
+        }
+    }
+
+    /// A log of this directory was created or went offline. During shutdown, that rules out the marker.
+    pub fn note_unclosable_log(&mut self, dir: usize) {
+        if self.phase != Phase::NotStarted {
+            self.unclean.insert(dir);
+        }
+    }
+
+    pub fn on_log_closed(&mut self) {
+        self.closing -= 1;
+    }
+
+    pub fn on_directory_stopped(&mut self, dir: usize) {
+        self.marking.remove(&dir);
+    }
+
+    /// Takes every step that is possible now.
+    pub fn advance(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) {
+        if self.phase == Phase::ClosingLogs && self.close_logs(cx, io, logs, dirs) {
+            self.phase = Phase::Checkpointing;
+            for directory in dirs
+                .iter_mut()
+                .filter(|directory| directory.startup.is_none())
+            {
+                directory.write_all_checkpoints(cx, io, logs);
+            }
+        }
+        if self.phase == Phase::Checkpointing
+            && (!dirs.iter().any(|directory| directory.is_writing(io))
+                || cx.mutants.has(Mutant::MarkBeforeCheckpoints))
+        {
+            self.phase = Phase::Marking;
+            let candidates = (0..dirs.len()).filter(|dir| !self.unclean.contains(dir));
+            self.marking = candidates
+                .filter(|dir| dirs[*dir].mark_clean(cx, io, self.broker_epoch))
+                .collect();
+        }
+        if self.phase == Phase::Marking && self.marking.iter().all(|dir| io.has_failed(*dir)) {
+            self.phase = Phase::Done;
+            io.notify(LogEvent::Stopped);
+        }
+    }
+
+    /// Visits the next logs. Returns true when all are closed.
+    fn close_logs(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) -> bool {
+        let mut found_busy = 0;
+        for _ in 0..LOGS_PER_STEP {
+            if self.closing >= io.config.concurrency.max(1) {
+                return false;
+            }
+            let id = if self.next < logs.next_id().0 {
+                self.next += 1;
+                LogId(self.next - 1)
+            } else if found_busy < self.busy.len()
+                && let Some(id) = self.busy.pop_front()
+            {
+                id
+            } else {
+                return self.busy.is_empty() && self.closing == 0;
+            };
+            // Some logs of a failed directory may not be offline yet.
+            let log = logs.get_mut(id).filter(|log| {
+                !io.has_failed(log.dir()) || cx.mutants.has(Mutant::StopWaitsForFailedDirectory)
+            });
+            let Some(log) = log else { continue };
+            let dir = log.dir();
+            match log.close(cx, io) {
+                Closing::Started => self.closing += 1,
+                Closing::Busy => {
+                    found_busy += 1;
+                    self.busy.push_back(id);
+                    dirs[dir].start_round(cx, io, logs);
+                }
+                Closing::Impossible => self.note_unclosable_log(dir),
+                Closing::Unnecessary => {}
+            }
+        }
+        if self.next < logs.next_id().0 || found_busy < LOGS_PER_STEP {
+            io.schedule.resume(Task::CloseLogs);
+        }
+        false
+    }
+}

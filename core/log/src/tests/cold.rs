@@ -1,0 +1,95 @@
+//! Reads of batches that are no longer in memory.
+
+use trialog_wire::ids::Offset;
+
+use super::world::{World, batch};
+use super::{small, values, world_with};
+use crate::{LogConfig, LogEvent, Read, ReadOutcome};
+
+/// A fetch visits every partition even when its response is full. That must cause no disk read.
+#[test]
+fn nothing_is_read_for_a_fetch_that_is_full() {
+    let mut world = world_with(3, 100);
+    let id = world.find("t");
+    let read = Read {
+        from: Offset(0),
+        max_bytes: 0,
+        below: Offset(100),
+        at_least_one: false,
+        skips_empty: false,
+        component: trialog_base::io::Component::Api,
+    };
+    let outcome = world.call(|store, cx| store.read(cx, id, read));
+    let Ok(ReadOutcome::Ready(records)) = outcome else {
+        panic!("{outcome:?}");
+    };
+    assert!(records.parts.is_empty() && records.next == Offset(0));
+    assert!(world.disk.is_idle());
+}
+
+/// Apache Kafka compacts logs, and a block may end right before a gap that it left.
+#[test]
+fn a_gap_that_compaction_left_is_read_over() {
+    const LARGE: usize = 100_000;
+    let mut world = World::new(3, small());
+    world.start();
+    let config = LogConfig {
+        segment_bytes: 1 << 20,
+        ..LogConfig::default()
+    };
+    let id = world.create("t", config);
+    let mut batches = Vec::new();
+    for n in 0..8 {
+        let value = format!("{n}{}", "x".repeat(LARGE));
+        batches.push(batch(&[value], 1000, None));
+        world.put(id, &batches[n]);
+        world.settle();
+    }
+    world.stop();
+    let log = "t-0/00000000000000000000.log";
+    // Batches 2 and 3 are removed. A block of 256 KiB holds all of the two before them.
+    let len = batches[0].len();
+    world
+        .disk
+        .corrupt(log, |bytes| drop(bytes.drain(2 * len..4 * len)));
+    for index in ["index", "timeindex"] {
+        let name = format!("00000000000000000000.{index}");
+        world.disk.remove("t-0", &name);
+    }
+    world.start();
+    let id = world.find("t");
+    let there: Vec<char> = world
+        .values(id)
+        .iter()
+        .filter_map(|value| value.chars().next())
+        .collect();
+    assert_eq!(there, ['0', '1', '4', '5', '6', '7']);
+    assert!(world.store.view(id).expect("there").online);
+}
+
+/// Once much data is unsynced, writes are acknowledged at the pace of the device, not that of the page cache.
+#[test]
+fn what_is_written_counts_as_such_only_while_memory_allows() {
+    let mut world = world_with(3, 2);
+    let id = world.find("t");
+    let written_end = |world: &World| {
+        let ends = world.reported.iter().filter_map(|event| match event {
+            LogEvent::Written(of, end) if *of == id => Some(end.0),
+            _ => None,
+        });
+        ends.max().unwrap_or(0) as usize
+    };
+    world.disk.hung_root = Some(super::ROOT);
+    for n in 2..400 {
+        world.put(id, &batch(&values(n, 1), 1000, None));
+        world.settle();
+    }
+    let most = written_end(&world);
+    assert!((20..300).contains(&most), "{most}");
+    world.disk.hung_root = None;
+    world.settle();
+    assert_eq!(world.durable(id), 400);
+    world.put(id, &batch(&values(400, 1), 1000, None));
+    world.settle();
+    assert_eq!(written_end(&world), 401);
+}

@@ -1,0 +1,254 @@
+//! The log start offset: once it is reported, it survives a crash at any step.
+
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::{LogId, Offset};
+
+use super::world::{World, batch};
+use super::{fails_with, small, small_log, values};
+use crate::format::checkpoint::CheckpointKind;
+use crate::instrumentation::Mutant;
+use crate::{LogConfig, LogEvent};
+
+/// A world whose log `t` has 40 records in several segments, all of them durable.
+fn world_of_segments(seed: u64, mutants: Mutants) -> (World, LogId) {
+    let mut world = World::new(seed, small());
+    world.mutants = mutants;
+    world.start();
+    let id = world.create("t", small_log());
+    world.call(|store, _| store.configure(id, small_log()));
+    for n in (0..40).step_by(2) {
+        world.put(id, &batch(&values(n, 2), 1_000_000, None));
+        world.settle();
+    }
+    assert!(world.store.view(id).expect("there").segments > 1);
+    world.store.note_high_watermark(id, Offset(40));
+    (world, id)
+}
+
+fn delete_below(world: &mut World, id: LogId, to: i64) {
+    world
+        .call(|store, cx| store.delete_records(cx, id, Offset(to)))
+        .expect("online");
+}
+
+/// The highest log start offset that was reported.
+fn reported_start(world: &World, id: LogId) -> Offset {
+    let moves = world.reported.iter().filter_map(|event| match event {
+        LogEvent::StartMoved(log, start) if *log == id => Some(*start),
+        _ => None,
+    });
+    moves.max().unwrap_or_default()
+}
+
+/// Crashes and reopens the log twice. It must start at or after `reported`.
+fn crash_and_check(world: &mut World, power: bool, reported: Offset, which: &str) {
+    for power in [power, true] {
+        let id = world.restart(power);
+        let view = world.store.view(id).expect("there");
+        assert!(view.online, "{which}: {:?}", view.offline);
+        let start = view.start;
+        assert!(
+            start >= reported,
+            "{which}: told {reported}, starts at {start}"
+        );
+        world.store.configure(id, small_log());
+    }
+}
+
+/// A deletion is reported when it is durable, not when the checkpoint of an earlier one is or a segment has been removed.
+#[test]
+fn a_deletion_of_records_is_reported_when_it_is_durable() {
+    deletes_one_after_the_other(Mutants::NONE);
+    assert!(fails_with(
+        Mutant::TellStartBeforeCheckpoint,
+        deletes_one_after_the_other
+    ));
+}
+
+fn deletes_one_after_the_other(mutants: Mutants) {
+    let mut reported_in_time = 0;
+    for (seed, first) in (0..30).flat_map(|seed| (0..8).map(move |first| (seed, first))) {
+        let (mut world, id) = world_of_segments(seed, mutants);
+        delete_below(&mut world, id, 1);
+        for _ in 0..first {
+            world.step();
+        }
+        delete_below(&mut world, id, 25);
+        for _ in 0..seed {
+            world.step();
+        }
+        let reported = reported_start(&world, id);
+        reported_in_time += usize::from(reported >= Offset(25));
+        crash_and_check(&mut world, true, reported, &format!("seed {seed}, {first}"));
+    }
+    assert!(reported_in_time > 10, "{reported_in_time}");
+}
+
+/// A deletion below the offset of one in flight is reported too, when that one is durable.
+#[test]
+fn every_deletion_is_eventually_reported() {
+    for seed in 0..20 {
+        let (mut world, id) = world_of_segments(seed, Mutants::NONE);
+        for to in [30, 5, 0, 31, 31] {
+            delete_below(&mut world, id, to);
+            for _ in 0..seed % 4 {
+                world.step();
+            }
+        }
+        world.settle();
+        assert_eq!(reported_start(&world, id), Offset(31), "seed {seed}");
+        let view = world.store.view(id).expect("there");
+        assert_eq!((view.start, view.durable_start), (Offset(31), Offset(31)));
+    }
+}
+
+/// The second segment's base offset implies the log start only once the first is durably removed. A checkpoint in between must list it too.
+#[test]
+fn a_checkpoint_keeps_the_start_while_a_segment_is_being_removed() {
+    checkpoints_while_it_removes(Mutants::NONE);
+    assert!(fails_with(
+        Mutant::ForgetStartWhileRemoving,
+        checkpoints_while_it_removes
+    ));
+}
+
+fn checkpoints_while_it_removes(mutants: Mutants) {
+    let mut removing = 0;
+    for (seed, steps) in (0..12).flat_map(|seed| (0..40).map(move |steps| (seed, steps))) {
+        let (mut world, id) = world_of_segments(seed, mutants);
+        let second = world.contents(id).segments[1].base;
+        delete_below(&mut world, id, second.0);
+        while reported_start(&world, id) < second {
+            assert!(world.step(), "never durable");
+        }
+        for _ in 0..steps {
+            world.call(|store, cx| {
+                store.dirs[0].write_checkpoint(
+                    cx,
+                    &mut store.io,
+                    &mut store.logs,
+                    CheckpointKind::StartOffsets,
+                    None,
+                );
+            });
+            world.step();
+        }
+        removing += usize::from(
+            world
+                .store
+                .logs
+                .get(id)
+                .expect("there")
+                .is_deleting_segment(),
+        );
+        let power = seed % 2 == 0;
+        crash_and_check(&mut world, power, second, &format!("seed {seed}, {steps}"));
+    }
+    assert!(removing > 10, "{removing}");
+}
+
+/// In a power cut a loosely flushed log may lose what was not synced, and ends no earlier than where it starts.
+#[test]
+fn a_deletion_of_unsynced_records_is_reported_when_it_is_durable() {
+    let mut reported_in_time = 0;
+    for seed in 0..80 {
+        let mut world = World::new(seed, small());
+        world.start();
+        let config = LogConfig {
+            flush_messages: Some(1_000_000),
+            ..small_log()
+        };
+        let id = world.create("t", config);
+        for n in [0, 2] {
+            world.put(id, &batch(&values(n, 2), 1_000_000, None));
+        }
+        world.settle();
+        world.store.note_high_watermark(id, Offset(4));
+        delete_below(&mut world, id, 3);
+        for _ in 0..seed {
+            world.step();
+        }
+        let reported = reported_start(&world, id);
+        reported_in_time += usize::from(reported == Offset(3));
+        crash_and_check(&mut world, true, reported, &format!("seed {seed}"));
+    }
+    assert!(reported_in_time > 20, "{reported_in_time}");
+}
+
+/// The metadata log is trimmed when a snapshot is done, and that may be while a stop closes it.
+#[test]
+fn a_deletion_during_a_stop_does_not_fail_the_directory() {
+    let mut rejected = 0;
+    for steps in 0..60 {
+        let (mut world, id) = world_of_segments(steps, Mutants::NONE);
+        world.call(|store, cx| store.shutdown(cx, 5));
+        for _ in 0..steps {
+            world.step();
+        }
+        let deleted = world.call(|store, cx| store.delete_records(cx, id, Offset(25)));
+        rejected += usize::from(deleted.is_err());
+        world.settle();
+        assert!(
+            world.reported.contains(&LogEvent::Stopped),
+            "after {steps} steps"
+        );
+        let marked = world.disk.tree().contains_key(".kafka_cleanshutdown");
+        assert!(marked, "after {steps} steps: {:?}", world.reported);
+    }
+    assert!(rejected > 10, "{rejected}");
+}
+
+#[test]
+fn a_wrong_digit_in_the_checkpoint_deletes_nothing() {
+    const FILE: &str = "log-start-offset-checkpoint";
+    let start_after = |mutants, change: fn(&str) -> String| {
+        let (mut world, id) = world_of_segments(1, mutants);
+        delete_below(&mut world, id, 1);
+        world.stop();
+        world.disk.corrupt(FILE, |bytes| {
+            *bytes = change(&String::from_utf8_lossy(bytes)).into()
+        });
+        world.start();
+        world.store.view(world.find("t")).expect("there").start.0
+    };
+    let flipped = |text: &str| text.replace("t 0 1", "t 0 9");
+    assert_eq!(start_after(Mutants::NONE, str::to_owned), 1);
+    assert_eq!(start_after(Mutants::NONE, flipped), 0);
+    assert_eq!(
+        start_after(Mutants::only(Mutant::TrustCheckpointDigits), flipped),
+        9
+    );
+    // As Kafka and earlier releases write it.
+    assert_eq!(
+        start_after(Mutants::NONE, |_| "0\n1\nt 0 9\n".to_owned()),
+        9
+    );
+}
+
+#[test]
+fn a_time_index_that_makes_a_fresh_segment_look_old_deletes_nothing() {
+    let keeps_all = |mutants| {
+        let (mut world, _) = world_of_segments(1, mutants);
+        world.stop();
+        world
+            .disk
+            .corrupt("t-0/00000000000000000000.timeindex", |bytes| {
+                bytes[..7].fill(0)
+            });
+        world.start();
+        let id = world.find("t");
+        // At the next check it keeps everything from the time 800,000 on.
+        let retention_ms = world.call(|_, cx| cx.now.wall.0) - 500_000;
+        world.store.configure(
+            id,
+            LogConfig {
+                retention_ms,
+                ..small_log()
+            },
+        );
+        world.sleep(300_001);
+        assert_eq!(world.values(id), values(0, 40));
+    };
+    keeps_all(Mutants::NONE);
+    assert!(fails_with(Mutant::TrustTimeIndex, keeps_all));
+}

@@ -1,0 +1,107 @@
+//! The context of one call of a coordinator's state machine: its inputs, and the records, responses and actions that it produces.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use trialog_base::config::Config;
+use trialog_base::io::Effects;
+use trialog_base::mark::MarkId;
+use trialog_base::mutant::Mutants;
+use trialog_base::rng::{Purpose, Rng};
+use trialog_base::time::Now;
+use trialog_metadata::Image;
+use trialog_wire::ids::{ProducerId, RequestId, Uuid};
+
+/// Identifies the part of a client's request that waits for a response. Most requests have one part; a request for several groups has one for
+/// each group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Waiter {
+    /// The request.
+    pub request: RequestId,
+    /// The index of the part within the request.
+    pub part: u32,
+}
+
+/// A record for the coordinator's partition; a tombstone has no value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Record {
+    /// The encoded key.
+    pub key: Bytes,
+    /// The encoded value; `None` deletes the key.
+    pub value: Option<Bytes>,
+}
+
+/// Borrowed for one call of a state machine. `R` is the machine's response type, and `A` its action type.
+///
+/// The machine changes its state at once. The runtime appends `records` as one batch, and releases a response when everything appended before
+/// it is committed. If the append is lost, the runtime fails the responses and reloads the state.
+#[derive(Debug)]
+pub struct CoordinatorContext<'a, R, A = Infallible> {
+    /// The monotonic and the wall clock.
+    pub now: Now,
+    /// The committed metadata.
+    pub image: &'a Image,
+    /// The broker's configuration, including dynamic changes.
+    pub config: &'a Config,
+    /// The mutant that is active in this node, if any.
+    pub mutants: &'a mut Mutants,
+    /// For marks and notes only.
+    pub out: &'a mut Effects,
+    /// The records to append, in order.
+    pub records: Vec<Record>,
+    /// The responses, in order.
+    pub replies: Vec<(Waiter, R)>,
+    /// Work for the node once everything up to here is committed. An action is dropped if the partition is unloaded before that, so
+    /// [`Machine::resume`](super::Machine::resume) must repeat those that are still due.
+    pub actions: Vec<A>,
+    /// The producer id and epoch, if `records` belong to a transaction.
+    pub producer: Option<(ProducerId, i16)>,
+    pub(super) rng: &'a Rng,
+    /// The number of ids that the coordinator has generated since the node started.
+    pub(super) ids_generated: &'a mut u64,
+}
+
+impl<'a, R, A> CoordinatorContext<'a, R, A> {
+    /// A context without records, responses or actions.
+    pub fn new(
+        now: Now,
+        image: &'a Image,
+        config: &'a Config,
+        mutants: &'a mut Mutants,
+        out: &'a mut Effects,
+        rng: &'a Rng,
+        ids_generated: &'a mut u64,
+    ) -> CoordinatorContext<'a, R, A> {
+        CoordinatorContext {
+            now,
+            image,
+            config,
+            mutants,
+            out,
+            records: Vec::new(),
+            replies: Vec::new(),
+            actions: Vec::new(),
+            producer: None,
+            rng,
+            ids_generated,
+        }
+    }
+
+    /// Responds to a part of a request, once everything up to here is committed.
+    pub fn reply(&mut self, waiter: Waiter, response: impl Into<R>) {
+        self.replies.push((waiter, response.into()));
+    }
+
+    /// A new, unique random id, such as a member id.
+    pub fn new_id(&mut self) -> Uuid {
+        *self.ids_generated += 1;
+        // The wall clock keeps the ids of two incarnations of a node distinct.
+        let nth = (self.now.wall.0.unsigned_abs() << 20) ^ *self.ids_generated;
+        Uuid::random_from(self.rng.bits(Purpose::MemberId, self.now.mono.0, nth))
+    }
+
+    /// Records that a rare branch was reached.
+    pub fn mark(&mut self, mark: impl Into<MarkId>) {
+        self.out.mark(mark);
+    }
+}

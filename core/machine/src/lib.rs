@@ -1,0 +1,84 @@
+//! The interface between a coordinator's state machine and the runtime in `trialog-coordinator`.
+//!
+//! It knows nothing of logs or partitions, so a state machine compiles without them.
+#![forbid(unsafe_code)]
+
+mod context;
+mod id_map;
+mod timers;
+
+use std::fmt::Debug;
+
+use trialog_base::time::Instant;
+use trialog_wire::ids::ProducerId;
+use trialog_wire::{ErrorCode, Str};
+
+pub use context::{CoordinatorContext, Record, Waiter};
+pub use id_map::IdMap;
+pub use id_map::Usage;
+pub use timers::Timers;
+
+/// The context of one call of the machine `M`.
+pub type ContextOf<'a, M> =
+    CoordinatorContext<'a, <M as Machine>::Response, <M as Machine>::Action>;
+
+/// A coordinator's state machine: holds the state of one partition, and handles the requests for it.
+pub trait Machine: Clone + Debug + Default + PartialEq {
+    /// The requests that the machine handles.
+    type Request: Clone + Debug;
+    /// Identifies the client and the request that a response belongs to.
+    type RequestContext: Clone + Debug;
+    /// The responses that the machine returns.
+    type Response: Clone + Debug + PartialEq;
+    /// Work that the node does for the machine after a commit. See [`CoordinatorContext::actions`].
+    type Action: Clone + Debug + PartialEq;
+
+    /// Handles a request. The response may come in this call or a later one.
+    fn handle(
+        &mut self,
+        ctx: &mut ContextOf<Self>,
+        context: Self::RequestContext,
+        request: Self::Request,
+    );
+    /// Whether [`Machine::read`] serves the request.
+    fn is_read(request: &Self::Request) -> bool;
+    /// Responds at once from `self`, the committed state. `latest` also has the uncommitted writes, and state that is never written.
+    fn read(
+        &self,
+        latest: &Self,
+        ctx: &mut ContextOf<Self>,
+        context: Self::RequestContext,
+        request: Self::Request,
+    );
+    /// For the trace: responses that describe the state that `request` concerns, or all state.
+    fn inspect(
+        &self,
+        ctx: &ContextOf<Self>,
+        request: Option<&Self::Request>,
+    ) -> Vec<Self::Response>;
+    /// Panics if an invariant of the state is violated.
+    fn check(&self);
+    /// Replaces a response whose records were not committed in time.
+    fn time_out(response: Self::Response) -> Self::Response;
+    /// The response that rejects `request` with `error`.
+    fn reject(request: &Self::Request, error: ErrorCode) -> Self::Response;
+    /// Replaces a response whose records were lost, or may have been.
+    fn fail(response: Self::Response, error: ErrorCode) -> Self::Response;
+    /// Applies a record of the partition to the state. A transactional record takes effect when its transaction commits.
+    ///
+    /// # Errors
+    /// A message that says why the record cannot be decoded.
+    fn replay(&mut self, record: &Record, producer: Option<ProducerId>) -> Result<(), String>;
+    /// Applies a transaction marker of the partition.
+    fn end_transaction(&mut self, producer: ProducerId, commit: bool);
+    /// Called when the load is complete, before the first request.
+    fn resume(&mut self, ctx: &mut ContextOf<Self>);
+    /// Called before the machine is unloaded. Fails every waiting request with `error`.
+    fn release(&mut self, ctx: &mut ContextOf<Self>, error: ErrorCode);
+    /// The deadline of the earliest timer.
+    fn next_timer(&self) -> Option<Instant>;
+    /// Handles one expired timer. Returns false if there is none.
+    fn on_timer(&mut self, ctx: &mut ContextOf<Self>) -> bool;
+    /// Called when committed metadata has created or changed the topics in `changed`, and deleted those in `removed`.
+    fn on_topics(&mut self, ctx: &mut ContextOf<Self>, changed: &[Str], removed: &[Str]);
+}

@@ -1,0 +1,62 @@
+//! The leader's only append path. Client batches, coordinator records and transaction markers all follow the same rules.
+
+use trialog_base::io::Cx;
+use trialog_base::work::ValidBatch;
+use trialog_log::{Append, AppendError, Appended, LogStore, Origin};
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::LogId;
+
+use super::{Acks, Partitions};
+use crate::instrumentation::Mutant;
+
+/// The reason why a batch was not appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AppendRejection<E> {
+    /// This node does not have the partition, does not lead it, or cannot use its log.
+    Unusable(ErrorCode),
+    /// The ISR is smaller than `min.insync.replicas`.
+    TooFewReplicas,
+    /// The batch failed validation.
+    Batch(E),
+    /// The log rejected the batch.
+    Log(AppendError),
+}
+
+/// Appends `batch`. Its validation error, if any, is returned only after the partition's checks have passed. To wait for the acknowledgement,
+/// call [`Partition::await_acks`](super::Partition::await_acks).
+///
+/// # Errors
+/// See [`AppendRejection`]. Nothing is appended then.
+pub fn append<E>(
+    cx: &mut Cx,
+    store: &mut LogStore,
+    partitions: &Partitions,
+    log: LogId,
+    acks: Acks,
+    origin: Origin,
+    batch: Result<ValidBatch, E>,
+) -> Result<Appended, AppendRejection<E>> {
+    let partition = partitions.of(log);
+    let partition = partition.ok_or(AppendRejection::Unusable(
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ))?;
+    partition.usable(None).map_err(AppendRejection::Unusable)?;
+    if acks == Acks::All
+        && !partition.has_enough_replicas()
+        && !cx.mutants.has(Mutant::AppendBelowMinIsr)
+    {
+        if let Ok(batch) = &batch {
+            store.note_rejected(log, &batch.header);
+        }
+        return Err(AppendRejection::TooFewReplicas);
+    }
+    let append = Append {
+        batch: batch.map_err(AppendRejection::Batch)?,
+        epoch: partition.assignment().leader_epoch,
+        origin,
+    };
+    let is_awaited = acks == Acks::All || partition.has_consumers();
+    store
+        .append_with(cx, log, append, is_awaited)
+        .map_err(AppendRejection::Log)
+}

@@ -1,0 +1,957 @@
+//! The replica fetchers. A follower fetches, appends and syncs before it fetches again, so its fetch offset is always synced. KIP-101, KIP-279,
+//! KIP-595.
+//!
+//! Owns `num.replica.fetchers` fetchers per leader, each with its fetch session, request in flight and backoff. A replica that has diverged
+//! from the leader's log is truncated first. Never chooses leaders or serves requests.
+
+mod append;
+mod catch_up;
+mod fetcher_id;
+mod throttling;
+mod truncation_guard;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_base::config::Config;
+use trialog_base::event::{Event, Flow, Level};
+use trialog_base::io::{Component, Cx, Effect, Token, Wake};
+use trialog_base::mutant::Mutants;
+use trialog_base::peer::{Peers, Reply, SetupTimeout};
+use trialog_base::pending::Pending;
+use trialog_base::time::Instant;
+use trialog_base::work::{Job, JobResult};
+use trialog_log::{LogStore, LogView};
+use trialog_metadata::Image;
+use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
+use trialog_wire::fetch_response::PartitionData;
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_wire::{
+    ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+};
+
+use super::{Partition, Partitions};
+use crate::instrumentation::{Mark, Mutant};
+use append::{Check, append, awaits_gap, begins_within};
+pub use catch_up::CatchUp;
+use fetcher_id::FetcherId;
+use throttling::{FollowerThrottle, SyncState};
+pub use truncation_guard::TruncationGuard;
+
+/// How long a fetcher waits for the syncs of its last response. Slower replicas join a later fetch.
+const LINGER: Duration = Duration::from_millis(10);
+/// The `max_wait_ms` of a fetch that omits replicas which are still syncing or truncating.
+const SHORT_WAIT_MS: i32 = 10;
+/// The ListOffsets timestamps for the log end offset and the log start offset.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// The backoff after an error that a metadata update is expected to resolve.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The request to a leader that a response belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InFlight {
+    /// A Fetch.
+    Fetch,
+    /// A ListOffsets for the start or end of the leader's log.
+    ListOffsets(LogId, LeaderEpoch, Bound),
+}
+
+/// One end of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Bound {
+    Start,
+    End,
+}
+
+/// The follower replicas of this broker, and their fetchers.
+#[derive(Clone, Debug)]
+pub struct Followers {
+    /// Decides whether committed records may be truncated.
+    pub guard: TruncationGuard,
+    /// The progress of the replicas that are being repaired.
+    pub catch_up: CatchUp,
+    /// The truncations that the response being handled calls for.
+    diverged: Vec<(LogId, Offset)>,
+    node: NodeId,
+    listener: String,
+    fetchers_per_leader: u32,
+    wait_ms: i32,
+    min_bytes: i32,
+    max_bytes: i32,
+    partition_bytes: i32,
+    socket_timeout: Duration,
+    backoff: Duration,
+    peers: Peers<InFlight, FetcherId>,
+    /// The [`registration`] of each leader when it was last fetched from.
+    registrations: BTreeMap<FetcherId, Option<(i64, bool)>>,
+    fetchers: BTreeMap<FetcherId, Fetcher>,
+    replicas: BTreeMap<LogId, Replica>,
+    /// Fetched batches whose checksums are being verified.
+    checks: Pending<Check>,
+    backoffs: BTreeSet<(Instant, LogId)>,
+    /// The leader's log start offset, for empty replicas where it falls inside a batch. Such a replica restarts at the batch's base offset, but
+    /// must fetch from the log start offset, because the leader serves nothing below it.
+    mid_batch_starts: BTreeMap<LogId, Offset>,
+    throttling: FollowerThrottle,
+}
+
+/// The state of one fetcher.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Fetcher {
+    /// A Fetch is in flight.
+    in_flight: bool,
+    /// The fetch session's id and next epoch; (0, 0) without a session.
+    session: (i32, i32),
+    /// The partitions in the fetch session.
+    partitions: BTreeMap<LogId, SessionPartition>,
+    /// Replicas whose entry in the session is outdated.
+    changed: BTreeSet<LogId>,
+    /// Replicas that are being written, synced or truncated.
+    busy: BTreeSet<LogId>,
+    /// The next fetch waits for the `busy` replicas until this time.
+    linger_until: Instant,
+    /// No fetch is sent before this time.
+    backoff_until: Instant,
+}
+
+impl Fetcher {
+    fn is_due(&self, now: Instant) -> bool {
+        let lingers = !self.busy.is_empty() && self.linger_until > now;
+        !self.in_flight && !lingers && self.backoff_until <= now
+    }
+}
+
+/// The fetch position that was last sent to the leader for a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SessionPartition {
+    topic_id: Uuid,
+    index: PartitionIndex,
+    fetch_offset: Offset,
+    epoch: LeaderEpoch,
+    max_bytes: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Replica {
+    topic_id: Uuid,
+    index: PartitionIndex,
+    fetcher: FetcherId,
+    epoch: LeaderEpoch,
+    /// The leader's log start offset. A fetch session reports it only once, possibly before the replica has reached it.
+    leader_start: Offset,
+    sync: SyncState,
+    /// The smallest grant of the throttle that may fit the next batch.
+    grant_min: u64,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// All fetched records are synced, so the replica can fetch again.
+    Ready,
+    /// Fetched records are being verified, written or synced.
+    Writing,
+    /// The replica is truncating records that the leader does not have.
+    Truncating,
+    /// A ListOffsets for the leader's log start or end is in flight.
+    ListingOffsets,
+    /// The replica does not fetch before this time.
+    Backoff(Instant),
+    /// The replica waits for a grant of the throttle.
+    Held,
+}
+
+/// A broker's epoch, and whether it is fenced.
+fn registration(image: &Image, broker: NodeId) -> Option<(i64, bool)> {
+    let broker = image.brokers.get(&broker.0)?;
+    Some((broker.broker_epoch, broker.fenced))
+}
+
+/// Logs whose high watermark has moved.
+pub type Moved = Vec<LogId>;
+
+impl Followers {
+    /// Starts without replicas.
+    #[must_use]
+    pub fn new(config: &Config) -> Followers {
+        let int = |name: &str| i32::try_from(config.int(name)).unwrap_or(i32::MAX);
+        let ms = |name: &str| Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0));
+        let node = NodeId(config.node_id());
+        Followers {
+            guard: TruncationGuard::default(),
+            catch_up: CatchUp::default(),
+            diverged: Vec::new(),
+            node,
+            listener: config.inter_broker_listener(),
+            fetchers_per_leader: int("num.replica.fetchers").unsigned_abs(),
+            wait_ms: int("replica.fetch.wait.max.ms").max(0),
+            // With 0 the leader would never delay a fetch.
+            min_bytes: int("replica.fetch.min.bytes").max(1),
+            max_bytes: int("replica.fetch.response.max.bytes").max(1),
+            partition_bytes: int("replica.fetch.max.bytes"),
+            socket_timeout: ms("replica.socket.timeout.ms"),
+            backoff: ms("replica.fetch.backoff.ms"),
+            peers: Peers::new(
+                Component::Follow,
+                format!("broker-{node}-fetcher"),
+                SetupTimeout::of(config),
+            )
+            .with_login(config.channel_mechanism(Component::Follow.channel())),
+            registrations: BTreeMap::new(),
+            fetchers: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            checks: Pending::new(Component::Follow),
+            backoffs: BTreeSet::new(),
+            mid_batch_starts: BTreeMap::new(),
+            throttling: FollowerThrottle::new(config),
+        }
+    }
+
+    /// The channel to the leaders.
+    pub fn peers(&mut self) -> &mut Peers<InFlight, FetcherId> {
+        &mut self.peers
+    }
+
+    /// Starts, reassigns or stops fetching for `log` after its leader, leader epoch or log state has changed.
+    pub fn review(&mut self, cx: &mut Cx, partitions: &Partitions, log: LogId) {
+        let assigned = partitions.of(log).and_then(|partition| {
+            Some(Replica {
+                topic_id: partition.topic_id,
+                index: partition.index,
+                fetcher: FetcherId::assign(
+                    partition.follows()?,
+                    partition.topic_id,
+                    partition.index,
+                    self.fetchers_per_leader,
+                ),
+                epoch: partition.assignment().leader_epoch,
+                leader_start: Offset(0),
+                sync: SyncState::default(),
+                grant_min: 0,
+                phase: if partition.is_truncating() {
+                    Phase::Truncating
+                } else {
+                    Phase::Ready
+                },
+            })
+        });
+        let current = self.replicas.get(&log).copied();
+        match (current, assigned) {
+            (Some(current), Some(assigned))
+                if current.fetcher == assigned.fetcher
+                    && (current.epoch == assigned.epoch
+                        || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) =>
+            {
+                // It may have joined the ISR.
+                if current.phase == Phase::Held {
+                    self.set_phase(cx, log, Phase::Ready);
+                }
+            }
+            (_, Some(mut assigned)) => {
+                // Data from the previous leader is still being written or truncated. Fetch from the new leader only after that.
+                let busy =
+                    |current: &Replica| matches!(current.phase, Phase::Writing | Phase::Truncating);
+                if let Some(current) = current.filter(busy) {
+                    assigned.phase = current.phase;
+                }
+                self.forget(log);
+                self.replicas.insert(log, assigned);
+                self.set_phase(cx, log, assigned.phase);
+            }
+            (_, None) => self.forget(log),
+        }
+    }
+
+    fn forget(&mut self, log: LogId) {
+        self.catch_up.forget(log);
+        let Some(replica) = self.replicas.remove(&log) else {
+            return;
+        };
+        self.throttling.forget(log);
+        if let Phase::Backoff(until) = replica.phase {
+            self.backoffs.remove(&(until, log));
+        }
+        if let Some(fetcher) = self.fetchers.get_mut(&replica.fetcher) {
+            fetcher.busy.remove(&log);
+            fetcher.changed.insert(log);
+        }
+    }
+
+    fn set_phase(&mut self, cx: &Cx, log: LogId, phase: Phase) {
+        let Some(replica) = self.replicas.get_mut(&log) else {
+            return;
+        };
+        if let Phase::Backoff(until) = replica.phase {
+            self.backoffs.remove(&(until, log));
+        }
+        match phase {
+            Phase::Held => self.throttling.held.push(log),
+            _ => self.throttling.held.remove(log),
+        }
+        replica.phase = phase;
+        let fetcher = self.fetchers.entry(replica.fetcher).or_default();
+        fetcher.changed.insert(log);
+        match phase {
+            Phase::Writing | Phase::Truncating => {
+                if fetcher.busy.is_empty() {
+                    fetcher.linger_until = cx.now.mono + LINGER;
+                }
+                fetcher.busy.insert(log);
+            }
+            Phase::Ready | Phase::ListingOffsets | Phase::Backoff(_) | Phase::Held => {
+                fetcher.busy.remove(&log);
+            }
+        }
+        if let Phase::Backoff(until) = phase {
+            self.backoffs.insert((until, log));
+        }
+    }
+
+    fn back_off(&mut self, cx: &Cx, log: LogId, backoff: Duration) {
+        self.set_phase(cx, log, Phase::Backoff(cx.now.mono + backoff));
+    }
+
+    /// A log has finished a sync. If it is synced to its end, the replica can fetch again.
+    pub fn on_synced(&mut self, cx: &Cx, store: &LogStore, log: LogId) {
+        let is_writing = |replica: &Replica| replica.phase == Phase::Writing;
+        if !self.replicas.get(&log).is_some_and(is_writing) || self.is_checking(log) {
+            return;
+        }
+        if store.view(log).is_some_and(|view| view.durable >= view.end) {
+            self.set_phase(cx, log, Phase::Ready);
+        }
+    }
+
+    /// A replica's durable log start offset has moved. The next fetch reports it, because the leader may be waiting for it.
+    pub fn on_start_moved(&mut self, log: LogId) {
+        let replica = self.replicas.get(&log);
+        if let Some(fetcher) = replica.and_then(|replica| self.fetchers.get_mut(&replica.fetcher)) {
+            fetcher.changed.insert(log);
+        }
+    }
+
+    /// A log has lost appends. The replica backs off, because the disk may be full.
+    pub fn on_lost(&mut self, cx: &Cx, log: LogId) {
+        if self.replicas.contains_key(&log) && !self.is_checking(log) {
+            self.back_off(cx, log, self.backoff);
+        }
+    }
+
+    fn is_checking(&self, log: LogId) -> bool {
+        self.checks.iter().any(|(_, check)| check.log == log)
+    }
+
+    /// A log's truncation has finished.
+    pub fn on_truncated(&mut self, cx: &Cx, log: LogId) {
+        if self.replicas.contains_key(&log) {
+            self.set_phase(cx, log, Phase::Ready);
+        }
+    }
+
+    /// Handles the leaders' responses, and sends the fetches that are due.
+    pub fn resume(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        config: &Config,
+        image: &Image,
+    ) -> Moved {
+        let mut moved = Moved::new();
+        self.drop_stale_connections(cx, image);
+        while let Some(reply) = self.peers.next_reply() {
+            self.on_reply(cx, store, partitions, &reply, &mut moved);
+            self.truncate_diverged(cx, store, partitions, (config, image));
+        }
+        while let Some(&(until, log)) = self.backoffs.first()
+            && until <= cx.now.mono
+        {
+            self.set_phase(cx, log, Phase::Ready);
+        }
+        self.grant_held(cx);
+        let mut next = self.fetchers.keys().next().copied();
+        while let Some(id) = next {
+            next = self.fetchers.keys().copied().find(|other| *other > id);
+            // This runs after every step, so it must not visit the partitions of a waiting fetcher.
+            if !self.fetchers[&id].is_due(cx.now.mono) {
+                continue;
+            }
+            self.await_syncs(cx, store, id);
+            let changed = self.fetchers.get(&id);
+            for log in changed.into_iter().flat_map(|fetcher| &fetcher.changed) {
+                let ready = self
+                    .replicas
+                    .get(log)
+                    .filter(|replica| replica.phase == Phase::Ready);
+                if let Some((replica, partition)) = ready.zip(partitions.of(*log)) {
+                    follow_start(cx, store, partition, replica.leader_start);
+                }
+            }
+            self.hold_throttled(cx, store, partitions, id);
+            self.grant_held(cx);
+            self.fetch(cx, store, image, id);
+        }
+        moved
+    }
+
+    /// A fetch from a broker that lost power hangs until `replica.socket.timeout.ms`, and would block replication if that broker leads
+    /// again sooner. So the connection is dropped when the broker is fenced or registers again.
+    fn drop_stale_connections(&mut self, cx: &mut Cx, image: &Image) {
+        self.registrations.retain(|id, known| {
+            let is_current = *known == registration(image, id.leader);
+            if !is_current && !cx.mutants.has(Mutant::AwaitFetchOfDeadLeader) {
+                self.peers.forget(cx, |node| node == *id);
+            }
+            is_current
+        });
+    }
+
+    fn truncate_diverged(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        settings: (&Config, &Image),
+    ) {
+        for (log, to) in std::mem::take(&mut self.diverged) {
+            let Some(partition) = partitions.of_mut(log) else {
+                continue;
+            };
+            if self.guard.permits(cx, store, settings, partition, to) {
+                cx.out.mark(Mark::ReplicaTruncated);
+                partition.on_truncation();
+                store.truncate(cx, log, to);
+            } else {
+                self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
+            }
+        }
+    }
+
+    /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
+    fn await_syncs(&mut self, cx: &mut Cx, store: &mut LogStore, id: FetcherId) {
+        let changed = self.fetchers.get(&id).map(|fetcher| &fetcher.changed);
+        let is_ready = |log: &LogId| {
+            let replica = self.replicas.get(log);
+            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
+        };
+        let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.durable < v.end);
+        let behind = changed.into_iter().flatten();
+        let behind = behind.filter(|log| is_ready(log) && is_behind(log));
+        for log in behind.copied().collect::<Vec<LogId>>() {
+            if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
+                continue;
+            }
+            store.await_sync(cx, log);
+            self.set_phase(cx, log, Phase::Writing);
+        }
+    }
+
+    /// Sends the next Fetch of fetcher `id`, if it is due.
+    fn fetch(&mut self, cx: &mut Cx, store: &LogStore, image: &Image, id: FetcherId) {
+        let Some(fetcher) = self.fetchers.get_mut(&id) else {
+            return;
+        };
+        if !fetcher.is_due(cx.now.mono) {
+            return;
+        }
+        let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
+        for log in std::mem::take(&mut fetcher.changed) {
+            let replica = self
+                .replicas
+                .get(&log)
+                .filter(|replica| replica.fetcher == id);
+            let ready = replica.filter(|replica| replica.phase == Phase::Ready);
+            match (ready, store.view(log)) {
+                (Some(replica), Some(view)) => {
+                    let grant = self.throttling.send_grant(log, id);
+                    let entry = SessionPartition {
+                        topic_id: replica.topic_id,
+                        index: replica.index,
+                        fetch_offset: next_offset(&self.mid_batch_starts, log, &view),
+                        epoch: replica.epoch,
+                        max_bytes: grant.unwrap_or(self.partition_bytes),
+                    };
+                    fetcher.partitions.insert(log, entry);
+                    self.catch_up.on_fetch(log, view.end);
+                    // Send the epoch of the last record: an epoch without records says nothing about the replica's content.
+                    let sends_epoch = !cx.mutants.has(Mutant::ForgetLastEpoch);
+                    let last_epoch = match view.end > view.start && sends_epoch {
+                        true => store.epoch_at(log, Offset(view.end.0 - 1)),
+                        false => LeaderEpoch::NONE,
+                    };
+                    requested.push((entry, last_epoch, view.durable_start));
+                }
+                _ => forgotten.extend(fetcher.partitions.remove(&log)),
+            }
+        }
+        // A replica that moved away and back has a new log. The leader would drop a partition that one request both fetches and forgets.
+        forgotten.retain(|old| {
+            let new = store.find(old.topic_id, old.index);
+            !new.is_some_and(|log| fetcher.partitions.contains_key(&log))
+        });
+        if fetcher.partitions.is_empty() {
+            // The next request closes this session and opens another. Abandoned sessions would fill the leader's cache.
+            fetcher.session.1 = 0;
+            if fetcher.busy.is_empty()
+                && !self.replicas.values().any(|replica| replica.fetcher == id)
+            {
+                self.fetchers.remove(&id);
+            }
+            return;
+        }
+        let broker = image.brokers.get(&id.leader.0);
+        let endpoints = broker.into_iter().flat_map(|broker| &broker.end_points);
+        let endpoint = endpoints
+            .into_iter()
+            .find(|endpoint| endpoint.name.as_str() == self.listener);
+        let Some(endpoint) = endpoint else {
+            // A metadata update will bring the leader's endpoint, or another leader.
+            fetcher.changed.extend(fetcher.partitions.keys().copied());
+            fetcher.session = (0, 0);
+            fetcher.backoff_until = cx.now.mono + RETRY_BACKOFF;
+            return;
+        };
+        self.peers
+            .set_address(cx, id, &endpoint.host, endpoint.port);
+        self.registrations
+            .insert(id, registration(image, id.leader));
+        let me = image.brokers.get(&self.node.0);
+        let request = FetchRequest {
+            replica_state: ReplicaState {
+                replica_id: self.node.0,
+                replica_epoch: me.map_or(-1, |broker| broker.broker_epoch),
+                ..Default::default()
+            },
+            max_wait_ms: match fetcher.busy.is_empty() {
+                true => self.throttling.limit_wait(cx.now.mono, self.wait_ms),
+                false => SHORT_WAIT_MS.min(self.wait_ms),
+            },
+            min_bytes: self.min_bytes,
+            max_bytes: self.max_bytes,
+            session_id: fetcher.session.0,
+            session_epoch: fetcher.session.1,
+            topics: topics(&requested, cx.mutants),
+            forgotten_topics_data: forgotten
+                .iter()
+                .map(|entry| ForgottenTopic {
+                    topic_id: entry.topic_id,
+                    partitions: vec![entry.index.0],
+                    ..Default::default()
+                })
+                .collect(),
+            ..Default::default()
+        };
+        fetcher.in_flight = true;
+        let wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
+        self.peers
+            .send(cx, id, request, self.socket_timeout + wait, InFlight::Fetch);
+    }
+
+    fn on_reply(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        reply: &Reply<InFlight, FetcherId>,
+        moved: &mut Moved,
+    ) {
+        let response = reply.outcome.as_ref().ok();
+        match reply.waiter {
+            InFlight::Fetch => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                let topics = response.iter().flat_map(|response| &response.responses);
+                let has_records = topics.flat_map(|topic| &topic.partitions).any(|data| {
+                    data.records
+                        .as_ref()
+                        .is_some_and(|records| !records.is_empty())
+                });
+                let is_lost = response.is_none();
+                self.on_fetch_response(cx, store, partitions, reply.from, response, moved);
+                self.settle_grants(reply.from, has_records, is_lost);
+            }
+            InFlight::ListOffsets(log, epoch, bound) => {
+                let response = response.and_then(|response| response.read::<ListOffsetsRequest>());
+                let is_current = |replica: &Replica| {
+                    replica.epoch == epoch && replica.phase == Phase::ListingOffsets
+                };
+                if self.replicas.get(&log).is_some_and(is_current) {
+                    self.on_list_offsets_response(cx, store, partitions, log, bound, response);
+                }
+            }
+        }
+    }
+
+    fn on_fetch_response(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        id: FetcherId,
+        response: Option<FetchResponse>,
+        moved: &mut Moved,
+    ) {
+        let Some(fetcher) = self.fetchers.get_mut(&id) else {
+            return;
+        };
+        fetcher.in_flight = false;
+        let response = response.filter(|response| response.error_code == ErrorCode::NONE);
+        let Some(response) = response else {
+            // The leader has lost the session or is unreachable. Send a full fetch after a backoff.
+            fetcher.session = (0, 0);
+            for log in std::mem::take(&mut fetcher.partitions).into_keys() {
+                fetcher.changed.insert(log);
+            }
+            let ready = self.replicas.iter();
+            let ready =
+                ready.filter(|(_, replica)| replica.fetcher == id && replica.phase == Phase::Ready);
+            let ready: Vec<LogId> = ready.map(|(log, _)| *log).collect();
+            for log in ready {
+                self.back_off(cx, log, RETRY_BACKOFF);
+            }
+            return;
+        };
+        let next = if fetcher.session.1 == i32::MAX {
+            1
+        } else {
+            fetcher.session.1 + 1
+        };
+        fetcher.session = match response.session_id {
+            0 => (0, 0),
+            id => (id, next),
+        };
+        if response.session_id == 0 {
+            fetcher.changed.extend(fetcher.partitions.keys().copied());
+        }
+        for topic in response.responses {
+            for data in topic.partitions {
+                let log = store.find(topic.topic_id, PartitionIndex(data.partition_index));
+                if let Some(log) = log {
+                    if let Some((partition, records)) =
+                        partitions.of(log).zip(data.records.as_ref())
+                    {
+                        self.charge_fetched(cx, store, partition, records.len() as u64);
+                    }
+                    self.on_partition_data(cx, store, partitions, (id, log), data, moved);
+                }
+            }
+        }
+    }
+
+    /// Handles one partition of a Fetch response.
+    fn on_partition_data(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        (id, log): (FetcherId, LogId),
+        data: PartitionData,
+        moved: &mut Moved,
+    ) {
+        let fetcher = self.fetchers.get(&id);
+        let sent = fetcher
+            .and_then(|fetcher| fetcher.partitions.get(&log))
+            .copied();
+        let (Some(replica), Some(sent), Some(view), Some(partition)) = (
+            self.replicas.get(&log).copied(),
+            sent,
+            store.view(log),
+            partitions.of_mut(log),
+        ) else {
+            return;
+        };
+        if (replica.fetcher, replica.epoch) != (id, sent.epoch) {
+            return;
+        }
+        if data.error_code == ErrorCode::NONE && data.diverging_epoch.epoch < 0 {
+            self.note_high_watermark(cx, log, view.end, Offset(data.high_watermark));
+        }
+        let is_current = replica.phase == Phase::Ready
+            && sent.fetch_offset == next_offset(&self.mid_batch_starts, log, &view);
+        if !is_current {
+            return;
+        }
+        match data.error_code {
+            ErrorCode::NONE if self.catch_up.needs_target(store, log) => {
+                return self.request_offset(cx, partition, replica, Bound::End);
+            }
+            ErrorCode::NONE => {}
+            ErrorCode::OFFSET_OUT_OF_RANGE => {
+                return self.request_offset(cx, partition, replica, Bound::End);
+            }
+            _ => return self.back_off(cx, log, RETRY_BACKOFF),
+        }
+        if data.diverging_epoch.epoch >= 0 {
+            if cx.mutants.has(Mutant::BelieveBeforeCut) {
+                partition.on_leader_high_watermark(Offset(data.high_watermark));
+            }
+            let diverging = &data.diverging_epoch;
+            let (local_epoch, local_end) =
+                store.epoch_end_offset(log, LeaderEpoch(diverging.epoch));
+            let leader_end = Offset(diverging.end_offset.max(0));
+            let common_end = match local_epoch {
+                LeaderEpoch::NONE => leader_end,
+                _ => cx
+                    .mutants
+                    .instead(Mutant::CutWithoutEpoch, leader_end.min(local_end), || {
+                        leader_end
+                    }),
+            };
+            if common_end >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
+                return self.back_off(cx, log, RETRY_BACKOFF);
+            }
+            self.diverged.push((log, common_end));
+            return self.set_phase(cx, log, Phase::Truncating);
+        }
+        // The leader has no epochs below its log start, so it cannot detect whether a log that ends there has diverged. Advancing only the log
+        // start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
+        if view.end == Offset(data.log_start_offset)
+            && view.start < view.end
+            && partition.high_watermark() < view.end
+            && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch
+            && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
+        {
+            cx.out.mark(Mark::ReplicaTruncated);
+            partition.on_truncation();
+            store.truncate_fully(cx, log, Offset(data.log_start_offset));
+            return self.set_phase(cx, log, Phase::Truncating);
+        }
+        if partition.on_leader_high_watermark(Offset(data.high_watermark)) {
+            moved.push(log);
+        }
+        if let Some(replica) = self.replicas.get_mut(&log) {
+            replica.leader_start = Offset(data.log_start_offset);
+            follow_start(cx, store, partition, replica.leader_start);
+        }
+        let block = data.records.unwrap_or_default();
+        if block.is_empty() {
+            return;
+        }
+        let (epoch, block) = (replica.epoch, block.to_bytes());
+        let token = self.checks.wait(Check {
+            log,
+            epoch,
+            block: block.clone(),
+            high_watermark: Offset(data.high_watermark),
+        });
+        let job = Job::Scan { block };
+        cx.out.push(Effect::Work { token, job });
+        self.set_phase(cx, log, Phase::Writing);
+    }
+
+    /// Appends fetched batches once their checksums are verified.
+    pub fn on_worked(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        token: Token,
+        result: JobResult,
+    ) {
+        let Some(check) = self.checks.complete(token, cx.mutants) else {
+            return;
+        };
+        let log = check.log;
+        let Some(replica) = self.replicas.get(&log).copied() else {
+            return;
+        };
+        let JobResult::Scanned(scanned) = result else {
+            return;
+        };
+        if let Some(base) = begins_within(store, log, &scanned)
+            && replica.epoch == check.epoch
+            && let Some(partition) = partitions.of_mut(log)
+        {
+            let start = store.view(log).map_or(base, |view| view.end);
+            self.mid_batch_starts.insert(log, start);
+            partition.on_truncation();
+            store.truncate_fully(cx, log, base);
+            return self.set_phase(cx, log, Phase::Truncating);
+        }
+        self.mid_batch_starts.remove(&log);
+        let mut rejection = None;
+        // Discard batches that were fetched in an earlier leader epoch.
+        let batches = scanned
+            .batches
+            .iter()
+            .filter(|_| replica.epoch == check.epoch);
+        for batch in batches {
+            if awaits_gap(cx, store, &check, batch) {
+                return self.back_off(cx, log, RETRY_BACKOFF);
+            }
+            if let Err(why) = append(cx, store, &check, batch) {
+                rejection = Some(why);
+                break;
+            }
+        }
+        let topic = partitions
+            .of(log)
+            .map(|partition| partition.topic.clone())
+            .unwrap_or_default();
+        if let Some(why) = rejection {
+            // The store reports a full disk once, not for each partition and retry.
+            if store.view(log).is_some_and(|view| store.is_full(view.dir)) {
+                return self.back_off(cx, log, self.backoff);
+            }
+            cx.out.event(Event::Note {
+                level: Level::Warn,
+                message: format!(
+                    "rejected the fetch response from broker {}, the leader of {topic}-{}: {why}",
+                    replica.fetcher.leader, replica.index
+                ),
+            });
+            return self.back_off(cx, log, self.backoff);
+        }
+        cx.out.event(Event::Traffic {
+            topic,
+            flow: Flow::ReplicatedIn,
+            bytes: check.block.len() as u64,
+            records: 0,
+        });
+        if cx.mutants.has(Mutant::CopyBeforeSync) {
+            return self.set_phase(cx, log, Phase::Ready);
+        }
+        self.on_synced(cx, store, log);
+    }
+
+    /// Requests the start or end of the leader's log, after OFFSET_OUT_OF_RANGE or for a repair.
+    fn request_offset(
+        &mut self,
+        cx: &mut Cx,
+        partition: &Partition,
+        replica: Replica,
+        bound: Bound,
+    ) {
+        let (log, epoch) = (partition.log, replica.epoch);
+        self.set_phase(cx, log, Phase::ListingOffsets);
+        let query = ListOffsetsPartition {
+            partition_index: replica.index.0,
+            current_leader_epoch: epoch.0,
+            timestamp: match bound {
+                Bound::Start => EARLIEST,
+                Bound::End => LATEST,
+            },
+            ..Default::default()
+        };
+        let request = ListOffsetsRequest {
+            replica_id: self.node.0,
+            topics: vec![ListOffsetsTopic {
+                name: partition.topic.clone(),
+                partitions: vec![query],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let waiter = InFlight::ListOffsets(log, epoch, bound);
+        self.peers
+            .send(cx, replica.fetcher, request, self.socket_timeout, waiter);
+    }
+
+    /// Handles the leader's log end or start. A replica that is ahead of the end truncates to it; one that is behind the start restarts there.
+    fn on_list_offsets_response(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        log: LogId,
+        bound: Bound,
+        response: Option<ListOffsetsResponse>,
+    ) {
+        let topic = response.and_then(|response| response.topics.into_iter().next());
+        let data = topic.and_then(|topic| topic.partitions.into_iter().next());
+        let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
+        let (Some(offset), Some(view), Some(partition), Some(replica)) = (
+            data.map(|data| Offset(data.offset)),
+            store.view(log),
+            partitions.of_mut(log),
+            self.replicas.get(&log).copied(),
+        ) else {
+            return self.back_off(cx, log, self.backoff);
+        };
+        if bound == Bound::End {
+            self.catch_up.on_leader_end(store, log, offset);
+        }
+        match bound {
+            Bound::End if offset >= view.end => {
+                return self.request_offset(cx, partition, replica, Bound::Start);
+            }
+            Bound::Start if offset <= view.end => return self.back_off(cx, log, RETRY_BACKOFF),
+            Bound::End => self.diverged.push((log, offset)),
+            Bound::Start => {
+                cx.out.mark(Mark::ReplicaTruncated);
+                partition.on_truncation();
+                store.truncate_fully(cx, log, offset);
+            }
+        }
+        self.set_phase(cx, log, Phase::Truncating);
+    }
+
+    /// When [`Followers::resume`] is due.
+    #[must_use]
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        let backoff_end = self.backoffs.first().map(|(until, _)| *until);
+        let idle = self.fetchers.values().filter(|fetcher| {
+            let has_any = !fetcher.partitions.is_empty() || !fetcher.changed.is_empty();
+            has_any && !fetcher.in_flight
+        });
+        let lingers = idle.map(|fetcher| match fetcher.busy.is_empty() {
+            true => fetcher.backoff_until,
+            false => fetcher.backoff_until.max(fetcher.linger_until),
+        });
+        let lingers = lingers.min();
+        let granted = self.throttling.next_wakeup();
+        let next = backoff_end.into_iter().chain(lingers).chain(granted).min();
+        let next = next.map(|at| (at, Wake::Replicas));
+        next.into_iter().chain(self.peers.next_wakeup()).min()
+    }
+}
+
+/// Deletes the records below the leader's log start offset, once the replica's high watermark has reached it.
+fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start: Offset) {
+    let (log, committed) = (partition.log, partition.high_watermark());
+    if start <= committed && store.view(log).is_some_and(|view| view.start < start) {
+        store.note_high_watermark(log, committed);
+        // If the store rejects this, the next fetch tries again.
+        let _ = store.delete_records(cx, log, start);
+    }
+}
+
+/// The offset from which a replica fetches.
+fn next_offset(
+    mid_batch_starts: &BTreeMap<LogId, Offset>,
+    log: LogId,
+    view: &LogView<'_>,
+) -> Offset {
+    let start = mid_batch_starts
+        .get(&log)
+        .filter(|_| view.start == view.end);
+    start.map_or(view.end, |start| view.end.max(*start))
+}
+
+/// Groups the partitions of a fetch by topic.
+fn topics(
+    requested: &[(SessionPartition, LeaderEpoch, Offset)],
+    mutants: &mut Mutants,
+) -> Vec<FetchTopic> {
+    let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
+    for (entry, last_epoch, start) in requested {
+        let partition = FetchPartition {
+            partition: entry.index.0,
+            current_leader_epoch: mutants.instead(Mutant::FetchWithoutEpoch, entry.epoch.0, || -1),
+            fetch_offset: entry.fetch_offset.0,
+            last_fetched_epoch: last_epoch.0,
+            log_start_offset: start.0,
+            partition_max_bytes: entry.max_bytes,
+            ..Default::default()
+        };
+        topics.entry(entry.topic_id).or_default().push(partition);
+    }
+    let topics = topics.into_iter().map(|(topic_id, partitions)| FetchTopic {
+        topic_id,
+        partitions,
+        ..Default::default()
+    });
+    topics.collect()
+}

@@ -1,0 +1,90 @@
+//! Appends fetched batches with the leader's offsets and epochs.
+
+use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_base::work::{Scanned, ScannedBatch, ValidBatch};
+use trialog_log::{Append, LogStore, Origin};
+use trialog_wire::batch::PREFIX_LEN;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+
+use crate::instrumentation::{Mark, Mutant};
+
+/// Fetched batches whose checksums are being verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Check {
+    pub(super) log: LogId,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) block: Bytes,
+    /// The leader's high watermark. Compaction has left no gap above it.
+    pub(super) high_watermark: Offset,
+}
+
+/// The base offset of the first batch, if the replica is empty and starts inside it, as after DeleteRecords.
+pub(super) fn begins_within(store: &LogStore, log: LogId, scanned: &Scanned) -> Option<Offset> {
+    let (view, first) = (store.view(log)?, scanned.batches.first()?.header);
+    let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
+    (view.start == view.end && is_within).then_some(first.base_offset)
+}
+
+/// Whether the batch follows a gap that the log must first record. The replica fetches it again after that.
+pub(super) fn awaits_gap(
+    cx: &mut Cx,
+    store: &mut LogStore,
+    check: &Check,
+    batch: &ScannedBatch,
+) -> bool {
+    let base = batch.header.base_offset;
+    if !batch.crc_holds || store.view(check.log).is_none_or(|view| base <= view.end) {
+        return false;
+    }
+    cx.out.mark(Mark::GapReplicated);
+    !cx.mutants.has(Mutant::ReplicateGapUnrecorded)
+        && !store.permit_gap(cx, check.log, base, check.high_watermark)
+}
+
+/// Appends a batch from the leader unchanged. Skips a batch that the log already has.
+pub(super) fn append(
+    cx: &mut Cx,
+    store: &mut LogStore,
+    check: &Check,
+    batch: &ScannedBatch,
+) -> Result<(), String> {
+    let header = batch.header;
+    let end = store.view(check.log).map_or(Offset(0), |view| view.end);
+    if header.last_offset() < end {
+        return Ok(());
+    }
+    if !batch.crc_holds {
+        return Err(format!(
+            "the batch at offset {} is damaged",
+            header.base_offset
+        ));
+    }
+    let is_later = header.leader_epoch > check.epoch && !cx.mutants.has(Mutant::TakeLaterEpoch);
+    if header.base_offset < end || is_later {
+        return Err(format!(
+            "received a batch at offset {} in epoch {}, expected offset {end} in epoch {}",
+            header.base_offset, header.leader_epoch, check.epoch
+        ));
+    }
+    // The log needs a segment for every 2^31 offsets of a gap.
+    if header.last_offset().0 - end.0 > 1 << 39 {
+        return Err(format!(
+            "the batch at offset {} is more than 2^39 offsets beyond the log end {end}",
+            header.base_offset
+        ));
+    }
+    let at = batch.at as usize;
+    let append = Append {
+        batch: ValidBatch {
+            header,
+            body: check.block.slice(at + PREFIX_LEN..at + header.size()),
+            log_append_time: -1,
+            marker: batch.marker,
+        },
+        epoch: header.leader_epoch,
+        origin: Origin::Leader,
+    };
+    let appended = store.append(cx, check.log, append);
+    appended.map(|_| ()).map_err(|error| error.to_string())
+}

@@ -1,0 +1,218 @@
+//! Batches the ISR changes that this broker's leaders propose into AlterPartition requests, and retries them (KIP-497).
+//!
+//! One request is in flight at a time. An accepted change takes effect through the metadata, not through the response.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
+
+use super::eligibility::Eligibility;
+use super::local_logs::{LocalLogs, replica_lag_max};
+use super::{Partition, Partitions};
+use crate::instrumentation::{Mark, Mutant};
+
+/// The most partitions that are checked or proposed at a time.
+const CHUNK: usize = 1_000;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// How often the under-replicated partitions are checked.
+const EXPAND_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The schedule of ISR checks, and the request that the controller has not decided yet.
+#[derive(Clone, Debug, Default)]
+pub struct IsrChanges {
+    expand_check_at: Instant,
+    shrink_check_at: Instant,
+    /// Where the current pass over all partitions resumes.
+    shrink_cursor: Option<LogId>,
+    in_flight: Option<AlterPartitionRequest>,
+    /// A failed request and when to retry it. It may have taken effect, so nothing else is proposed before it is decided.
+    retry: Option<(Instant, AlterPartitionRequest)>,
+}
+
+impl IsrChanges {
+    /// Whether an AlterPartition request awaits its response.
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Marks the partitions whose ISR is due for a check.
+    pub fn schedule_checks(&mut self, now: Instant, logs: &mut LocalLogs) {
+        if self.expand_check_at <= now {
+            self.expand_check_at = now + EXPAND_CHECK_INTERVAL;
+            logs.partitions.schedule_expand_checks();
+        }
+        if self.shrink_check_at <= now {
+            let from = self.shrink_cursor.unwrap_or(LogId(0));
+            self.shrink_cursor = logs.partitions.schedule_shrink_checks(from, CHUNK);
+            if self.shrink_cursor.is_none() {
+                self.shrink_check_at = now + replica_lag_max(logs.config) / 2;
+            }
+        }
+    }
+
+    /// The request to send now, if any. [`IsrChanges::on_response`] must follow.
+    pub fn next_request(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+    ) -> Option<AlterPartitionRequest> {
+        if self.is_in_flight() {
+            return None;
+        }
+        let mut request = match self.retry {
+            Some(_) => self.retry.take_if(|(at, _)| *at <= cx.now.mono)?.1,
+            None => propose(cx, logs)?,
+        };
+        request.broker_id = logs.config.node_id();
+        request.broker_epoch = logs.image.broker_epoch(NodeId(request.broker_id));
+        Some(self.in_flight.insert(request).clone())
+    }
+
+    /// Takes the controller's response; `None` if the request failed. Returns the logs whose high watermark moved.
+    pub fn on_response(
+        &mut self,
+        cx: &mut Cx,
+        partitions: &mut Partitions,
+        response: Option<AlterPartitionResponse>,
+    ) -> Vec<LogId> {
+        let mut request = self.in_flight.take().expect("a response has a request");
+        let response = response.filter(|response| response.error_code == ErrorCode::NONE);
+        let results = response
+            .iter()
+            .flat_map(|response| &response.topics)
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|result| {
+                    (
+                        topic.topic_id,
+                        PartitionIndex(result.partition_index),
+                        result.error_code,
+                    )
+                })
+            });
+        // A controller whose metadata is older than this leader's returns NOT_CONTROLLER for the partition.
+        let undecided = results
+            .clone()
+            .filter(|(.., code)| *code == ErrorCode::NOT_CONTROLLER);
+        let undecided: BTreeSet<_> = undecided.map(|(id, index, _)| (id, index)).collect();
+        for topic in &mut request.topics {
+            let id = topic.topic_id;
+            topic.partitions.retain(|proposal| {
+                let index = PartitionIndex(proposal.partition_index);
+                let partition = partitions.find(id, index);
+                (response.is_none() || undecided.contains(&(id, index)))
+                    && partition.is_some_and(|partition| {
+                        partition.leads()
+                            && partition.assignment().partition_epoch == proposal.partition_epoch
+                    })
+            });
+        }
+        request.topics.retain(|topic| !topic.partitions.is_empty());
+        if !request.topics.is_empty() && !cx.mutants.has(Mutant::DropFailedAlterPartition) {
+            self.retry = Some((cx.now.mono + RETRY_BACKOFF, request));
+        }
+        let mut moved = Vec::new();
+        for (id, index, code) in results {
+            let Some(partition) = partitions.find_mut(id, index) else {
+                continue;
+            };
+            // Any other error may mean that an earlier attempt succeeded, so the proposal stays until the metadata changes.
+            let is_other = code != ErrorCode::NONE && code != ErrorCode::INVALID_UPDATE_VERSION;
+            if code == ErrorCode::INELIGIBLE_REPLICA
+                || is_other && cx.mutants.has(Mutant::SettleAtAnyRefusal)
+            {
+                let message = format!(
+                    "the controller rejected the ISR change for {}-{index}: {code:?}",
+                    partition.topic
+                );
+                cx.out.event(Event::Note {
+                    level: Level::Info,
+                    message,
+                });
+                let (log, previous) = (partition.log, partition.high_watermark());
+                partition.on_proposal_rejected();
+                if partition.high_watermark() > previous {
+                    moved.push(log);
+                }
+            }
+        }
+        moved
+    }
+
+    /// The next check, or the next retry if there is a controller to send it to.
+    pub fn next_deadline(&self, partitions: &Partitions, has_controller: bool) -> Option<Instant> {
+        let expand = partitions
+            .has_under_replicated()
+            .then_some(self.expand_check_at);
+        let shrink = partitions.has_followers().then_some(self.shrink_check_at);
+        let retry = self
+            .retry
+            .as_ref()
+            .filter(|_| has_controller)
+            .map(|(at, _)| *at);
+        [expand, shrink, retry].into_iter().flatten().min()
+    }
+}
+
+/// Collects the proposals of a chunk of the marked partitions.
+fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
+    if !logs.partitions.has_isr_checks() {
+        return None;
+    }
+    let (now, lag) = (cx.now.mono, replica_lag_max(logs.config));
+    let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
+    for _ in 0..CHUNK {
+        let Some(log) = logs.partitions.next_isr_check() else {
+            break;
+        };
+        let Some(partition) = logs.partitions.of_mut(log) else {
+            continue;
+        };
+        let brokers = Eligibility::of(logs.image, partition);
+        let may_join = |id, epoch| brokers.may_join(id, epoch);
+        let start = logs.store.view(log).map_or(Offset(0), |view| view.start);
+        let Some(isr) = partition.propose(now, lag, start, cx.mutants, may_join) else {
+            continue;
+        };
+        cx.out
+            .mark(match isr.len() < partition.assignment().isr.len() {
+                true => Mark::InSyncShrunk,
+                false => Mark::InSyncGrown,
+            });
+        let data = proposal(partition, &isr);
+        topics.entry(partition.topic_id).or_default().push(data);
+    }
+    if topics.is_empty() {
+        return None;
+    }
+    let topics = topics.into_iter().map(|(topic_id, partitions)| TopicData {
+        topic_id,
+        partitions,
+        ..Default::default()
+    });
+    Some(AlterPartitionRequest {
+        topics: topics.collect(),
+        ..Default::default()
+    })
+}
+
+fn proposal(partition: &Partition, isr: &[(NodeId, i64)]) -> PartitionData {
+    let assignment = partition.assignment();
+    let members = isr.iter().map(|(id, epoch)| BrokerState {
+        broker_id: id.0,
+        broker_epoch: *epoch,
+        ..Default::default()
+    });
+    PartitionData {
+        partition_index: partition.index.0,
+        leader_epoch: assignment.leader_epoch.0,
+        new_isr_with_epochs: members.collect(),
+        partition_epoch: assignment.partition_epoch,
+        ..Default::default()
+    }
+}

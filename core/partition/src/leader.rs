@@ -1,0 +1,882 @@
+//! One partition on this node: its leadership, high watermark and waiting requests.
+//!
+//! Owns the rule that advances the high watermark, and the order in which waiting requests are released. A leader's high watermark is the
+//! lowest synced offset of the maximal ISR (KIP-497). A follower's is the leader's, limited to its own synced offset. Never touches a log: the
+//! caller reports the written and synced offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
+use trialog_metadata::Image;
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, RequestId, Uuid};
+use trialog_wire::{ErrorCode, Str};
+
+use super::eligibility::Eligibility;
+use super::in_sync::{FollowerState, InSync, IsrCheck};
+use crate::instrumentation::Mutant;
+
+/// When a produce request gets its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// 0: never.
+    None,
+    /// 1: when the leader's append survives a process crash.
+    Leader,
+    /// -1: when the high watermark has passed it.
+    All,
+}
+
+impl Acks {
+    /// Parses the `acks` field; `None` unless it is -1, 0 or 1.
+    #[must_use]
+    pub fn from_wire(acks: i16) -> Option<Acks> {
+        match acks {
+            -1 => Some(Acks::All),
+            0 => Some(Acks::None),
+            1 => Some(Acks::Leader),
+            _ => None,
+        }
+    }
+}
+
+/// A waiter for the acknowledgement of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Waiter {
+    /// A client's request.
+    Request(RequestId),
+    /// The coordinator whose state the partition holds.
+    Coordinator,
+    /// The transaction coordinator of this broker, for its markers.
+    Markers,
+}
+
+/// Requests and fetch sessions to wake.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wakeups {
+    /// The waiters for appends, syncs or the log start offset.
+    pub waiting: Vec<Waiter>,
+    /// Fetches that wait for data.
+    pub fetches: Vec<RequestId>,
+    /// Fetch sessions.
+    pub sessions: Vec<i32>,
+    /// The partition's topic name, topic id and index; `None` if only its high watermark has moved.
+    pub partition: Option<(Str, Uuid, PartitionIndex)>,
+}
+
+/// A partition's leader, ISR and replicas in the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The leader, or [`NodeId::NONE`].
+    pub leader: NodeId,
+    /// The leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The in-sync replicas.
+    pub isr: Vec<NodeId>,
+    /// All assigned replicas.
+    pub replicas: Vec<NodeId>,
+    /// Increases with every change of the partition's metadata.
+    pub partition_epoch: i32,
+}
+
+/// One partition. Invariant: `log start <= high watermark <= durable <= written <= log end`. The log holds the first and the last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Partition {
+    /// Topic name.
+    pub topic: Str,
+    /// Topic id.
+    pub topic_id: Uuid,
+    /// Partition index.
+    pub index: PartitionIndex,
+    /// Its log.
+    pub log: LogId,
+    node: NodeId,
+    assignment: Assignment,
+    /// `min.insync.replicas` of the topic.
+    min_insync_replicas: u32,
+    /// The log is open and can be read and written.
+    open: bool,
+    /// The log has failed.
+    offline: bool,
+    /// The log is being truncated to match the leader's, and cannot be used meanwhile.
+    truncating: bool,
+    high_watermark: Offset,
+    /// On a follower, the high watermark that the leader has reported.
+    leader_high_watermark: Offset,
+    in_sync: InSync,
+    /// The first offset of the current leader epoch.
+    epoch_start: Offset,
+    written: Offset,
+    durable: Offset,
+    /// The log start offset that survives power loss.
+    durable_start: Offset,
+    /// The highest low watermark computed for DeleteRecords, or the durable log start offset when this leader epoch began. A follower with
+    /// records below it cannot join the ISR.
+    low_watermark: Offset,
+    /// The waiters for appends, by the end offset that must be written (this set) or committed (the next).
+    awaiting_written: BTreeSet<(Offset, Waiter)>,
+    awaiting_committed: BTreeSet<(Offset, Waiter)>,
+    /// Delayed fetches. The value is true for a follower's, which waits for appends instead of commits.
+    fetches: BTreeMap<RequestId, bool>,
+    /// Fetch sessions to notify of every change. The value is true for a follower's.
+    sessions: BTreeMap<i32, bool>,
+    /// DeleteRecords requests, each with the low watermark that it waits for.
+    deletes: BTreeMap<RequestId, Offset>,
+    /// Requests that wait for this node to sync its log up to an offset.
+    awaiting_sync: BTreeMap<RequestId, Offset>,
+}
+
+impl Partition {
+    /// A partition whose log is not open yet.
+    #[must_use]
+    pub fn new(
+        node: NodeId,
+        topic: Str,
+        topic_id: Uuid,
+        index: PartitionIndex,
+        log: LogId,
+        assignment: Assignment,
+    ) -> Partition {
+        Partition {
+            topic,
+            topic_id,
+            index,
+            log,
+            node,
+            assignment,
+            min_insync_replicas: 1,
+            open: false,
+            offline: false,
+            truncating: false,
+            high_watermark: Offset(0),
+            leader_high_watermark: Offset(0),
+            in_sync: InSync::default(),
+            epoch_start: Offset(0),
+            written: Offset(0),
+            durable: Offset(0),
+            durable_start: Offset(0),
+            low_watermark: Offset(0),
+            awaiting_written: BTreeSet::new(),
+            awaiting_committed: BTreeSet::new(),
+            fetches: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            deletes: BTreeMap::new(),
+            awaiting_sync: BTreeMap::new(),
+        }
+    }
+
+    /// Applies new metadata while the log ends at `end`. True if this node begins to lead a new epoch.
+    ///
+    /// `min_isr` is `min.insync.replicas` from the same metadata. Applied to the previous assignment, a lower value would let a deposed leader
+    /// commit.
+    pub fn assign(
+        &mut self,
+        assignment: Assignment,
+        min_isr: u32,
+        end: Offset,
+        now: Instant,
+    ) -> bool {
+        self.min_insync_replicas = min_isr;
+        let led = self.leads() && self.assignment.leader_epoch == assignment.leader_epoch;
+        if assignment.partition_epoch != self.assignment.partition_epoch {
+            self.in_sync
+                .reassign(&assignment.replicas, &self.assignment.isr, &assignment.isr);
+        }
+        self.assignment = assignment;
+        let begins = self.leads() && !led;
+        if begins {
+            self.epoch_start = end;
+            self.low_watermark = self.durable_start;
+            self.in_sync.begin_epoch(now);
+        }
+        self.advance();
+        begins
+    }
+
+    /// The log is open. It starts at `start`, its last known high watermark is `high_watermark`, and it is synced up to `durable`.
+    pub fn opened(
+        &mut self,
+        start: Offset,
+        high_watermark: Offset,
+        durable: Offset,
+        end: Offset,
+        now: Instant,
+    ) {
+        self.open = true;
+        self.in_sync.begin_epoch(now);
+        self.written = durable;
+        self.durable = durable;
+        self.epoch_start = end;
+        // Restore the log's stored high watermark: retention uses it until there is a leader.
+        self.high_watermark = high_watermark.min(durable).max(start);
+        self.advance();
+    }
+
+    /// The log has failed.
+    pub fn went_offline(&mut self) {
+        self.offline = true;
+    }
+
+    /// Can the log be read and written?
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.open && !self.offline
+    }
+
+    /// Does this node lead the partition, but has not opened its log yet?
+    #[must_use]
+    pub fn is_opening(&self) -> bool {
+        self.leads() && !self.open && !self.offline
+    }
+
+    /// Does this node lead it?
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.assignment.leader == self.node
+    }
+
+    /// The current leader, ISR and replicas.
+    #[must_use]
+    pub fn assignment(&self) -> &Assignment {
+        &self.assignment
+    }
+
+    /// Consumers read below this offset, and an `acks=all` append is acknowledged once it is below it.
+    #[must_use]
+    pub fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    /// An offset below which every assigned replica has all records: the high watermark while the ISR is complete, and otherwise 0.
+    #[must_use]
+    pub fn fully_replicated(&self) -> Offset {
+        let Assignment { isr, replicas, .. } = &self.assignment;
+        match replicas.iter().all(|id| isr.contains(id)) {
+            true => self.high_watermark,
+            false => Offset(0),
+        }
+    }
+
+    /// The first offset of the current leader epoch.
+    #[must_use]
+    pub fn epoch_start(&self) -> Offset {
+        self.epoch_start
+    }
+
+    /// The log survives a process crash up to this offset. Followers read below it.
+    #[must_use]
+    pub fn written(&self) -> Offset {
+        self.written
+    }
+
+    /// The log is synced up to this offset.
+    #[must_use]
+    pub fn durable(&self) -> Offset {
+        self.durable
+    }
+
+    /// Returns the low watermark for a DeleteRecords response: no live replica has a record below it. From now on a follower that has one cannot
+    /// join the ISR.
+    pub fn report_low_watermark(&mut self, image: &Image, mutants: &mut Mutants) -> Offset {
+        let brokers = Eligibility::of(image, self);
+        let min_start = |replicas: &[NodeId]| {
+            let live = replicas
+                .iter()
+                .copied()
+                .filter(|id| *id != self.node && brokers.is_live(*id));
+            let others = self
+                .in_sync
+                .min_start(self.node, &self.assignment.isr, live);
+            others.map_or(Offset(0), |others| others.min(self.durable_start))
+        };
+        let of_all = min_start(&self.assignment.replicas);
+        let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || min_start(&[]));
+        self.low_watermark = self.low_watermark.max(low_watermark);
+        low_watermark
+    }
+
+    /// Checks that this node can serve as the leader for a client whose current leader epoch is `epoch`. KIP-320.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER.
+    pub fn usable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
+        self.check_use(epoch, self.leads())
+    }
+
+    /// Checks that such a client can read this replica, which may be a follower. KIP-392.
+    ///
+    /// # Errors
+    /// As for [`Partition::usable`].
+    pub fn readable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
+        // Without a leader, the high watermark may be that of an old checkpoint.
+        self.check_use(epoch, self.assignment.leader != NodeId::NONE)
+    }
+
+    fn check_use(&self, epoch: Option<LeaderEpoch>, can_serve: bool) -> Result<(), ErrorCode> {
+        if self.offline {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        match epoch {
+            Some(epoch) if epoch < self.assignment.leader_epoch => {
+                Err(ErrorCode::FENCED_LEADER_EPOCH)
+            }
+            Some(epoch) if epoch > self.assignment.leader_epoch => {
+                Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
+            }
+            Some(_) | None if !(can_serve && self.open) || self.truncating => {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Sets the topic's `min.insync.replicas`. True if the high watermark moved.
+    pub fn configure(&mut self, min_isr: u32) -> bool {
+        self.min_insync_replicas = min_isr;
+        self.advance()
+    }
+
+    /// Are there enough replicas in sync for acks=all?
+    #[must_use]
+    pub fn has_enough_replicas(&self) -> bool {
+        self.assignment.isr.len() >= self.effective_min_isr()
+    }
+
+    /// `min.insync.replicas`, but at most the number of replicas (KAFKA-15583).
+    #[must_use]
+    pub fn effective_min_isr(&self) -> usize {
+        (self.min_insync_replicas as usize).min(self.assignment.replicas.len())
+    }
+
+    /// The log is written up to `end`. Returns the waiters that this releases.
+    pub fn on_written(&mut self, end: Offset) -> Vec<Waiter> {
+        self.written = self.written.max(end);
+        release(&mut self.awaiting_written, self.written)
+    }
+
+    /// The log is synced up to `end`. True if the high watermark moved.
+    pub fn on_durable(&mut self, end: Offset) -> bool {
+        self.durable = self.durable.max(end);
+        self.written = self.written.max(self.durable);
+        self.advance()
+    }
+
+    /// Advances the high watermark; true if it moved. A leader whose ISR meets `min.insync.replicas` advances it to the lowest synced offset of
+    /// the maximal ISR and the joining followers. A follower advances it to the leader's, but not past its own synced offset.
+    fn advance(&mut self) -> bool {
+        // A replica can be elected while it truncates, when its synced records are about to be removed.
+        if self.truncating {
+            return false;
+        }
+        let to = if self.leads() {
+            let isr = &self.assignment.isr;
+            if !isr.contains(&self.node) || !self.has_enough_replicas() {
+                return false;
+            }
+            let others = self.in_sync.min_end(self.node, isr);
+            others.map_or(self.high_watermark, |others| others.min(self.durable))
+        } else {
+            self.leader_high_watermark.min(self.durable)
+        };
+        let moves = to > self.high_watermark;
+        self.high_watermark = self.high_watermark.max(to);
+        moves
+    }
+
+    /// The leader to fetch from, if another node leads and the local log is open.
+    #[must_use]
+    pub fn follows(&self) -> Option<NodeId> {
+        let leader = self.assignment.leader;
+        (leader != self.node && leader != NodeId::NONE && self.is_open()).then_some(leader)
+    }
+
+    /// Records the high watermark from the leader's fetch response. True if the local one moved.
+    pub fn on_leader_high_watermark(&mut self, high_watermark: Offset) -> bool {
+        self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
+        !self.leads() && self.advance()
+    }
+
+    /// A truncation of the log has begun.
+    pub fn on_truncation(&mut self) {
+        self.truncating = true;
+    }
+
+    /// Is the log being truncated?
+    #[must_use]
+    pub fn is_truncating(&self) -> bool {
+        self.truncating
+    }
+
+    /// The truncation has finished: the log starts at `start` and ends at `end`.
+    pub fn truncated(&mut self, start: Offset, end: Offset) {
+        self.truncating = false;
+        (self.written, self.durable) = (end, end);
+        self.epoch_start = end;
+        self.leader_high_watermark = self.leader_high_watermark.min(end);
+        self.high_watermark = self.high_watermark.min(end).max(start);
+        self.advance();
+    }
+
+    /// Records a fetch of the follower `from`. [`Partition::review_followers`] then moves the high watermark.
+    pub fn on_fetched(
+        &mut self,
+        from: NodeId,
+        mut state: FollowerState,
+        now: Instant,
+        mutants: &mut Mutants,
+    ) {
+        let rule = Mutant::CommitWithoutFollowers;
+        state.end = mutants.instead(rule, state.end, || self.written);
+        self.in_sync.on_fetch(from, state, self.written, now);
+    }
+
+    /// Decides which followers outside the ISR the high watermark waits for. `lag` returns `replica.lag.time.max.ms`. True if the high watermark moved.
+    pub fn review_followers(
+        &mut self,
+        image: &Image,
+        now: Instant,
+        lag: impl FnOnce() -> Duration,
+        mutants: &mut Mutants,
+    ) -> bool {
+        let Assignment { isr, replicas, .. } = &self.assignment;
+        if isr.len() < replicas.len()
+            && !mutants.has(Mutant::OutrunJoiningFollower)
+            && !mutants.has(Mutant::CommitWithoutJoining)
+        {
+            let brokers = Eligibility::of(image, self);
+            let may_join = |id, epoch| !isr.contains(&id) && brokers.may_join(id, epoch);
+            self.in_sync.update_joining(now, lag(), may_join);
+        }
+        self.advance()
+    }
+
+    /// True if the high watermark waits for `follower`, or if the follower has all committed records, given its fetch offset.
+    #[must_use]
+    pub fn is_in_sync(&self, follower: NodeId, offset: Offset) -> bool {
+        self.assignment.isr.contains(&follower)
+            || self.is_joining(follower)
+            || offset >= self.high_watermark
+    }
+
+    /// True if the high watermark waits for `follower`, although it is outside the ISR.
+    #[must_use]
+    pub fn is_joining(&self, follower: NodeId) -> bool {
+        self.joining_since(follower).is_some()
+    }
+
+    /// When a joining follower was last caught up. The high watermark waits for it for `replica.lag.time.max.ms` from then.
+    #[must_use]
+    pub fn joining_since(&self, follower: NodeId) -> Option<Instant> {
+        self.in_sync.joining_since(follower)
+    }
+
+    /// Records the high watermark in a response to `follower`.
+    pub fn on_reported(&mut self, follower: NodeId, high_watermark: Offset) {
+        self.in_sync.on_response(follower, high_watermark);
+    }
+
+    /// The progress of this leader's followers.
+    pub(super) fn followers(&self) -> &InSync {
+        &self.in_sync
+    }
+
+    /// True if the high watermark or a deletion may be waiting for a follower outside the ISR.
+    #[must_use]
+    pub fn awaits_followers(&self) -> bool {
+        self.leads() && (self.in_sync.has_joining() || !self.deletes.is_empty())
+    }
+
+    /// The ISR to propose to the controller, each member with its broker epoch. `None` if the current ISR is right, or a proposal is already
+    /// pending.
+    pub fn propose(
+        &mut self,
+        now: Instant,
+        lag: Duration,
+        log_start: Offset,
+        mutants: &mut Mutants,
+        may_join: impl Fn(NodeId, i64) -> bool,
+    ) -> Option<Vec<(NodeId, i64)>> {
+        if self.usable(None).is_err() {
+            return None;
+        }
+        let min_end = self.high_watermark.max(self.epoch_start);
+        let lag = mutants.instead(Mutant::ShrinkIsrEarly, lag, || lag / 4);
+        let lag = mutants.instead(Mutant::KeepLaggingFollower, lag, || Duration::MAX);
+        let check = IsrCheck {
+            leader: self.node,
+            replicas: &self.assignment.replicas,
+            isr: &self.assignment.isr,
+            min_end: mutants.instead(Mutant::JoinTooEarly, min_end, || Offset(0)),
+            // The leader cannot detect whether a follower's records below the log start offset have diverged, so the follower drops them
+            // first.
+            min_start: self.low_watermark.max(log_start),
+            end: self.written,
+            now,
+            lag,
+        };
+        let proposal = self.in_sync.propose(check, may_join);
+        if proposal.is_some() && mutants.has(Mutant::CommitWithoutJoining) {
+            self.in_sync.clear_proposal();
+        }
+        proposal
+    }
+
+    /// The proposed ISR that the controller has not decided on yet.
+    #[must_use]
+    pub fn proposed(&self) -> Option<&[(NodeId, i64)]> {
+        self.in_sync.proposed().filter(|_| self.leads())
+    }
+
+    /// The controller has rejected the proposed ISR.
+    pub fn on_proposal_rejected(&mut self) {
+        self.in_sync.clear_proposal();
+        self.advance();
+    }
+
+    /// Removes and returns the waiters whose appends are below the high watermark.
+    pub fn take_committed(&mut self) -> Vec<Waiter> {
+        release(&mut self.awaiting_committed, self.high_watermark)
+    }
+
+    /// Releases all waiters and readers, because the partition is deleted, is offline or has another leader.
+    pub fn release_all(&mut self) -> Wakeups {
+        Wakeups {
+            waiting: self.release_waiters(),
+            ..self.readers()
+        }
+    }
+
+    /// The fetches and fetch sessions that must read the partition again after its leader epoch has changed.
+    #[must_use]
+    pub fn readers(&self) -> Wakeups {
+        Wakeups {
+            waiting: Vec::new(),
+            fetches: self.fetches.keys().copied().collect(),
+            sessions: self.sessions.keys().copied().collect(),
+            partition: Some((self.topic.clone(), self.topic_id, self.index)),
+        }
+    }
+
+    fn release_waiters(&mut self) -> Vec<Waiter> {
+        let mut waiters = release(&mut self.awaiting_written, Offset(i64::MAX));
+        waiters.extend(release(&mut self.awaiting_committed, Offset(i64::MAX)));
+        let deletes = std::mem::take(&mut self.deletes).into_keys();
+        let syncs = std::mem::take(&mut self.awaiting_sync).into_keys();
+        waiters.extend(deletes.chain(syncs).map(Waiter::Request));
+        waiters
+    }
+
+    /// Registers `waiter` until everything below `end` is acknowledged according to `acks`. False if it already is.
+    pub fn await_acks(
+        &mut self,
+        acks: Acks,
+        end: Offset,
+        waiter: Waiter,
+        mutants: &mut Mutants,
+    ) -> bool {
+        if self.is_acknowledged(acks, end, mutants) {
+            return false;
+        }
+        let waiters = if awaits_commit(acks, mutants) {
+            &mut self.awaiting_committed
+        } else {
+            &mut self.awaiting_written
+        };
+        waiters.insert((end, waiter));
+        true
+    }
+
+    /// Is everything below `end` acknowledged according to `acks`?
+    #[must_use]
+    pub fn is_acknowledged(&self, acks: Acks, end: Offset, mutants: &mut Mutants) -> bool {
+        let (committed, written) = (end <= self.high_watermark, end <= self.written);
+        match acks {
+            Acks::All => mutants.instead(trialog_log::Mutant::AckBeforeSync, committed, || written),
+            Acks::None | Acks::Leader => written,
+        }
+    }
+
+    /// The appends at `from` and above are lost. Removes and returns their waiters.
+    pub fn lost(&mut self, from: Offset) -> Vec<Waiter> {
+        for end in self.awaiting_sync.values_mut() {
+            *end = from.min(*end);
+        }
+        let mut lost = BTreeSet::new();
+        for waiters in [&mut self.awaiting_written, &mut self.awaiting_committed] {
+            let after = (from.next(), Waiter::Request(RequestId(0)));
+            let after = waiters.split_off(&after).into_iter();
+            lost.extend(after.map(|(_, waiter)| waiter));
+        }
+        lost.into_iter().collect()
+    }
+
+    /// `waiter` no longer waits for `end`.
+    pub fn forget_acks(&mut self, end: Offset, waiter: Waiter) {
+        self.awaiting_written.remove(&(end, waiter));
+        self.awaiting_committed.remove(&(end, waiter));
+    }
+
+    /// Registers a delayed fetch for every move of the high watermark, or of the log end if it is a follower's.
+    pub fn watch(&mut self, request: RequestId, follower: bool) {
+        self.fetches.insert(request, follower);
+    }
+
+    /// Unregisters a delayed fetch.
+    pub fn unwatch(&mut self, request: RequestId) {
+        self.fetches.remove(&request);
+    }
+
+    /// Registers fetch session `id` for every change.
+    pub fn subscribe(&mut self, id: i32, follower: bool) {
+        self.sessions.insert(id, follower);
+    }
+
+    /// Unregisters a fetch session.
+    pub fn unsubscribe(&mut self, id: i32) {
+        self.sessions.remove(&id);
+    }
+
+    /// Whether a consumer has a fetch session or a waiting fetch here.
+    pub fn has_consumers(&self) -> bool {
+        (self.sessions.values().chain(self.fetches.values())).any(|is_follower| !is_follower)
+    }
+
+    /// The registered fetch sessions of either followers or consumers.
+    pub fn sessions(&self, followers: bool) -> impl Iterator<Item = i32> {
+        let sessions = self.sessions.iter();
+        let sessions = sessions.filter(move |(_, follower)| **follower == followers);
+        sessions.map(|(id, _)| *id)
+    }
+
+    /// The delayed fetches of either followers or consumers.
+    pub fn watchers(&self, followers: bool) -> impl Iterator<Item = RequestId> {
+        let fetches = self.fetches.iter();
+        let fetches = fetches.filter(move |(_, follower)| **follower == followers);
+        fetches.map(|(id, _)| *id)
+    }
+
+    /// How many requests wait here.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        let produces = self.awaiting_written.len() + self.awaiting_committed.len();
+        produces + self.fetches.len() + self.deletes.len() + self.awaiting_sync.len()
+    }
+
+    /// True if the log is not synced up to `end`, and no other member of the ISR is needed to commit that far.
+    #[must_use]
+    pub fn commits_at_sync(&self, end: Offset) -> bool {
+        self.durable < end
+            && self.usable(None).is_ok()
+            && self.assignment.isr == [self.node]
+            && self.has_enough_replicas()
+    }
+
+    /// `request` waits until the log is synced up to `end`.
+    pub fn await_sync(&mut self, end: Offset, request: RequestId) {
+        self.awaiting_sync.insert(request, end);
+    }
+
+    /// `request` no longer waits for a sync.
+    pub fn forget_sync(&mut self, request: RequestId) {
+        self.awaiting_sync.remove(&request);
+    }
+
+    /// Removes and returns the requests whose sync has ended.
+    pub fn take_synced(&mut self) -> Vec<RequestId> {
+        take_reached(&mut self.awaiting_sync, self.durable)
+    }
+
+    /// `request` waits until the low watermark reaches `start`.
+    pub fn await_start(&mut self, start: Offset, request: RequestId) {
+        self.deletes.insert(request, start);
+    }
+
+    /// `request` no longer waits for the low watermark.
+    pub fn forget_start(&mut self, request: RequestId) {
+        self.deletes.remove(&request);
+    }
+
+    /// The durable log start offset is now `start`.
+    pub fn on_start_moved(&mut self, start: Offset) {
+        if !self.open || !self.leads() {
+            self.low_watermark = start;
+        }
+        self.durable_start = self.durable_start.max(start);
+    }
+
+    /// Removes and returns the DeleteRecords requests whose offset the low watermark has reached.
+    pub fn take_deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<RequestId> {
+        if self.deletes.is_empty() {
+            return Vec::new();
+        }
+        let low_watermark = self.report_low_watermark(image, mutants);
+        take_reached(&mut self.deletes, low_watermark)
+    }
+
+    /// Asserts the invariants that hold after every step. `start` and `end` are the log's bounds.
+    pub fn check(&self, start: Offset, end: Offset) {
+        if !self.open || self.offline || self.truncating {
+            return;
+        }
+        assert!(
+            start <= self.high_watermark && self.high_watermark <= self.durable,
+            "high watermark out of range: start {start}, {self:?}"
+        );
+        assert!(
+            self.durable <= self.written && self.written <= end,
+            "durable or written out of range: end {end}, {self:?}"
+        );
+    }
+}
+
+/// Does `acks` wait for the high watermark? For `acks=all`, anything less would acknowledge records that power loss can remove.
+fn awaits_commit(acks: Acks, mutants: &mut Mutants) -> bool {
+    acks == Acks::All && !mutants.has(trialog_log::Mutant::AckBeforeSync)
+}
+
+fn take_reached(requests: &mut BTreeMap<RequestId, Offset>, reached: Offset) -> Vec<RequestId> {
+    let done = requests.extract_if(.., |_, offset| *offset <= reached);
+    done.map(|(request, _)| request).collect()
+}
+
+/// Removes and returns the waiters whose offset is reached, in offset order.
+fn release(waiters: &mut BTreeSet<(Offset, Waiter)>, reached: Offset) -> Vec<Waiter> {
+    let mut released = Vec::new();
+    while let Some(&(end, waiter)) = waiters.first() {
+        if end > reached {
+            break;
+        }
+        waiters.pop_first();
+        released.push(waiter);
+    }
+    released
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(isr: &[i32]) -> Partition {
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
+        let assignment = Assignment {
+            leader: NodeId(1),
+            leader_epoch: LeaderEpoch(3),
+            isr: nodes(isr),
+            replicas: nodes(&[1, 2]),
+            partition_epoch: 0,
+        };
+        let mut partition = Partition::new(
+            NodeId(1),
+            "t".into(),
+            Uuid([1; 16]),
+            PartitionIndex(0),
+            LogId(0),
+            assignment,
+        );
+        partition.opened(Offset(0), Offset(0), Offset(0), Offset(0), Instant(0));
+        partition
+    }
+
+    fn client(request: u64) -> Waiter {
+        Waiter::Request(RequestId(request))
+    }
+
+    fn no_mutants() -> Mutants {
+        Mutants::NONE
+    }
+
+    #[test]
+    fn acks_all_waits_for_what_is_durable_and_acks_one_for_what_is_written() {
+        let mut partition = partition(&[1]);
+        assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut no_mutants()));
+        assert!(partition.await_acks(Acks::Leader, Offset(5), client(2), &mut no_mutants()));
+        assert_eq!(partition.on_written(Offset(4)), []);
+        assert_eq!(partition.on_written(Offset(5)), [client(2)]);
+        assert!(!partition.await_acks(Acks::Leader, Offset(5), client(3), &mut no_mutants()));
+        assert_eq!(partition.take_committed(), []);
+        assert!(partition.on_durable(Offset(6)));
+        assert_eq!(partition.take_committed(), [client(1)]);
+        assert_eq!(partition.high_watermark(), Offset(6));
+        assert!(!partition.on_durable(Offset(5)), "it never goes back");
+        partition.check(Offset(0), Offset(6));
+    }
+
+    #[test]
+    fn the_mutant_acknowledges_before_the_sync() {
+        let mut partition = partition(&[1]);
+        let mut mutants = Mutants::only(trialog_log::Mutant::AckBeforeSync);
+        assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut mutants));
+        assert_eq!(partition.on_written(Offset(5)), [client(1)]);
+    }
+
+    #[test]
+    fn an_isr_member_that_has_not_fetched_holds_the_high_watermark() {
+        let mut partition = partition(&[1, 2]);
+        assert!(!partition.on_durable(Offset(5)));
+        assert_eq!(partition.high_watermark(), Offset(0));
+        let alone = Assignment {
+            isr: vec![NodeId(1)],
+            ..partition.assignment().clone()
+        };
+        assert!(
+            !partition.assign(alone, partition.min_insync_replicas, Offset(5), Instant(0)),
+            "the epoch is the same"
+        );
+        assert_eq!(partition.high_watermark(), Offset(5));
+    }
+
+    #[test]
+    fn lost_appends_release_exactly_their_waiters() {
+        let mut partition = partition(&[1]);
+        for (end, request) in [(5, 1), (6, 2), (9, 3)] {
+            partition.await_acks(Acks::All, Offset(end), client(request), &mut no_mutants());
+        }
+        assert_eq!(partition.lost(Offset(5)), [client(2), client(3)]);
+        assert!(partition.on_durable(Offset(5)));
+        assert_eq!(partition.take_committed(), [client(1)]);
+    }
+
+    #[test]
+    fn a_request_does_not_wait_for_the_sync_of_a_lost_append() {
+        let mut partition = partition(&[1]);
+        partition.await_sync(Offset(9), RequestId(1));
+        partition.lost(Offset(5));
+        assert_eq!(partition.take_synced(), []);
+        partition.on_durable(Offset(5));
+        assert_eq!(partition.take_synced(), [RequestId(1)]);
+    }
+
+    #[test]
+    fn a_wrong_leader_epoch_is_fenced_or_unknown() {
+        let mut partition = partition(&[1]);
+        let usable = |partition: &Partition, epoch| partition.usable(Some(LeaderEpoch(epoch)));
+        assert_eq!(usable(&partition, 2), Err(ErrorCode::FENCED_LEADER_EPOCH));
+        assert_eq!(usable(&partition, 3), Ok(()));
+        assert_eq!(usable(&partition, 4), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
+        let other = Assignment {
+            leader: NodeId(2),
+            ..partition.assignment().clone()
+        };
+        partition.assign(other, partition.min_insync_replicas, Offset(0), Instant(0));
+        assert_eq!(
+            usable(&partition, 3),
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        );
+        partition.went_offline();
+        assert_eq!(usable(&partition, 2), Err(ErrorCode::KAFKA_STORAGE_ERROR));
+    }
+
+    #[test]
+    fn a_topic_cannot_demand_more_replicas_than_it_has() {
+        let mut partition = partition(&[1]);
+        partition.configure(2);
+        assert!(!partition.has_enough_replicas());
+        let single = Assignment {
+            replicas: vec![NodeId(1)],
+            ..partition.assignment().clone()
+        };
+        partition.assign(single, partition.min_insync_replicas, Offset(0), Instant(0));
+        assert!(partition.has_enough_replicas());
+    }
+}

@@ -1,0 +1,141 @@
+//! The only read path of a partition. Clients and coordinators read committed records by the same rules; followers read all written records.
+
+use trialog_base::io::{Component, Cx};
+use trialog_log::{LogStore, Read, ReadOutcome, Records};
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+
+use super::Partitions;
+use crate::instrumentation::Mutant;
+
+/// The upper bound of a read. Kafka's `FetchIsolation`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// All written records, committed or not. For followers.
+    LogEnd,
+    /// Committed records.
+    HighWatermark,
+    /// Committed records, up to the first record of an open transaction.
+    LastStableOffset,
+}
+
+/// The parameters of a read from one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadRequest {
+    /// The component that receives the result of a disk read.
+    pub component: Component,
+    /// The read starts with the batch that contains this offset.
+    pub from: Offset,
+    /// The size limit. As in Kafka, a negative value is an error if there are records to read.
+    pub max_bytes: i64,
+    /// Return the first batch even if it exceeds `max_bytes`. KIP-74.
+    pub at_least_one: bool,
+    /// The reader's current leader epoch. KIP-320.
+    pub current_epoch: Option<LeaderEpoch>,
+    /// The epoch of the reader's last record, used to detect that its log has diverged. KIP-595.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The upper bound of the read.
+    pub isolation: Isolation,
+    /// A follower may serve the read. KIP-392.
+    pub any_replica: bool,
+}
+
+/// The result of a read from one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadResult {
+    /// The end of the committed records.
+    pub high_watermark: Offset,
+    /// The end of the records that `read_committed` consumers see.
+    pub last_stable_offset: Offset,
+    /// The first offset of the log.
+    pub log_start: Offset,
+    /// The exclusive upper bound for this reader's isolation level.
+    pub below: Offset,
+    /// The diverging epoch and its end offset, if the reader's log has diverged.
+    pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// The records, or the id of the disk read that will return them.
+    pub outcome: ReadOutcome,
+}
+
+/// Reads from a partition, up to the bound of the request's isolation level.
+///
+/// # Errors
+/// Kafka's codes: the partition is not here, is led in another epoch, is offline, or does not have the offset.
+pub fn read(
+    cx: &mut Cx,
+    store: &mut LogStore,
+    partitions: &Partitions,
+    log: LogId,
+    request: ReadRequest,
+) -> Result<ReadResult, ErrorCode> {
+    let partition = partitions.of(log);
+    let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let is_older = |epoch: &LeaderEpoch| {
+        request.isolation == Isolation::LogEnd && *epoch < partition.assignment().leader_epoch
+    };
+    let epoch = request
+        .current_epoch
+        .filter(|epoch| !(is_older(epoch) && cx.mutants.has(Mutant::ServeOlderEpoch)));
+    match request.any_replica {
+        true => partition.readable(epoch)?,
+        false => partition.usable(epoch)?,
+    }
+    let view = store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+    let (start, written) = (view.start, view.written);
+    let committed = partition.high_watermark();
+    let rule = Mutant::ServeAboveHighWatermark;
+    let last_stable_offset = store.last_stable_offset(log, committed);
+    let below = match request.isolation {
+        Isolation::LogEnd => written,
+        Isolation::HighWatermark => cx.mutants.instead(rule, committed, || written),
+        Isolation::LastStableOffset => {
+            let inclusive = || last_stable_offset.next().min(committed);
+            cx.mutants
+                .instead(Mutant::ServeLastStableOffset, last_stable_offset, inclusive)
+        }
+    };
+    let mut result = ReadResult {
+        high_watermark: committed,
+        below,
+        last_stable_offset,
+        log_start: start,
+        diverging: None,
+        outcome: ReadOutcome::Ready(Records::default()),
+    };
+    if let Some(epoch) = request.last_epoch {
+        result.diverging = diverges(store, log, start, epoch, request.from)?;
+        if result.diverging.is_some() {
+            return Ok(result);
+        }
+    }
+    if request.max_bytes < 0 && (start..below).contains(&request.from) {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    }
+    let read = Read {
+        from: request.from,
+        max_bytes: u32::try_from(request.max_bytes.max(0)).unwrap_or(u32::MAX),
+        below,
+        at_least_one: request.at_least_one,
+        skips_empty: request.isolation != Isolation::LogEnd
+            && !(view.config.compact && cx.mutants.has(Mutant::ServeOnlyEmptyBatches)),
+        component: request.component,
+    };
+    let outcome = store.read(cx, log, read);
+    result.outcome = outcome.map_err(|error| ErrorCode(error.code()))?;
+    Ok(result)
+}
+
+/// The diverging epoch and its end offset, if a log that ends at `offset` with a record of `epoch` is not a prefix of this one. KIP-595.
+fn diverges(
+    store: &LogStore,
+    log: LogId,
+    start: Offset,
+    epoch: LeaderEpoch,
+    offset: Offset,
+) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    let (local_epoch, end) = store.epoch_end_offset(log, epoch);
+    if local_epoch == LeaderEpoch::NONE || offset < start {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    Ok((local_epoch < epoch || end < offset).then_some((local_epoch, end)))
+}

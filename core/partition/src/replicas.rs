@@ -1,0 +1,515 @@
+//! Applies the metadata to the local partitions: which logs this node must have, and which of them it leads.
+//!
+//! Owns the queue of committed metadata changes that are not applied yet. Once the store has scanned the log directories, it creates missing
+//! logs, deletes those of deleted topics, and begins the epochs that this node leads. It works in chunks, so that a step stays short with many
+//! partitions.
+
+mod placement;
+mod removals;
+mod strays;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use trialog_base::config::{Config, LogConfig};
+use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_log::{LogStore, NewLog, StoreConfig};
+use trialog_metadata::{Delta, Image, Resource, Topic};
+use trialog_wire::Str;
+use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
+
+use super::Partitions;
+use super::leader::{Assignment, Partition, Wakeups};
+use crate::instrumentation::Mutant;
+use placement::Source;
+use removals::Removals;
+use strays::Strays;
+
+/// The maximum number of partitions in one chunk.
+const CHUNK: usize = 500;
+/// Clients choose the keys of [`Replicas::prefer_directory`], so their number is limited.
+const PREFERENCES_MAX: usize = 100_000;
+
+/// The committed metadata changes that are not yet applied to the local replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replicas {
+    node: NodeId,
+    /// The store has scanned the log directories.
+    has_scanned: bool,
+    /// Logs that were found and are still to be compared with the metadata.
+    compare: Range<u32>,
+    /// The logs that this comparison has set aside so far.
+    strays: Strays,
+    changed: BTreeSet<(Uuid, i32)>,
+    /// Ranges of partitions that were created together, by topic.
+    runs: VecDeque<(Uuid, Range<i32>)>,
+    /// Deleted topics, each with the partitions that are not removed yet.
+    removed_topics: Vec<Topic>,
+    /// This broker's replicas that a reassignment has removed.
+    removals: Removals,
+    /// Topics whose configuration has changed, each with the last partition that has been updated.
+    configured: BTreeMap<Uuid, i32>,
+    /// `Some` if the configuration of every topic may have changed. It holds the last partition that has been updated.
+    all_configured: Option<Option<(Uuid, i32)>>,
+    /// Created, not open yet.
+    opening: BTreeSet<LogId>,
+    /// The log directories that operators have requested for replicas that do not exist yet, by topic name.
+    preferred: BTreeMap<(Str, PartitionIndex), usize>,
+}
+
+/// The requests to wake, by the log that they waited on. A log whose high watermark moved also has an entry.
+pub type Released = BTreeMap<LogId, Wakeups>;
+
+impl Replicas {
+    /// Starts without pending changes.
+    #[must_use]
+    pub fn new(node: NodeId) -> Replicas {
+        Replicas {
+            node,
+            has_scanned: false,
+            compare: 0..0,
+            strays: Strays::default(),
+            changed: BTreeSet::new(),
+            runs: VecDeque::new(),
+            removed_topics: Vec::new(),
+            removals: Removals::default(),
+            configured: BTreeMap::new(),
+            all_configured: None,
+            opening: BTreeSet::new(),
+            preferred: BTreeMap::new(),
+        }
+    }
+
+    /// Queues the changes of committed metadata records.
+    pub fn note(&mut self, image: &Image, delta: Delta) {
+        self.removals.note(self.node, image, &delta);
+        self.changed.extend(delta.partitions);
+        self.runs.extend(delta.runs);
+        self.removed_topics.extend(delta.topics_removed);
+        for resource in delta.configs {
+            if resource.kind == Resource::BROKER {
+                self.all_configured = Some(None);
+            } else if resource.kind == Resource::TOPIC
+                && let Some(topic) = image.topics.by_name(&resource.name)
+            {
+                self.configured.insert(topic.id, -1);
+            }
+        }
+    }
+
+    /// The store has scanned the log directories. Starts to compare its logs with the metadata, which sets aside those of unknown topics.
+    pub fn on_logs_found(&mut self, store: &LogStore) {
+        self.has_scanned = true;
+        self.compare = 0..store.next_log().0;
+    }
+
+    /// Records the log directory for a replica that this broker may get later. As in Kafka, a restart forgets it.
+    pub fn prefer_directory(&mut self, topic: &Str, index: PartitionIndex, dir: usize) {
+        if self.preferred.len() >= PREFERENCES_MAX {
+            self.preferred.pop_first();
+        }
+        self.preferred.insert((topic.detached(), index), dir);
+    }
+
+    /// A log's directory is renamed. If its partition still uses it, it was corrupt, and the replica gets a new one.
+    pub fn on_log_deleted(&mut self, partitions: &mut Partitions, log: LogId) -> Option<Wakeups> {
+        let (id, index) = partitions
+            .of(log)
+            .map(|partition| (partition.topic_id, partition.index))?;
+        self.changed.insert((id, index.0));
+        Some(partitions.remove(id, index)?.release_all())
+    }
+
+    /// True if nothing is left to do: every partition is open or offline.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.has_scanned && !self.has_work() && self.opening.is_empty()
+    }
+
+    /// True if [`Replicas::resume`] has something to do.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        let settled = self.compare.is_empty()
+            && self.changed.is_empty()
+            && self.runs.is_empty()
+            && self.removed_topics.is_empty()
+            && self.configured.is_empty()
+            && self.all_configured.is_none();
+        self.has_scanned && !settled
+    }
+
+    /// Applies one chunk of the pending changes.
+    pub fn resume(
+        &mut self,
+        cx: &mut Cx,
+        config: &Config,
+        store: &mut LogStore,
+        image: &Image,
+        partitions: &mut Partitions,
+    ) -> Released {
+        let mut released = Released::new();
+        if !self.has_scanned {
+            return released;
+        }
+        let mut properties = Properties::new(config, image);
+        for _ in 0..CHUNK {
+            if let Some((id, index)) = self.next_removed() {
+                self.remove(cx, store, partitions, (id, index), &mut released);
+            } else if let Some(log) = self.compare.next() {
+                placement::reconcile(cx, store, image, self.node, LogId(log), &mut self.strays);
+                if self.compare.is_empty() {
+                    placement::remove_stray_futures(cx, store, image, self.node);
+                    std::mem::take(&mut self.strays).report(cx, image.offset);
+                }
+            } else if let Some(at) = self.next_changed() {
+                self.assign(cx, &mut properties, store, partitions, at, &mut released);
+            } else if let Some((id, index)) = self.next_configured(image, cx.mutants) {
+                let Some(partition) = partitions.find_mut(id, PartitionIndex(index)) else {
+                    continue;
+                };
+                let (topic, min_isr) = properties.of(&partition.topic, cx.mutants);
+                if partition.configure(min_isr) {
+                    released.insert(partition.log, Wakeups::default());
+                }
+                store.configure(partition.log, topic);
+            } else {
+                break;
+            }
+        }
+        released
+    }
+
+    fn next_removed(&mut self) -> Option<(Uuid, i32)> {
+        while let Some(topic) = self.removed_topics.last_mut() {
+            if let Some((index, _)) = topic.partitions.pop_first() {
+                return Some((topic.id, index));
+            }
+            self.removed_topics.pop();
+        }
+        None
+    }
+
+    fn next_changed(&mut self) -> Option<(Uuid, i32)> {
+        if let Some(at) = self.changed.pop_first() {
+            return Some(at);
+        }
+        while let Some((id, run)) = self.runs.front_mut() {
+            if let Some(index) = run.next() {
+                return Some((*id, index));
+            }
+            self.runs.pop_front();
+        }
+        None
+    }
+
+    fn next_configured(&mut self, image: &Image, mutants: &mut Mutants) -> Option<(Uuid, i32)> {
+        while let Some(mut entry) = self.configured.first_entry() {
+            let (id, after) = (*entry.key(), *entry.get());
+            let topic = image.topics.by_id(id);
+            let next = topic.and_then(|topic| topic.partitions.range(after + 1..).next());
+            let rule = Mutant::ConfigureFirstPartitionAlone;
+            let next = next.filter(|(index, _)| **index == 0 || !mutants.has(rule));
+            match next {
+                Some((index, _)) => {
+                    entry.insert(*index);
+                    return Some((id, *index));
+                }
+                None => entry.remove(),
+            };
+        }
+        let after = self.all_configured?;
+        let next = image.topics.partitions_after(after).next();
+        let next = next.map(|(id, index, _)| (id, index));
+        self.all_configured = next.map(Some);
+        next
+    }
+
+    fn remove(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        (id, index): (Uuid, i32),
+        released: &mut Released,
+    ) {
+        let index = PartitionIndex(index);
+        if let Some(mut partition) = partitions.remove(id, index) {
+            released.insert(partition.log, partition.release_all());
+        }
+        if let Some(log) = store.find(id, index) {
+            self.opening.remove(&log);
+            store.delete(cx, log);
+        }
+    }
+
+    fn assign(
+        &mut self,
+        cx: &mut Cx,
+        properties: &mut Properties<'_>,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        (id, index): (Uuid, i32),
+        released: &mut Released,
+    ) {
+        let Some(topic) = properties.image.topics.by_id(id) else {
+            return;
+        };
+        let Some(state) = topic.partitions.get(&index) else {
+            return;
+        };
+        if !state.replicas.contains(&self.node.0) {
+            // The replica was reassigned to other brokers. This node must stop acting as its leader.
+            if partitions.find(id, PartitionIndex(index)).is_some()
+                && !cx.mutants.has(Mutant::LeadWhatHasMoved)
+            {
+                if cx.mutants.has(Mutant::KeepReassignedLog) {
+                    let removed = partitions.remove(id, PartitionIndex(index));
+                    return released
+                        .extend(removed.map(|mut replica| (replica.log, replica.release_all())));
+                }
+                if let Some(log) = store.find(id, PartitionIndex(index)) {
+                    store.delete_moved(cx, log);
+                    self.opening.remove(&log);
+                }
+                self.remove(cx, store, partitions, (id, index), released);
+            }
+            return;
+        }
+        let outdated = self
+            .removals
+            .take_outdated_log(store, self.node, (id, index), state);
+        if let Some(log) = outdated
+            && removals::replaces_logs_of(properties.config, properties.image, topic)
+            && !cx.mutants.has(Mutant::ReuseLogOfRemovedReplica)
+        {
+            store.set_aside_outdated(cx, log);
+            self.remove(cx, store, partitions, (id, index), released);
+        }
+        let index = PartitionIndex(index);
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
+        let assignment = Assignment {
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+            isr: nodes(&state.isr),
+            replicas: nodes(&state.replicas),
+            partition_epoch: state.partition_epoch,
+        };
+        if let Some(partition) = partitions.find_mut(id, index) {
+            let log = partition.log;
+            report_changes(cx, self.node, partition, &assignment);
+            let led = partition.leads();
+            let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
+            let end = store.view(log).map_or(Offset(0), |view| view.end);
+            let previous = partition.high_watermark();
+            // The new ISR must be checked against the `min.insync.replicas` of the same metadata.
+            let (_, min_isr) = properties.of(&topic.name, cx.mutants);
+            if led && !partition.has_enough_replicas() && cx.mutants.has(Mutant::CommitByNewMinimum)
+            {
+                partition.configure(min_isr);
+            }
+            if partition.assign(assignment, min_isr, end, cx.now.mono)
+                && partition.is_open()
+                && !cx.mutants.has(Mutant::ForgetEmptyEpochs)
+            {
+                store.begin_epoch(cx, log, partition.assignment().leader_epoch);
+            }
+            // A smaller ISR can advance the high watermark, which releases its waiters.
+            if partition.high_watermark() > previous {
+                released.insert(log, Wakeups::default());
+            }
+            if led && !partition.leads() {
+                released.insert(log, partition.release_all());
+            } else if is_new_epoch {
+                // A fetch session skips idle partitions, so it would not report FENCED_LEADER_EPOCH before the next append.
+                released.insert(log, partition.readers());
+            }
+            partitions.review(log);
+            return;
+        }
+        let config = properties.config;
+        let (properties, min_isr) = properties.of(&topic.name, cx.mutants);
+        let Some(source) = placement::locate(cx, store, self.node, topic, index) else {
+            return;
+        };
+        let preferred = self.preferred.remove(&(topic.name.clone(), index));
+        let preferred =
+            preferred.filter(|dir| store.directory_online(*dir) && !config.is_cordoned(*dir));
+        let log = match source {
+            Source::Found(log) => {
+                store.configure(log, properties);
+                store.resume_move(cx, log);
+                log
+            }
+            Source::Create(dir) => {
+                if dir.is_none_or(|dir| store.directory_online(dir)) {
+                    store.set_aside_idle_futures(cx, &topic.name, index);
+                }
+                placement::warn_if_records_lost(cx, topic, index, state);
+                let new = NewLog {
+                    topic: topic.name.to_string(),
+                    topic_id: id,
+                    partition: index,
+                    config: properties,
+                    dir: placement::first_directory(state, self.node, dir, preferred)
+                        .or_else(|| placement::uncordoned_directory(store, config)),
+                };
+                let log = store.create(cx, new);
+                if let Some(dir) = preferred {
+                    store.move_log(cx, log, dir);
+                }
+                self.opening.insert(log);
+                log
+            }
+        };
+        let name = topic.name.detached();
+        let mut partition = Partition::new(self.node, name, id, index, log, assignment);
+        partition.configure(min_isr);
+        partitions.insert(partition);
+        if matches!(source, Source::Found(_)) {
+            self.open(cx, store, partitions, log);
+        }
+    }
+
+    /// Are logs being created?
+    #[must_use]
+    pub fn is_creating_logs(&self) -> bool {
+        !self.opening.is_empty()
+    }
+
+    /// A log has opened or failed to open. Its partition becomes usable or goes offline.
+    pub fn open(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        log: LogId,
+    ) {
+        self.opening.remove(&log);
+        let (Some(partition), Some(view)) = (partitions.of_mut(log), store.view(log)) else {
+            return;
+        };
+        if !view.online {
+            partition.went_offline();
+            partitions.review(log);
+            return;
+        }
+        let (start, committed) = (view.start, view.high_watermark);
+        partition.opened(start, committed, view.durable, view.end, cx.now.mono);
+        partition.on_start_moved(view.durable_start);
+        store.note_high_watermark(log, partition.high_watermark());
+        if partition.leads() {
+            store.begin_epoch(cx, log, partition.assignment().leader_epoch);
+        }
+        partitions.review(log);
+    }
+
+    /// A log was truncated to match its leader's. If this node has become the leader meanwhile, its epoch begins at `end`.
+    pub fn truncated(
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        log: LogId,
+        end: Offset,
+    ) {
+        let (Some(partition), Some(view)) = (partitions.of_mut(log), store.view(log)) else {
+            return;
+        };
+        partition.truncated(view.start, end);
+        store.note_high_watermark(log, partition.high_watermark());
+        if partition.leads() {
+            store.begin_epoch(cx, log, partition.assignment().leader_epoch);
+        }
+        partitions.review(log);
+    }
+}
+
+/// Every replica reports a new leader. Only the leader reports a new ISR, so that a cluster counts each change once.
+fn report_changes(cx: &mut Cx, node: NodeId, replica: &Partition, new: &Assignment) {
+    let old = replica.assignment();
+    if new.leader != old.leader {
+        cx.out.event(Event::Cluster(ClusterEvent::LeaderChanged {
+            topic: replica.topic.clone(),
+            partition: replica.index,
+            leader: new.leader,
+            previous: old.leader,
+            epoch: new.leader_epoch,
+        }));
+    }
+    let is_same = new.isr.len() == old.isr.len() && new.isr.iter().all(|id| old.isr.contains(id));
+    if new.leader == node && !is_same {
+        cx.out.event(Event::Cluster(ClusterEvent::IsrChanged {
+            topic: replica.topic.clone(),
+            partition: replica.index,
+            isr: new.isr.clone(),
+            previous: old.isr.clone(),
+        }));
+    }
+}
+
+/// The log store's part of the configuration.
+#[must_use]
+pub fn store_config(config: &Config) -> StoreConfig {
+    let defaults = StoreConfig::default();
+    let positive = |name: &str| u64::try_from(config.int(name)).unwrap_or(0);
+    let int = |name: &str| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
+    let default_config =
+        trialog_log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()));
+    // Nothing may remove a record of the metadata log before a snapshot holds it.
+    let metadata_config = trialog_log::LogConfig {
+        segment_bytes: int("metadata.log.segment.bytes"),
+        segment_ms: config.int("metadata.log.segment.ms"),
+        retention_ms: -1,
+        retention_bytes: -1,
+        ..trialog_log::LogConfig::default()
+    };
+    StoreConfig {
+        node_id: NodeId(config.node_id()),
+        metadata_dir: config.metadata_log_dir(),
+        is_metadata_dir_separate: config.metadata_log_dir() >= config.data_dirs().len(),
+        metadata_config,
+        default_config,
+        hot_bytes: config.cache_bytes() / 2,
+        cold_bytes: config.cache_bytes() / 2,
+        producer_id_expiration_ms: config.int("producer.id.expiration.ms"),
+        // Kafka accepts 0, meaning no pause between checkpoints.
+        checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),
+        retention_check_interval_ms: positive("log.retention.check.interval.ms"),
+        stall_check_interval_ms: (positive("broker.session.timeout.ms") / 9).max(500),
+        cleaner: config.into(),
+        ..defaults
+    }
+}
+
+/// Resolves the log configuration of topics. It caches the last topic's, because its partitions are processed in a row.
+struct Properties<'a> {
+    image: &'a Image,
+    config: &'a Config,
+    last: Option<(Str, trialog_log::LogConfig, u32)>,
+}
+
+impl<'a> Properties<'a> {
+    fn new(config: &'a Config, image: &'a Image) -> Properties<'a> {
+        Properties {
+            image,
+            config,
+            last: None,
+        }
+    }
+
+    /// A topic's log configuration and its `min.insync.replicas`.
+    fn of(&mut self, topic: &Str, mutants: &mut Mutants) -> (trialog_log::LogConfig, u32) {
+        if let Some((name, properties, min_isr)) = &self.last
+            && (name == topic || mutants.has(Mutant::KeepPropertiesOfNeighbour))
+        {
+            return (properties.clone(), *min_isr);
+        }
+        let resource = Resource::topic(topic.clone());
+        let resolved = LogConfig::resolve(self.config, self.image.config(&resource));
+        let properties = trialog_log::LogConfig::from(&resolved);
+        let min_isr = resolved.min_insync_replicas;
+        self.last = Some((topic.clone(), properties.clone(), min_isr));
+        (properties, min_isr)
+    }
+}

@@ -1,0 +1,283 @@
+//! Keeps this node's committed metadata from a leader that lacks it, because the leader's disk was formatted again or restored.
+//!
+//! This node's log may then be the last replica, so the node exits instead of changing it, at every start. Raft's log matching cannot
+//! protect it: a new history reuses the same epochs and offsets, and a restart forgets the high watermark. Each way in which a leader can
+//! change the log has its own check.
+//!
+//! | The leader's log is | It would | Check |
+//! |---|---|---|
+//! | shorter | truncate this one | No truncation goes below [`Quorum::committed_end`], which survives a restart. |
+//! | longer, or in a later epoch | append to this one, or truncate its tail | An observer first compares one batch, the witness, with the leader's. |
+//! | trimmed beyond this one | replace it with a snapshot | The snapshot must have this broker, or the topic of one of its partitions. |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_log::ReadId;
+use trialog_wire::batch::{self, BatchView};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::{FetchResponse, MetadataRecord};
+
+use super::follower::Fetching;
+use super::{
+    CheckpointReader, Control, MetadataLog, Phase, Quorum, QuorumEvent, Role, SentRequest,
+};
+use crate::instrumentation::Mutant;
+
+/// Exists from a rejection until a leader has the committed records again. It holds their end offset, in decimal.
+pub(super) const MARKER_NAME: &str = "trialog-diverged";
+/// A broker's recent high watermark, in decimal. It reveals a controller that was restored from a backup while the broker was down.
+pub(super) const COMMITTED_NAME: &str = "trialog-committed";
+/// The minimum time between two writes of that file.
+const COMMITTED_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Identifies a batch. The timestamp distinguishes histories that have the same epoch at the same offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Witness {
+    pub base: Offset,
+    pub epoch: LeaderEpoch,
+    pub timestamp: i64,
+}
+
+/// The evidence about this node's history, apart from the high watermark.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Divergence {
+    /// The files on disk show the log to be committed below this offset.
+    proven_end: Option<Offset>,
+    /// The latest batch that is known to be committed, or else the first one after the snapshot.
+    pub witness: Option<Witness>,
+    /// During the startup scan: the last leader change, until a metadata record follows it.
+    epoch_start: Option<Witness>,
+    has_marker: bool,
+    /// The write of `trialog-committed` that is in progress.
+    committed_write: Option<ReadId>,
+    /// The next such write starts no sooner.
+    committed_due: Instant,
+    /// The write of the marker, and the message with which the node then exits.
+    exit: Option<(ReadId, String)>,
+}
+
+impl Witness {
+    fn of(view: &BatchView) -> Witness {
+        Witness {
+            base: view.header.base_offset,
+            epoch: view.header.leader_epoch,
+            timestamp: view.header.max_timestamp,
+        }
+    }
+}
+
+impl Divergence {
+    /// Takes the content of the marker at startup.
+    pub fn load_marker(&mut self, file: &Bytes) {
+        self.has_marker = true;
+        self.load_committed(file);
+    }
+
+    /// Takes a committed offset from a file. A corrupt file proves nothing.
+    pub fn load_committed(&mut self, file: &Bytes) {
+        let end = String::from_utf8_lossy(file).trim().parse().ok();
+        self.proven_end = self.proven_end.max(end.map(Offset));
+    }
+
+    /// A snapshot replaces the log.
+    pub fn forget_batches(&mut self) {
+        (self.witness, self.epoch_start) = (None, None);
+    }
+
+    /// Takes the next batch of the startup scan. A controller writes metadata only once the first record of its epoch is committed, in
+    /// Kafka too. So metadata records prove the commit of the leader change before them.
+    pub fn scan(&mut self, view: &BatchView, controls: &[Control]) {
+        self.witness.get_or_insert(Witness::of(view));
+        if matches!(controls.first(), Some(Control::LeaderChange(_))) {
+            self.epoch_start = Some(Witness::of(view));
+        } else if let Some(start) = self.epoch_start.take_if(|_| !view.header.is_control()) {
+            self.witness = Some(start);
+            self.proven_end = self.proven_end.max(Some(start.base.next()));
+        }
+    }
+
+    /// The log now ends at `end`.
+    pub fn truncate(&mut self, end: Offset) {
+        self.witness.take_if(|witness| witness.base >= end);
+    }
+}
+
+impl Quorum {
+    /// The offset below which this node knows its log to be committed.
+    pub(super) fn committed_end(&self) -> Offset {
+        let proven = self.divergence.proven_end.unwrap_or(Offset(0));
+        self.high_watermark.max(proven.min(self.next))
+    }
+
+    /// Requests the leader's batch at the offset of the witness, if this observer has not compared it lately. True if it did.
+    pub(super) fn request_witness<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) -> bool {
+        let (Role::Follower(following), Some(witness)) = (&self.role, self.divergence.witness)
+        else {
+            return false;
+        };
+        // A voter skips this round trip, which would delay every failover: one new disk among several voters cannot begin a history.
+        if cx.now.mono < following.verified_until
+            || self.is_voter()
+            || cx.mutants.has(Mutant::SkipHistoryCheck)
+        {
+            return false;
+        }
+        let (leader, epoch) = (following.leader, self.state.epoch);
+        let mut request = self.fetch_request(store, 0, 1);
+        // Without a replica id, the leader does not take the offset for this node's progress.
+        request.replica_state.replica_id = NodeId::NONE.0;
+        for partition in request
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.replica_directory_id = Uuid::ZERO;
+            partition.fetch_offset = witness.base.0;
+            partition.last_fetched_epoch = witness.epoch.0;
+        }
+        self.set_fetching(Fetching::Verifying);
+        let timeout = self.config.request_timeout;
+        self.send(
+            cx,
+            leader,
+            request.into(),
+            timeout,
+            SentRequest::Witness { epoch },
+        );
+        true
+    }
+
+    /// The leader has responded to [`Quorum::request_witness`], or has failed to.
+    pub(super) fn on_witness<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        epoch: LeaderEpoch,
+        response: Option<FetchResponse>,
+    ) {
+        let is_awaited = matches!(&self.role, Role::Follower(following) if following.fetching == Fetching::Verifying);
+        if epoch != self.state.epoch || !is_awaited {
+            return;
+        }
+        let Some(partition) = self.accept_response(cx, store, response) else {
+            return;
+        };
+        let records = partition.records.unwrap_or_default().to_bytes();
+        let first = batch::batches(&records).next().and_then(Result::ok);
+        let differs = self.divergence.witness.is_some_and(|local| {
+            let is_committed = local.base < self.committed_end();
+            match first.as_ref().map(Witness::of) {
+                Some(theirs) if theirs == local => false,
+                // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
+                Some(theirs) if local.base == Offset(0) => {
+                    is_committed || theirs.epoch == local.epoch
+                }
+                Some(theirs) => is_committed || theirs.epoch <= local.epoch,
+                // The leader has trimmed that offset, or has not reached it. The next fetch decides.
+                None => is_committed && partition.diverging_epoch.epoch >= 0,
+            }
+        });
+        if differs {
+            return self.reject_leader(cx, store);
+        }
+        if let Role::Follower(following) = &mut self.role {
+            following.verified_until = cx.now.mono + self.config.fetch_timeout;
+            following.fetching = Fetching::Due(cx.now.mono);
+        }
+        self.fetch_if_due(cx, store);
+    }
+
+    /// Must this node keep its log rather than replace it with the leader's snapshot `file`?
+    pub(super) fn is_foreign_snapshot<L: MetadataLog>(
+        &self,
+        cx: &mut Cx,
+        store: &L,
+        file: Bytes,
+    ) -> bool {
+        if self.next == Offset(0) {
+            return false;
+        }
+        // A snapshot cannot show that the records of an earlier rejection are back.
+        let is_foreign = self.divergence.has_marker
+            || (!self.is_voter() && lacks_broker(file, self.config.node_id, &store.topic_ids()));
+        is_foreign && !cx.mutants.has(Mutant::TrustForeignSnapshot)
+    }
+
+    /// The leader's log continues this one, so an earlier rejection is resolved.
+    pub(super) fn clear_divergence<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        if std::mem::take(&mut self.divergence.has_marker)
+            && let Some(log) = self.log
+        {
+            store.remove_file(cx, log, MARKER_NAME);
+        }
+    }
+
+    /// Writes a broker's high watermark to disk, if that is due.
+    pub(super) fn save_committed_end<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let (end, state) = (self.high_watermark.min(self.synced), &mut self.divergence);
+        let is_due = state.committed_due <= cx.now.mono
+            && state.committed_write.is_none()
+            && state.proven_end.unwrap_or(Offset(0)) < end;
+        if let Some(log) = self.log.filter(|_| is_due && !self.config.is_controller) {
+            let content = Bytes::from(format!("{end}\n"));
+            state.committed_write = Some(store.replace_file(cx, log, COMMITTED_NAME, content));
+            (state.proven_end, state.committed_due) = (Some(end), cx.now.mono + COMMITTED_INTERVAL);
+        }
+    }
+
+    /// Stops this node, because the leader lacks committed records. The node exits once the marker is on disk.
+    pub(super) fn reject_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let Some(log) = self.log.filter(|_| self.phase != Phase::Failed) else {
+            return;
+        };
+        let (leader, log_end) = (self.leader().unwrap_or(NodeId::NONE), self.next);
+        let message = format!(
+            "active controller {leader} lacks records that were committed: its disk was formatted again, or restored from an older copy. \
+             This node may have their last copy (its metadata log ends at offset {log_end}), so it keeps them, and exits at every start until you decide. \
+             To keep this node's metadata, stop all nodes, and either put the controller's original disk back, or run `trialog recover --from DIR` on the controller, with a copy of this node's log directory. \
+             To continue with the controller's metadata instead, stop all nodes, run `trialog recover` on the controller, so that it repeats no producer id or epoch, and then `trialog recover --join` on every other node: partitions of topics that the controller lacks are then renamed to *-stray and no longer served"
+        );
+        // Only the check of a snapshot uses this broker's registration and topics.
+        let message = match self.snapshot_fetch.is_some() && !self.is_voter() {
+            true => format!(
+                "the active controller knows neither this broker nor its topics. If this broker was unregistered and its topics were deleted, run `trialog recover --join` on it, and start it. Otherwise {message}"
+            ),
+            false => message,
+        };
+        let content = format!("{}\n", self.committed_end().min(self.synced));
+        let write = store.replace_file(cx, log, MARKER_NAME, Bytes::from(content));
+        self.divergence.exit = Some((write, message));
+        self.phase = Phase::Failed;
+    }
+
+    /// A write has ended, successfully or not. The node exits if it was the marker's. False if it is no write of this module.
+    pub(super) fn on_offset_written(&mut self, write: ReadId) -> bool {
+        if self
+            .divergence
+            .committed_write
+            .take_if(|id| *id == write)
+            .is_some()
+        {
+            return true;
+        }
+        let exit = self.divergence.exit.take_if(|(id, _)| *id == write);
+        exit.map(|(_, message)| self.events.push_back(QuorumEvent::Fatal(message)))
+            .is_some()
+    }
+}
+
+/// True if `broker` has partitions of `topics`, and the snapshot has neither its registration nor any of them.
+fn lacks_broker(snapshot: Bytes, broker: NodeId, topics: &BTreeSet<Uuid>) -> bool {
+    let mut reader = CheckpointReader::new(snapshot);
+    let mut records = std::iter::from_fn(|| reader.resume().ok().flatten()).flatten();
+    !topics.is_empty()
+        && !records.any(|record| match record {
+            MetadataRecord::RegisterBroker(record) => record.broker_id == broker.0,
+            MetadataRecord::Topic(record) => topics.contains(&record.topic_id),
+            _ => false,
+        })
+}

@@ -1,0 +1,513 @@
+//! Replicates the leader's log. A follower fetches, appends and syncs before it fetches again, so its fetch offset is always synced. KIP-595.
+//!
+//! If its log has diverged, the leader returns the diverging epoch, and the follower truncates first. It never truncates committed records.
+
+use std::time::Duration;
+
+use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::io::Cx;
+use trialog_base::peer::{Failure, Reply};
+use trialog_base::time::Instant;
+use trialog_base::work::ValidBatch;
+use trialog_log::{Append, AppendError, Origin};
+use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use trialog_wire::fetch_response::PartitionData;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::{
+    ApiVersionsRequest, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchResponse,
+    FetchSnapshotRequest, Parts, Str, VoteRequest, batch,
+};
+
+use super::joining::Joining;
+use super::membership::address_in;
+use super::voting::TOPIC;
+use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId, records};
+use crate::instrumentation::{Mark, Mutant};
+
+/// The `max_wait_ms` of a Fetch, as in Kafka.
+const WAIT_MS: i32 = 500;
+/// The `max_bytes` of a Fetch, as in Kafka.
+const FETCH_BYTES: i32 = 8 << 20;
+/// The backoff after a failed request.
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A follower's state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Following {
+    pub(super) leader: NodeId,
+    /// The time of the leader's last successful response, or when this node began to follow it.
+    pub(super) last_contact_at: Instant,
+    /// The leader has responded since this node began to follow it. Until then there is no evidence that it is alive, so pre-votes are granted.
+    pub(super) has_responded: bool,
+    pub(super) fetching: Fetching,
+    /// This node has caught up with a high watermark of the leader's epoch.
+    pub(super) is_caught_up: bool,
+    pub(super) joining: Joining,
+    /// Until then an observer trusts that the leader has its history. After a failure or a pause, another process may respond.
+    pub(super) verified_until: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fetching {
+    /// The next Fetch is sent at this time, or later when the log is synced.
+    Due(Instant),
+    InFlight,
+    /// The leader's batch at the offset of the witness is requested.
+    Verifying,
+    /// The log is being truncated.
+    Truncating,
+    /// A snapshot is being fetched to replace the log.
+    Snapshot,
+}
+
+/// Why fetched records were not appended.
+enum AppendFailure {
+    /// The log is closing. This is normal during a shutdown, so it is not logged.
+    Stopping,
+    /// Any other reason, for the operator.
+    Rejected(String),
+}
+
+impl Quorum {
+    /// Becomes a follower of `leader` in `epoch`.
+    pub(super) fn follow<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        epoch: LeaderEpoch,
+        leader: NodeId,
+    ) {
+        if epoch > self.state.epoch {
+            self.state.set_vote(None);
+        }
+        let returns = matches!(self.role, Role::Candidate(_)) && self.state.leader == leader;
+        if self.leader() != Some(leader) && !returns {
+            cx.out
+                .event(Event::Cluster(ClusterEvent::ControllerElected {
+                    leader,
+                    epoch,
+                }));
+        }
+        (self.state.epoch, self.state.leader) = (epoch, leader);
+        self.become_role(Role::Follower(Following {
+            leader,
+            last_contact_at: cx.now.mono,
+            has_responded: false,
+            fetching: Fetching::Due(cx.now.mono),
+            is_caught_up: false,
+            joining: Joining::default(),
+            verified_until: Instant(0),
+        }));
+        cx.out.mark(Mark::ControllerFollowed);
+        self.save(cx, store);
+        self.fetch_if_due(cx, store);
+    }
+
+    pub(super) fn follower_deadline(&self, following: &Following) -> Instant {
+        let deadline = following.last_contact_at + self.config.fetch_timeout;
+        let deadline = deadline.max(self.search.next_at);
+        match following.fetching {
+            Fetching::Due(at) if self.synced >= self.next && !self.is_saving() => deadline.min(at),
+            _ => deadline,
+        }
+    }
+
+    pub(super) fn on_follower_timer<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let Role::Follower(following) = &self.role else {
+            return;
+        };
+        if cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout {
+            if self.may_campaign() {
+                cx.out.mark(Mark::LeaderLost);
+                let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
+                return self.start_election(cx, store, pre_vote);
+            }
+            self.seek_leader(cx, store);
+        }
+        self.fetch_if_due(cx, store);
+    }
+
+    /// Sends the next Fetch if it is due and the log is synced.
+    pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let synced = self.synced >= self.next || cx.mutants.has(Mutant::FetchBeforeSync);
+        let is_active = self.phase == Phase::Voting && !self.is_storing_snapshot();
+        let ready = is_active && synced && !self.is_saving();
+        let Role::Follower(following) = &self.role else {
+            return;
+        };
+        let is_due = matches!(following.fetching, Fetching::Due(at) if at <= cx.now.mono);
+        if !ready || !is_due {
+            return;
+        }
+        if self.lacks_state && following.is_caught_up {
+            // No committed record is missing, so this node can vote from now on.
+            self.lacks_state = false;
+            return self.save(cx, store);
+        }
+        let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
+        if self.request_witness(cx, store) {
+            return;
+        }
+        self.reconcile_membership(cx);
+        let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
+        let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
+        let timeout = self.config.request_timeout + wait;
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching = Fetching::InFlight;
+            following.verified_until = cx.now.mono + timeout;
+        }
+        let waiter = SentRequest::Fetch { epoch, from };
+        self.send(cx, leader, request.into(), timeout, waiter);
+    }
+
+    /// A Fetch from the end of this node's log.
+    pub(super) fn fetch_request<L: MetadataLog>(
+        &self,
+        store: &L,
+        max_wait_ms: i32,
+        max_bytes: i32,
+    ) -> FetchRequest {
+        let partition = FetchPartition {
+            current_leader_epoch: self.state.epoch.0,
+            fetch_offset: self.next.0,
+            last_fetched_epoch: self.last_written_epoch(store).0,
+            log_start_offset: 0,
+            partition_max_bytes: max_bytes,
+            replica_directory_id: self.directory_id,
+            high_watermark: self.high_watermark.0,
+            ..Default::default()
+        };
+        FetchRequest {
+            cluster_id: store.cluster_id(),
+            replica_state: ReplicaState {
+                replica_id: self.config.node_id.0,
+                ..Default::default()
+            },
+            max_wait_ms,
+            max_bytes,
+            session_epoch: -1,
+            topics: vec![FetchTopic {
+                topic: Str::from_static(TOPIC),
+                topic_id: Uuid::METADATA_TOPIC,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Handles the responses from other nodes.
+    pub(super) fn take_replies<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        while let Some(reply) = self.peers.next_reply() {
+            self.on_reply(cx, store, &reply);
+        }
+    }
+
+    pub(super) fn on_reply<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        reply: &Reply<SentRequest>,
+    ) {
+        let from = reply.from;
+        let response = reply.outcome.as_ref().ok();
+        self.contacts.on_reply(from, response.is_some());
+        match reply.waiter {
+            SentRequest::Vote { epoch, pre } => {
+                if let Some(response) = response.and_then(|response| response.read::<VoteRequest>())
+                {
+                    self.report_cluster_id(cx, store, from, response.error_code);
+                    self.on_vote_response(cx, store, from, (epoch, pre), &response);
+                } else if pre && reply.outcome == Err(Failure::NotSent) && self.peers.knows(from) {
+                    // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
+                    self.count_vote(cx, store, from, (epoch, pre), true);
+                }
+            }
+            SentRequest::BeginEpoch { epoch: _ } => {
+                let response =
+                    response.and_then(|response| response.read::<BeginQuorumEpochRequest>());
+                let Some(response) = response else {
+                    return;
+                };
+                self.report_cluster_id(cx, store, from, response.error_code);
+                if let Some(partition) = response
+                    .topics
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                {
+                    let (epoch, leader) = (
+                        LeaderEpoch(partition.leader_epoch),
+                        NodeId(partition.leader_id),
+                    );
+                    self.on_epoch_report(cx, store, epoch, leader, address_in!(response, leader));
+                }
+            }
+            SentRequest::Versions => {
+                let response = response.and_then(|response| response.read::<ApiVersionsRequest>());
+                self.on_versions(cx, store, response);
+            }
+            SentRequest::Membership { epoch, api } => {
+                self.on_membership_reply(cx, epoch, api, reply)
+            }
+            SentRequest::Fetch { epoch, .. } | SentRequest::Witness { epoch } => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                if let Some(response) = &response {
+                    self.report_cluster_id(cx, store, from, response.error_code);
+                }
+                if response.is_none() && !self.may_campaign() {
+                    self.seek_leader(cx, store);
+                }
+                match reply.waiter {
+                    SentRequest::Fetch { from, .. } => {
+                        self.on_fetch_response(cx, store, (epoch, from), response)
+                    }
+                    _ => self.on_witness(cx, store, epoch, response),
+                }
+            }
+            SentRequest::Leader => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                if let Some(response) = &response {
+                    self.report_cluster_id(cx, store, from, response.error_code);
+                }
+                self.on_leader_named(cx, store, from, response);
+            }
+            SentRequest::Snapshot { epoch, position } => {
+                let response =
+                    response.and_then(|response| response.read::<FetchSnapshotRequest>());
+                self.on_snapshot_chunk(cx, store, (epoch, position), response);
+            }
+            SentRequest::EndEpoch { epoch, is_retry } => {
+                // The idle connection to a voter that has rebooted fails at its first use.
+                if response.is_none() && !is_retry && epoch == self.state.epoch {
+                    let voter = self.voters().get(from).map(|voter| voter.key);
+                    let request = self.end_epoch_request(voter.as_slice());
+                    self.send_when_saved(
+                        cx,
+                        from,
+                        request,
+                        SentRequest::EndEpoch {
+                            epoch,
+                            is_retry: true,
+                        },
+                    );
+                }
+            }
+        }
+    }
+
+    /// Handles the leader's Fetch response; `None` if the request failed.
+    pub(super) fn on_fetch_response<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        (epoch, from): (LeaderEpoch, Offset),
+        response: Option<FetchResponse>,
+    ) {
+        let Role::Follower(following) = &self.role else {
+            return;
+        };
+        if epoch != self.state.epoch
+            || following.fetching != Fetching::InFlight
+            || from != self.next
+        {
+            return;
+        }
+        let Some(partition) = self.accept_response(cx, store, response) else {
+            return;
+        };
+        if partition.diverging_epoch.epoch >= 0 {
+            return self.on_diverging_epoch(cx, store, &partition);
+        }
+        if partition.snapshot_id.end_offset >= 0 {
+            let id = SnapshotId {
+                end: Offset(partition.snapshot_id.end_offset),
+                epoch: LeaderEpoch(partition.snapshot_id.epoch),
+            };
+            let recoveries = |offset: Offset| offset.0 / super::checkpoint::RECOVERY_OFFSET_STEP;
+            if self.next > Offset(0) && recoveries(id.end) > recoveries(self.next) {
+                return self.fail(super::startup::predates_recovery(self.next));
+            }
+            if id.end > self.high_watermark && !cx.mutants.has(Mutant::PassOverSnapshot) {
+                self.begin_snapshot_fetch(cx, store, id);
+            }
+            return;
+        }
+        self.set_fetching(Fetching::Due(cx.now.mono));
+        self.clear_divergence(cx, store);
+        let records = partition.records.unwrap_or_default();
+        if let Err(error) = self.append_fetched(cx, store, &records) {
+            if let Role::Follower(following) = &mut self.role {
+                following.fetching = Fetching::Due(cx.now.mono + Duration::from_secs(1));
+            }
+            if let AppendFailure::Rejected(why) = error {
+                super::note(
+                    cx,
+                    format!(
+                        "rejected the metadata fetch response from the active controller: {why}"
+                    ),
+                );
+            }
+            return;
+        }
+        if let Err(message) = self.check_kraft_version() {
+            return self.fail(message);
+        }
+        let rule = Mutant::ReplayUncommitted;
+        let leader_high_watermark =
+            cx.mutants
+                .instead(rule, Offset(partition.high_watermark), || self.next);
+        if leader_high_watermark > self.high_watermark {
+            self.high_watermark = leader_high_watermark.min(self.next);
+        }
+        self.save_committed_end(cx, store);
+        let is_caught_up =
+            leader_high_watermark <= self.next && self.is_of_epoch(store, leader_high_watermark);
+        if let Role::Follower(following) = &mut self.role {
+            following.is_caught_up |= is_caught_up;
+        }
+        self.advance(cx, store);
+        self.fetch_if_due(cx, store);
+    }
+
+    /// The partition in the leader's response to a Fetch, unless the request has failed. The next one is due after a pause.
+    pub(super) fn accept_response<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        response: Option<FetchResponse>,
+    ) -> Option<PartitionData> {
+        let Role::Follower(following) = &mut self.role else {
+            return None;
+        };
+        following.fetching = Fetching::Due(cx.now.mono + RETRY_BACKOFF);
+        let verified_until = std::mem::take(&mut following.verified_until);
+        let mut response = response.filter(|response| response.error_code == ErrorCode::NONE)?;
+        let topic = std::mem::take(&mut response.responses).into_iter().next()?;
+        let partition = topic.partitions.into_iter().next()?;
+        if partition.error_code != ErrorCode::NONE {
+            let (sender, current) = (following.leader, &partition.current_leader);
+            let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
+            let address = address_in!(response, leader);
+            self.on_leader_report(cx, store, sender, (epoch, leader), address);
+            return None;
+        }
+        following.verified_until = verified_until;
+        self.on_leader_contact(cx);
+        self.lost_state.reports.clear();
+        Some(partition)
+    }
+
+    /// Is a record of the current epoch below `end`? Until one is committed, a new leader's high watermark may lag behind the committed
+    /// records.
+    fn is_of_epoch<L: MetadataLog>(&self, store: &L, end: Offset) -> bool {
+        let epoch = self.state.epoch;
+        let former = LeaderEpoch(epoch.0 - 1);
+        let begin = self.log.map(|log| store.epoch_end(log, former).1);
+        self.last_written_epoch(store) == epoch && begin.is_some_and(|begin| end > begin)
+    }
+
+    /// Appends batches as the leader wrote them.
+    fn append_fetched<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        records: &Parts,
+    ) -> Result<(), AppendFailure> {
+        let Some(log) = self.log.filter(|_| !records.is_empty()) else {
+            return Ok(());
+        };
+        let (bytes, from) = (records.to_bytes(), self.next);
+        for view in batch::batches(&bytes) {
+            // Kafka may end a response inside a batch, which the next Fetch then returns.
+            if matches!(view, Err(batch::BatchError::Short { .. })) && self.next > from {
+                break;
+            }
+            let view =
+                view.map_err(|error| AppendFailure::Rejected(format!("invalid batch: {error:?}")))?;
+            let header = view.header;
+            if header.base_offset != self.next || header.leader_epoch > self.state.epoch {
+                return Err(AppendFailure::Rejected(format!(
+                    "received a batch at offset {} in epoch {}, expected offset {}",
+                    header.base_offset, header.leader_epoch, self.next
+                )));
+            }
+            let batch = ValidBatch::trusted(&view.bytes).filter(|_| view.crc_holds());
+            let batch =
+                batch.ok_or_else(|| AppendFailure::Rejected("a batch is damaged".to_owned()))?;
+            let controls = records::controls(&view).map_err(AppendFailure::Rejected)?;
+            let append = Append {
+                batch,
+                epoch: header.leader_epoch,
+                origin: Origin::Coordinator,
+            };
+            let appended = store.append(cx, log, append);
+            let appended = appended.map_err(|error| {
+                if matches!(error, AppendError::Stopping) {
+                    AppendFailure::Stopping
+                } else {
+                    AppendFailure::Rejected(error.to_string())
+                }
+            })?;
+            self.snapshots.note_bytes(view.bytes.len());
+            self.next = appended.last.next();
+            self.history.append(appended.last, &controls);
+        }
+        Ok(())
+    }
+
+    /// Truncates the log to the point where it diverges from the leader's.
+    fn on_diverging_epoch<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        partition: &PartitionData,
+    ) {
+        let Some(log) = self.log else {
+            return;
+        };
+        let diverging = &partition.diverging_epoch;
+        let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
+        let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
+        if common_end < self.committed_end() || common_end >= self.next {
+            return self.reject_leader(cx, store);
+        }
+        if cx.mutants.has(Mutant::KeepDivergingTail) {
+            return;
+        }
+        cx.out.mark(Mark::MetadataTruncated);
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching = Fetching::Truncating;
+        }
+        self.truncating = true;
+        store.truncate(cx, log, common_end);
+    }
+
+    pub(super) fn set_fetching(&mut self, fetching: Fetching) {
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching = fetching;
+        }
+    }
+
+    /// Records a successful response from the leader.
+    pub(super) fn on_leader_contact(&mut self, cx: &Cx) {
+        if let Role::Follower(following) = &mut self.role {
+            (following.last_contact_at, following.has_responded) = (cx.now.mono, true);
+        }
+    }
+
+    /// The truncation has finished, and the log ends at `end`.
+    pub(super) fn on_truncated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, end: Offset) {
+        (self.next, self.synced, self.truncating) = (end, end, false);
+        self.divergence.truncate(end);
+        if self.voters_offset() >= Some(end) && !cx.mutants.has(Mutant::KeepTruncatedVoters) {
+            self.history.truncate(end);
+        }
+        if let Phase::Emptying(id) = self.phase {
+            return self.restart_from(cx, store, id);
+        }
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching = Fetching::Due(cx.now.mono);
+        }
+        self.fetch_if_due(cx, store);
+    }
+}

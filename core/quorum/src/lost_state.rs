@@ -1,0 +1,183 @@
+//! How a controller votes again after it has lost `quorum-state`. Common start scripts delete that file at every start.
+//!
+//! Kafka starts such a voter as if it had never voted, so it can vote twice in one epoch. And in Trialog the missing file also marks a
+//! restored backup or a new disk, which may lack committed records. Two rules avoid both dangers.
+//!
+//! **The copy.** Every write of `quorum-state` also writes `trialog-vote`, and messages wait for both syncs. So the copy has every vote
+//! that left this node, the node has forgotten nothing, and Raft's argument applies unchanged: a majority of the voters is enough. The
+//! node distrusts the copy in a restored directory, and if the log has a later epoch, which means that other software has run there.
+//!
+//! **The survey.** Without a copy, the node neither votes nor stands until it has caught up with a leader, or until *every* other voter has
+//! reported its epoch and log end to this process. Voters without a leader do that with each pre-vote. The node then votes only in epochs
+//! above all reported ones, and only for logs that reach the greatest reported end.
+//!
+//! - *One leader per epoch.* Suppose that this node voted for C in epoch E and forgot it. C's report is later than that vote. If C still
+//!   runs or has its state, it reports E or more. Otherwise C has restarted, so its campaign or leadership is over. A leader serves no record
+//!   before the first of its epoch is synced, so either no node has a record of E, or C's log has, and C reports E or more. (Only a later
+//!   leader truncates that record, and the argument then holds for its epoch.)
+//! - *No committed record is lost.* A majority has synced it, so this node or a reporting voter has it, unless all of those lost their
+//!   logs. A log that reaches the greatest end then has it too, by Raft's leader completeness.
+//!
+//! No fewer reports are enough: the missing voter could be C, or have the last replica of a committed record.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_base::event::{Event, Level};
+use trialog_base::io::Cx;
+use trialog_log::ReadId;
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
+
+use super::state_file::{self, VoteCopy};
+use super::{MetadataLog, Quorum, ReplicaKey};
+use crate::instrumentation::Mutant;
+
+/// The epoch of a log's last record, and its end offset. Votes compare logs in this order.
+pub(super) type LogEnd = (LeaderEpoch, Offset);
+
+/// The state of both rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct LostState {
+    /// Startup found no `quorum-state`, and has not logged that yet.
+    pub is_missing: bool,
+    /// The last write of `quorum-state` included the copy.
+    pub has_copy: bool,
+    /// The log end that each voter has reported since this node last had a leader.
+    pub reports: BTreeMap<NodeId, LogEnd>,
+    /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps it across restarts.
+    pub min_log_end: Option<LogEnd>,
+}
+
+impl Quorum {
+    /// Takes the content of `trialog-vote` at startup. A corrupt copy counts as missing.
+    pub(super) fn on_vote_copy<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        log: LogId,
+        file: Option<&Bytes>,
+    ) {
+        let Some(copy) = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)))
+        else {
+            return;
+        };
+        self.lost_state.min_log_end = copy.min_log_end;
+        if !self.lost_state.is_missing
+            || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
+            || cx.mutants.has(Mutant::VoteWithoutState)
+        {
+            return;
+        }
+        let origin = store.origin(log);
+        // The manual has the operator delete the list of incarnations after a restore that the file system does not reveal.
+        let is_restored = origin.is_copy
+            || origin.fingerprint != copy.fingerprint
+            || (self.config.is_broker && !origin.lists_incarnations);
+        match is_restored {
+            // The next start may no longer see those signs.
+            true => store.remove_file(cx, log, state_file::COPY_NAME),
+            false => (self.state, self.lacks_state) = (copy.state, false),
+        }
+    }
+
+    /// Decides at the end of startup whether a missing `quorum-state` suspends this node's vote, and logs the result.
+    pub(super) fn assess_missing_state<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        log_end: Offset,
+    ) {
+        if !std::mem::take(&mut self.lost_state.is_missing) || log_end == Offset(0) {
+            return;
+        }
+        self.lacks_state |= self.last_epoch(store) > self.state.epoch;
+        self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
+        let (level, result) = match (self.is_alone(), self.lacks_state) {
+            (true, _) => (
+                Level::Info,
+                "This node is the only voter, and continues from its metadata log.",
+            ),
+            (false, false) => (
+                Level::Info,
+                "This node continues from the copy in trialog-vote.",
+            ),
+            (false, true) => (
+                Level::Warn,
+                "There is no usable copy in trialog-vote, so this node may have forgotten a vote. It votes again once it has caught up with an active controller, or once all other voters are running.",
+            ),
+        };
+        let message = format!("__cluster_metadata-0/quorum-state is missing. {result}");
+        cx.out.event(Event::Note { level, message });
+    }
+
+    /// Starts to write the copy. A broker never votes, and the only voter finds its last epoch in its log, so they write none.
+    pub(super) fn save_vote_copy<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        log: LogId,
+    ) -> Option<ReadId> {
+        self.lost_state.has_copy = self.config.is_controller && !self.is_alone();
+        self.lost_state.has_copy.then(|| {
+            let copy = VoteCopy {
+                state: self.state,
+                fingerprint: store.origin(log).fingerprint,
+                min_log_end: self.lost_state.min_log_end,
+            };
+            store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text()))
+        })
+    }
+
+    /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
+    pub(super) fn on_voter_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voter: ReplicaKey,
+        end: LogEnd,
+    ) {
+        if !self.voters().contains(voter) {
+            return;
+        }
+        self.lost_state.reports.insert(voter.id, end);
+        let Some(log) = self.log.filter(|_| self.is_surveying()) else {
+            return;
+        };
+        if !self.unreported_voters().is_empty() || cx.mutants.has(Mutant::AwaitLeaderWithoutState) {
+            return;
+        }
+        self.lacks_state = false;
+        self.lost_state.min_log_end = self.lost_state.reports.values().copied().max();
+        if self.state.leader == NodeId::NONE {
+            // The forgotten vote may be from this epoch.
+            self.state.set_vote(Some(self.replica_key()));
+        }
+        // The copy goes first: with only `quorum-state` on disk, a restart would lose the minimum.
+        let write = self.save_vote_copy(cx, store, log);
+        self.saving.extend(write);
+        self.save(cx, store);
+        let (level, epoch) = (Level::Info, self.state.epoch);
+        let message = format!(
+            "All other voters have responded. This node writes a new quorum-state, and votes in the epochs after {epoch}."
+        );
+        cx.out.event(Event::Note { level, message });
+    }
+
+    /// Does this node have metadata, but no record of its votes?
+    pub(super) fn is_surveying(&self) -> bool {
+        self.lacks_state && self.config.is_controller && self.next > Offset(0)
+    }
+
+    /// The voters whose report the survey still needs.
+    pub(super) fn unreported_voters(&self) -> Vec<NodeId> {
+        let others = self.other_voters().into_iter().map(|voter| voter.id);
+        others
+            .filter(|id| !self.lost_state.reports.contains_key(id))
+            .collect()
+    }
+
+    /// Could a log that ends at `end` lack committed records, according to the survey?
+    pub(super) fn is_below_survey(&self, end: LogEnd) -> bool {
+        Some(end) < self.lost_state.min_log_end
+    }
+}

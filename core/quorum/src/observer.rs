@@ -1,0 +1,163 @@
+//! The search for the leader (KIP-595).
+//!
+//! A new leader announces itself to its voters only. So an observer that has no leader, or whose leader does not respond, sends a Fetch to
+//! the voters and the bootstrap servers, whose responses name the leader. So does a voter whose voter set may be outdated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_wire::FetchResponse;
+use trialog_wire::ids::{LeaderEpoch, NodeId};
+
+use super::membership::address_in;
+use super::{Address, MetadataLog, Quorum, Role, SentRequest};
+use crate::instrumentation::{Mark, Mutant};
+
+/// The pause between two rounds of requests.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// A leader that lasts for this many fetch timeouts has a majority. A deposed one resigns within two.
+const LASTING_LEADER_TIMEOUTS: u32 = 4;
+
+/// A leader that this broker does not follow, because it knows of a later epoch, or of another leader of that epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct OutdatedLeader {
+    epoch: LeaderEpoch,
+    leader: NodeId,
+    /// The first and the last response of an unbroken series in which it has named itself.
+    since: Instant,
+    last_at: Instant,
+}
+
+/// The state of the search.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Search {
+    /// The next round starts no sooner.
+    pub(super) next_at: Instant,
+    /// The nodes whose response is outstanding.
+    in_flight: BTreeSet<NodeId>,
+    /// The nodes that were logged as unresponsive.
+    reported: BTreeSet<NodeId>,
+    outdated: Option<OutdatedLeader>,
+}
+
+impl Quorum {
+    /// Starts an observer's next round, if it is due. The observer keeps fetching from its old leader meanwhile.
+    pub(super) fn seek_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
+        let is_due = self.search.next_at <= cx.now.mono;
+        if is_due {
+            self.search.next_at = cx.now.mono + BACKOFF;
+        }
+        if let Role::Unattached { election_at } = &mut self.role {
+            *election_at = self.search.next_at;
+        }
+        if is_due && !(self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
+            self.request_leader(cx, store);
+        }
+    }
+
+    /// Sends one round of requests.
+    pub(super) fn request_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
+        // The leader may count this node as a voter, and takes a fetch offset as synced.
+        if self.config.is_controller && self.synced < self.next {
+            return;
+        }
+        let mut nodes: BTreeSet<NodeId> = self.voters().ids().into_iter().collect();
+        nodes.extend(self.config.static_voters.keys());
+        let known: Vec<_> = nodes.iter().filter_map(|id| self.address(*id)).collect();
+        let servers = self.config.bootstrap_servers.iter();
+        let servers = servers.filter(|(_, (host, port))| !known.contains(&(host.as_str(), *port)));
+        nodes.extend(servers.map(|(id, _)| id));
+        nodes.remove(&self.config.node_id);
+        for node in nodes {
+            if Some(node) != self.leader() && self.search.in_flight.insert(node) {
+                let request = self.fetch_request(store, 0, 0);
+                self.send_when_saved(cx, node, request, SentRequest::Leader);
+            }
+        }
+    }
+
+    /// A node has responded to the search, or has failed to.
+    pub(super) fn on_leader_named<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        node: NodeId,
+        response: Option<FetchResponse>,
+    ) {
+        self.search.in_flight.remove(&node);
+        let Some(response) = response else {
+            if self.leader().is_none() && self.search.reported.insert(node) {
+                let message = format!(
+                    "{} does not respond. This node retries until it finds the active controller.",
+                    self.describe_peer(node)
+                );
+                super::note(cx, message);
+            }
+            return;
+        };
+        let topic = response.responses.first();
+        if let Some(partition) = topic.and_then(|topic| topic.partitions.first()) {
+            let current = &partition.current_leader;
+            let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
+            let address = address_in!(response, leader);
+            if leader != NodeId::NONE
+                && self.on_leader_report(cx, store, node, (epoch, leader), address)
+            {
+                cx.out.mark(Mark::ObserverFoundLeader);
+            }
+        }
+    }
+
+    /// `sender` has named the leader of an epoch in a Fetch response. True if this node's role changed.
+    ///
+    /// A broker returns to an earlier epoch whose leader lasts: the voters have lost `quorum-state` or their disks, and may never reach
+    /// the broker's epoch again. That is safe, because a broker casts no votes and compares histories before it fetches.
+    pub(super) fn on_leader_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        sender: NodeId,
+        (epoch, leader): (LeaderEpoch, NodeId),
+        address: Option<Address>,
+    ) -> bool {
+        let named = address.as_ref().map(|(host, port)| (host.as_str(), *port));
+        let is_from_leader = sender == leader || (named.is_some() && named == self.address(sender));
+        let is_outdated = epoch < self.state.epoch
+            || (epoch == self.state.epoch && self.leader().is_some_and(|known| known != leader));
+        if is_from_leader && is_outdated && epoch.0 > 0 && !self.config.is_controller {
+            let (now, timeout) = (cx.now.mono, self.config.fetch_timeout);
+            let series = self.search.outdated.filter(|known| {
+                (known.epoch, known.leader) == (epoch, leader) && now.since(known.last_at) < timeout
+            });
+            let since = series.map_or(now, |known| known.since);
+            self.search.outdated = Some(OutdatedLeader {
+                epoch,
+                leader,
+                since,
+                last_at: now,
+            });
+            if now.since(since) >= timeout * LASTING_LEADER_TIMEOUTS {
+                let message = format!(
+                    "Controller {leader} leads epoch {epoch}, although this node has seen epoch {}. The controllers have lost quorum-state or their disks.",
+                    self.state.epoch
+                );
+                super::note(cx, message);
+                (self.state.epoch, self.state.leader) = (epoch, NodeId::NONE);
+                self.unattached(cx);
+            }
+        }
+        self.on_epoch_report(cx, store, epoch, leader, address)
+    }
+
+    /// Names a voter or a bootstrap server at the start of a sentence.
+    fn describe_peer(&self, node: NodeId) -> String {
+        let (host, port) = self.address(node).unwrap_or_default();
+        match node.0 < 0 {
+            true => format!("The bootstrap controller at {host}:{port}"),
+            false => format!("Controller {node} at {host}:{port}"),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Reports that the quorum has been without a leader for longer than an election takes, and why.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_wire::ErrorCode;
+use trialog_wire::ids::{NodeId, Offset};
+
+use super::{Phase, Quorum, Role};
+
+const FIRST_REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The start of the current outage, and the time of its next report. It needs no timer, because the search for a leader keeps the node
+/// stepping.
+#[derive(Clone, Debug, Default)]
+pub struct Outage(Option<(Instant, Instant)>);
+
+impl Outage {
+    /// Reports an outage while the quorum has no responsive leader.
+    pub fn observe(&mut self, cx: &mut Cx, quorum: &Quorum) {
+        let now = cx.now.mono;
+        // A voter that loses a pre-vote follows its old leader again, so knowing a leader is not enough.
+        let has_leader = match &quorum.role {
+            Role::Leader(_) => true,
+            Role::Follower(following) => {
+                following.has_responded
+                    && now.since(following.last_contact_at) < quorum.config.fetch_timeout
+            }
+            Role::Unattached { .. } | Role::Candidate(_) => false,
+        };
+        if has_leader || quorum.phase != Phase::Voting {
+            self.0 = None;
+            return;
+        }
+        let (since, report_at) = self.0.get_or_insert((now, now + FIRST_REPORT));
+        if *report_at <= now {
+            *report_at = now + REPORT_INTERVAL;
+            let seconds = now.since(*since).as_secs();
+            let cause = quorum.outage_cause();
+            cx.out
+                .event(Event::Cluster(ClusterEvent::QuorumUnavailable {
+                    seconds,
+                    cause,
+                }));
+        }
+    }
+}
+
+/// The results of the latest requests to other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Contacts {
+    /// The nodes whose last request got no response.
+    silent: BTreeSet<NodeId>,
+    /// The voters that rejected the last vote request as meant for another directory.
+    new_disks: BTreeSet<NodeId>,
+}
+
+impl Contacts {
+    pub fn on_reply(&mut self, node: NodeId, has_responded: bool) {
+        match has_responded {
+            true => self.silent.remove(&node),
+            false => self.silent.insert(node),
+        };
+    }
+
+    pub fn on_vote_response(&mut self, voter: NodeId, error: ErrorCode) {
+        match error {
+            ErrorCode::INVALID_VOTER_KEY => self.new_disks.insert(voter),
+            _ => self.new_disks.remove(&voter),
+        };
+    }
+}
+
+impl Quorum {
+    /// The visible cause of an outage and the advice for the operator, in complete sentences.
+    fn outage_cause(&self) -> String {
+        let mut sentences = Vec::from_iter(self.describe_moved_address());
+        let mut missing = 0;
+        for voter in self.other_voters() {
+            let problem = self.describe_missing_voter(voter.id);
+            missing += usize::from(problem.is_some());
+            sentences.extend(problem);
+        }
+        let (all, needed) = (self.voters().len(), self.voters().majority());
+        if self.next == Offset(0) {
+            sentences.push("This node has no metadata yet. If it has a new disk, it cannot vote until it has caught up with an active controller.".to_owned());
+        } else if all > 0 && all - missing < needed {
+            sentences.push(format!(
+                "An election needs {needed} of the {all} voters, with their disks and at these addresses. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log; this node's ends at offset {}.",
+                self.next
+            ));
+        } else if self.is_surveying() && self.is_voter() {
+            let voters = Vec::from_iter(self.unreported_voters().iter().map(NodeId::to_string));
+            sentences.push(format!(
+                "This node has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
+                voters.join(", ")
+            ));
+        } else {
+            sentences.push(
+                "Check that a majority of the controllers is running, and read their logs."
+                    .to_owned(),
+            );
+        }
+        sentences.join(" ")
+    }
+
+    /// Why another voter cannot take part in an election, if this node knows a reason.
+    fn describe_missing_voter(&self, voter: NodeId) -> Option<String> {
+        let reported = self.lost_state.reports.get(&voter);
+        let is_empty = self.next > Offset(0) && reported.is_some_and(|(_, end)| *end == Offset(0));
+        let problem = if self.contacts.silent.contains(&voter) {
+            "does not respond"
+        } else if self.foreign_voters.contains(&voter) {
+            "has another cluster id"
+        } else if is_empty || self.contacts.new_disks.contains(&voter) {
+            "has lost its disk, and cannot vote"
+        } else {
+            return None;
+        };
+        let (host, port) = self.address(voter).unwrap_or_default();
+        Some(format!("Voter {voter} at {host}:{port} {problem}."))
+    }
+
+    /// Reports if the other voters have an outdated address for this one.
+    fn describe_moved_address(&self) -> Option<String> {
+        let is_recorded = self.kraft_version() > 0 && self.config.static_voters.is_empty();
+        let voter = self.voters().get(self.config.node_id);
+        let voter = voter.filter(|_| is_recorded && self.is_voter())?;
+        let recorded = voter.endpoints.get(&self.config.listener)?;
+        let local = self.local_endpoints();
+        let current = local.get(&self.config.listener)?;
+        (recorded != current).then(|| {
+            format!(
+                "This node's address has changed from {}:{} to {}:{}, and only an active controller can record that in the voter set.",
+                recorded.0, recorded.1, current.0, current.1
+            )
+        })
+    }
+}

@@ -1,0 +1,312 @@
+//! Startup: `quorum-state`, the newest snapshot, the bootstrap records, and the voter sets in the log.
+//!
+//! A single voter then replays its entire log and leads. Any other node replays the log once it learns the high watermark.
+
+use bytes::Bytes;
+use trialog_base::io::{Component, Cx};
+use trialog_log::{Read, ReadError, ReadOutcome, Records};
+use trialog_wire::batch;
+use trialog_wire::ids::Offset;
+
+use super::{
+    Batch, CHUNK_BYTES, Checkpoint, Content, KRAFT_VERSION_MAX, MetadataLog, Phase, Quorum,
+    QuorumEvent, QuorumState, checkpoint, divergence, readable, records, state_file,
+};
+use crate::instrumentation::Mutant;
+
+/// The bytes of one read in the search for voter sets, which decodes control batches only.
+const SCAN_BYTES: u32 = 512 << 10;
+
+impl Quorum {
+    pub(super) fn on_state<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        if let Some(bytes) = readable(state_file::FILE_NAME, file)? {
+            let text = String::from_utf8_lossy(bytes);
+            self.lacks_state = false;
+            self.state = QuorumState::parse(&text).map_err(|why| {
+                format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
+            })?;
+        }
+        let log = self.log.ok_or("the metadata log is not open")?;
+        self.lost_state.is_missing = self.lacks_state && self.config.is_controller;
+        self.phase = match self.config.is_controller {
+            true => Phase::VoteCopy(store.read_file(cx, log, state_file::COPY_NAME)),
+            false => Phase::Committed(store.read_file(cx, log, divergence::COMMITTED_NAME)),
+        };
+        Ok(())
+    }
+
+    pub(super) fn on_state_copy<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let log = self.log.ok_or("the metadata log is not open")?;
+        self.on_vote_copy(cx, store, log, readable(state_file::COPY_NAME, file)?);
+        self.phase = Phase::Marker(store.read_file(cx, log, divergence::MARKER_NAME));
+        Ok(())
+    }
+
+    pub(super) fn on_committed_end<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let log = self.log.ok_or("the metadata log is not open")?;
+        if let Some(bytes) = readable(divergence::COMMITTED_NAME, file)? {
+            self.divergence.load_committed(bytes);
+        }
+        self.phase = Phase::Marker(store.read_file(cx, log, divergence::MARKER_NAME));
+        Ok(())
+    }
+
+    pub(super) fn on_marker<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        if let Some(bytes) = readable(divergence::MARKER_NAME, file)? {
+            self.divergence.load_marker(bytes);
+        }
+        self.find_snapshot(cx, store)
+    }
+
+    pub(super) fn on_bootstrap<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let name = checkpoint::BOOTSTRAP_FILE_NAME;
+        // Since Kafka 4.4 the snapshot at offset 0 holds these records (KIP-1170).
+        if let Some(bytes) = readable(name, file)?.filter(|_| self.bootstrap.is_empty()) {
+            let checkpoint = Checkpoint::decode(bytes).map_err(|why| format!("{name} is damaged: {why}. Format the log directory again if it was never started"))?;
+            self.bootstrap = checkpoint.records;
+        }
+        self.scan(cx, store, self.next);
+        Ok(())
+    }
+
+    /// Continues the search for voter sets at `from`. At the log's end the node knows whether it votes.
+    pub(super) fn scan<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, from: Offset) {
+        let Some(log) = self.log else {
+            return;
+        };
+        let (_, end) = store.bounds(log);
+        if from >= end {
+            return self.finish_scan(cx, store, end);
+        }
+        let read = Read {
+            from,
+            max_bytes: SCAN_BYTES,
+            below: end,
+            at_least_one: true,
+            skips_empty: false,
+            component: Component::Quorum,
+        };
+        match store.read(cx, log, read) {
+            Ok(ReadOutcome::Ready(records)) => self.on_scanned(cx, store, from, Ok(records)),
+            Ok(ReadOutcome::Later(id)) => self.phase = Phase::Scanning(from, Some(id)),
+            Err(error) => self.on_scanned(cx, store, from, Err(error)),
+        }
+    }
+
+    pub(super) fn on_scanned<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        from: Offset,
+        read: Result<Records, ReadError>,
+    ) {
+        self.phase = Phase::Scanning(from, None);
+        let records = match read {
+            Ok(records) if records.next > from => records,
+            Ok(_) => return self.fail(format!("the metadata log has no record at offset {from}")),
+            Err(ReadError::Stopping) => return,
+            Err(error) => return self.fail(format!("the metadata log cannot be read: {error:?}")),
+        };
+        for view in batch::batches(&records.parts.to_bytes()) {
+            let view = view
+                .map_err(|error| format!("the metadata log contains an invalid batch: {error:?}"));
+            match view.and_then(|view| Ok((records::controls(&view)?, view))) {
+                Ok((controls, view)) => {
+                    self.history.append(view.header.last_offset(), &controls);
+                    self.divergence.scan(&view, &controls);
+                }
+                Err(message) => return self.fail(message),
+            }
+        }
+        let end = self.log.map_or(from, |log| store.bounds(log).1);
+        if records.next >= end {
+            return self.finish_scan(cx, store, end);
+        }
+        self.phase = Phase::Scanning(records.next, None);
+        self.resume_at = Some(cx.now.mono);
+    }
+
+    fn finish_scan<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, log_end: Offset) {
+        if let Err(message) = self.check_voters(log_end) {
+            return self.fail(message);
+        }
+        // Old voters that have adopted a recovered quorum's epoch could elect each other in a later one, and depose its leader.
+        let skipped = self
+            .state
+            .epoch
+            .0
+            .saturating_sub(self.last_written_epoch(store).0);
+        if log_end > Offset(0)
+            && self.leader().is_none()
+            && skipped > super::checkpoint::RECOVERY_EPOCH_STEP / 2
+        {
+            return self.fail(predates_recovery(log_end));
+        }
+        let is_dynamic = self.kraft_version() > 0;
+        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored backup keeps that id, but it has records.
+        self.lacks_state &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
+        self.assess_missing_state(cx, store, log_end);
+        if log_end > self.high_watermark
+            && !self.is_alone()
+            && cx.mutants.has(Mutant::ForgetCommittedMetadata)
+        {
+            self.divergence = divergence::Divergence::default();
+        }
+        if is_dynamic && !self.config.static_voters.is_empty() {
+            super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
+        }
+        if self.is_alone() {
+            self.phase = Phase::Loading(None);
+            self.load(cx, store);
+        } else {
+            self.events.push_back(QuorumEvent::Joined);
+            self.join(cx, store);
+        }
+    }
+
+    pub(super) fn load<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let Some(log) = self.log.filter(|_| self.phase == Phase::Loading(None)) else {
+            return;
+        };
+        let (_, end) = store.bounds(log);
+        if self.next >= end {
+            return self.lead_alone(cx, store);
+        }
+        let read = Read {
+            from: self.next,
+            max_bytes: CHUNK_BYTES,
+            below: end,
+            at_least_one: true,
+            skips_empty: false,
+            component: Component::Quorum,
+        };
+        match store.read(cx, log, read) {
+            Ok(ReadOutcome::Ready(records)) => self.on_chunk(cx, store, Ok(records)),
+            Ok(ReadOutcome::Later(id)) => self.phase = Phase::Loading(Some(id)),
+            Err(error) => self.on_chunk(cx, store, Err(error)),
+        }
+    }
+
+    /// Replays a chunk of the log. The next step reads the next chunk.
+    pub(super) fn on_chunk<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        chunk: Result<Records, ReadError>,
+    ) {
+        self.phase = Phase::Loading(None);
+        // The node is stopping during startup, so replay ends.
+        if chunk == Err(ReadError::Stopping) {
+            return;
+        }
+        let batches = chunk
+            .map_err(|error| format!("the metadata log cannot be read: {error:?}"))
+            .and_then(|records| {
+                let progress = records.next > self.next;
+                let bytes = records.parts.to_bytes();
+                self.snapshots.note_bytes(bytes.len());
+                let batches = records::decode(&bytes)?;
+                if !progress {
+                    return Err(format!(
+                        "the metadata log has no record at offset {}",
+                        self.next
+                    ));
+                }
+                self.next = records.next;
+                Ok(batches)
+            });
+        match batches {
+            Err(message) => return self.fail(message),
+            Ok(batches) => batches
+                .into_iter()
+                .for_each(|batch| self.take_loaded(batch)),
+        }
+        let (_, end) = self
+            .log
+            .map_or((Offset(0), Offset(0)), |log| store.bounds(log));
+        if self.next >= end {
+            self.lead_alone(cx, store);
+        } else {
+            self.resume_at = Some(cx.now.mono);
+        }
+    }
+
+    fn take_loaded(&mut self, batch: Batch) {
+        if let Content::Records(records) = batch.content {
+            self.events.push_back(QuorumEvent::Loaded {
+                last: batch.last,
+                epoch: batch.epoch,
+                records,
+            });
+        }
+    }
+
+    /// The only voter leads in a new epoch: its own vote is the majority.
+    fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.phase = Phase::Voting;
+        self.applied = self.next;
+        self.state.epoch = self.last_epoch(store);
+        self.state.epoch.0 += 1;
+        self.lead(cx, store, vec![self.config.node_id]);
+    }
+
+    /// Rejects a directory with which this node could never join the quorum.
+    fn check_voters(&self, log_end: Offset) -> Result<(), String> {
+        self.check_kraft_version()?;
+        let (me, voters) = (self.replica_key(), self.voters());
+        let has_led = self.state.leader == me.id;
+        if voters.is_empty() && (has_led || self.config.bootstrap_servers.is_empty()) {
+            return Err("the directory belongs to a static quorum, but controller.quorum.voters is not set: set it, and remove it only after upgrading kraft.version to 1".to_owned());
+        }
+        // Otherwise the log may still be catching up, and later sets may have other voters.
+        let is_final = has_led || log_end == Offset(0);
+        match voters.get(me.id) {
+            Some(only) if voters.len() == 1 && !only.key.matches(me) && is_final => Err(format!(
+                "the voter of node {} has directory id {}, but this log directory has {}, so it cannot vote. Restore the original directory, or format a new cluster",
+                me.id, only.key.directory, me.directory
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_kraft_version(&self) -> Result<(), String> {
+        match self.kraft_version() {
+            ..=KRAFT_VERSION_MAX => Ok(()),
+            version => Err(format!(
+                "the cluster has finalized kraft.version {version}; this release implements {KRAFT_VERSION_MAX}"
+            )),
+        }
+    }
+}
+
+/// The exit message of a node whose metadata log, which ends at `end`, is from before `trialog recover`.
+pub(super) fn predates_recovery(end: Offset) -> String {
+    format!(
+        "the quorum was recovered with `trialog recover`, and this node still has the metadata log from before, up to offset {end}. It may hold changes that the cluster has lost. To keep it as a backup and rejoin, run `trialog recover --join` on this node"
+    )
+}

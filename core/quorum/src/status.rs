@@ -1,0 +1,59 @@
+//! A read-only summary of the quorum, for metrics.
+
+use std::time::Duration;
+
+use trialog_base::time::Instant;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
+
+use super::{Quorum, Role};
+
+/// This node's view of the metadata quorum.
+#[derive(Clone, Copy, Debug)]
+pub struct QuorumStatus {
+    /// Kafka's name for the node's role.
+    pub state: &'static str,
+    /// The leader, or [`NodeId::NONE`].
+    pub leader: NodeId,
+    /// This node's vote in `epoch`, or [`NodeId::NONE`].
+    pub vote: NodeId,
+    /// The latest known epoch.
+    pub epoch: LeaderEpoch,
+    /// The end of the committed metadata.
+    pub high_watermark: Offset,
+    /// The end of the local metadata log.
+    pub log_end: Offset,
+}
+
+impl Quorum {
+    /// Whether this node leads, or has applied everything that its leader reported as committed within the last second.
+    #[must_use]
+    pub fn is_current(&self, now: Instant) -> bool {
+        match &self.role {
+            Role::Leader(_) => self.events.is_empty(),
+            Role::Follower(following) => {
+                self.is_caught_up() && now.since(following.last_contact_at) < Duration::from_secs(1)
+            }
+            Role::Unattached { .. } | Role::Candidate(_) => false,
+        }
+    }
+
+    /// The current status.
+    #[must_use]
+    pub fn status(&self) -> QuorumStatus {
+        QuorumStatus {
+            state: match &self.role {
+                Role::Leader(_) => "leader",
+                Role::Follower(_) if !self.is_voter() => "observer",
+                Role::Follower(_) => "follower",
+                Role::Candidate(campaign) if campaign.pre => "prospective",
+                Role::Candidate(_) => "candidate",
+                Role::Unattached { .. } => "unattached",
+            },
+            leader: self.leader().unwrap_or(NodeId::NONE),
+            vote: self.state.voted,
+            epoch: self.epoch(),
+            high_watermark: self.high_watermark(),
+            log_end: self.next_offset(),
+        }
+    }
+}

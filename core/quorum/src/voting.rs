@@ -1,0 +1,627 @@
+//! Elections: votes and epochs. KIP-595, with the pre-vote of KIP-996.
+//!
+//! Owns `quorum-state`, which is synced before any message that depends on it is sent.
+//!
+//! A static voter whose disk was replaced must not elect a leader that lacks committed records. So a voter without `quorum-state` and with an
+//! empty log votes only for a candidate with an empty log, and such a candidate needs every vote. The first leader of a new cluster is thus
+//! elected by all its voters, each of which then has the file. `lost_state` has the rules for a voter that has records but lacks the file.
+//!
+//! In a dynamic quorum a request names its voter's directory instead, and a node votes for and follows nodes that its own log does not list yet
+//! (KIP-853).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use trialog_base::event::{ClusterEvent, Event, Level};
+use trialog_base::io::Cx;
+use trialog_base::peer::PeerRequest;
+use trialog_base::rng::Purpose;
+use trialog_base::time::Instant;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::{
+    BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, Str, VoteRequest, VoteResponse,
+    begin_quorum_epoch_response, vote_request, vote_response,
+};
+
+use super::membership::{LeaderAddress, address_in};
+use super::{
+    Address, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, endpoints_of, state_file,
+};
+use crate::instrumentation::{Mark, Mutant};
+
+/// The metadata log's topic.
+pub(super) const TOPIC: &str = "__cluster_metadata";
+
+/// The state of this node's election or pre-vote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Campaign {
+    /// This is a pre-vote, which begins no epoch.
+    pub(super) pre: bool,
+    granted: BTreeSet<NodeId>,
+    rejected: BTreeSet<NodeId>,
+    /// The election counts as lost at this time.
+    ends_at: Instant,
+}
+
+impl Quorum {
+    /// Ends the startup of an observer, or of one of several voters.
+    pub(super) fn join<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.phase = Phase::Voting;
+        if let Some(log) = self.log {
+            // An opened log is fully synced.
+            self.next = store.bounds(log).1;
+            self.synced = self.next;
+        }
+        let epoch = self.last_epoch(store);
+        if epoch > self.state.epoch {
+            // The log has a later epoch only if `quorum-state` was lost. The vote of that epoch is unknown, so this node casts no other in it.
+            self.state.epoch = epoch;
+            self.state.leader = NodeId::NONE;
+            let vote = self.config.is_controller.then(|| self.replica_key());
+            self.state.set_vote(vote);
+        }
+        // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
+        match &self.role {
+            Role::Follower(following) if self.state.leader != NodeId::NONE => {
+                // The snapshot proves that the leader is alive, so this voter keeps rejecting pre-votes (KIP-996).
+                let is_alive = following.has_responded
+                    && cx.now.mono.since(following.last_contact_at) < self.config.fetch_timeout;
+                self.follow(cx, store, self.state.epoch, self.state.leader);
+                if is_alive {
+                    self.on_leader_contact(cx);
+                }
+            }
+            _ => self.unattached(cx),
+        }
+    }
+
+    /// Becomes unattached: waits for a leader, and starts an election if none appears.
+    pub(super) fn unattached(&mut self, cx: &mut Cx) {
+        let wait = self.config.election_timeout;
+        let election_at = match self.may_campaign() {
+            false => cx.now.mono,
+            true => cx.now.mono + wait + self.jitter(cx, wait),
+        };
+        self.become_role(Role::Unattached { election_at });
+    }
+
+    /// A random duration below `max`, keyed by node and time.
+    pub(super) fn jitter(&self, cx: &Cx, max: Duration) -> Duration {
+        let max = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
+        let subject = u64::from(self.config.node_id.0.unsigned_abs());
+        let nanos = cx.rng.below(max, Purpose::Election, subject, cx.now.mono.0);
+        Duration::from_nanos(nanos)
+    }
+
+    /// Changes the role. A leader that has opened its epoch emits `Resigned`.
+    pub(super) fn become_role(&mut self, role: Role) {
+        let previous = std::mem::replace(&mut self.role, role);
+        if matches!(previous, Role::Leader(leading) if leading.opened) {
+            self.in_flight.clear();
+            self.events.push_back(super::QuorumEvent::Resigned);
+        }
+    }
+
+    /// When [`Quorum::on_role_timer`] is due.
+    pub(super) fn role_deadline(&self) -> Option<Instant> {
+        match &self.role {
+            _ if self.is_storing_snapshot() => None,
+            Role::Unattached { election_at } => Some(*election_at),
+            Role::Candidate(campaign) => Some(campaign.ends_at),
+            Role::Follower(following) => Some(self.follower_deadline(following)),
+            Role::Leader(_) if self.is_alone() => None,
+            Role::Leader(leading) => Some(leading.check_at),
+        }
+    }
+
+    /// Handles the role's timer, if it has expired.
+    pub(super) fn on_role_timer<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        if self.role_deadline().is_none_or(|due| due > cx.now.mono) {
+            return;
+        }
+        match &self.role {
+            Role::Unattached { .. } if !self.may_campaign() => self.seek_leader(cx, store),
+            Role::Unattached { .. } => self.start_election(cx, store, true),
+            Role::Candidate(_) => self.on_election_lost(cx, store),
+            Role::Follower(_) => self.on_follower_timer(cx, store),
+            Role::Leader(_) => self.check_quorum(cx),
+        }
+    }
+
+    /// Requests pre-votes if `pre` is set, and otherwise votes in a new epoch.
+    pub(super) fn start_election<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
+        let me = self.config.node_id;
+        // Such a node still sends pre-votes, which report its log end to the others.
+        let is_unfit = self.is_surveying()
+            || self.is_below_survey((self.last_written_epoch(store), self.next));
+        if self.is_storing_snapshot() || self.truncating || (is_unfit && !pre) {
+            // Wait for a leader instead.
+            return self.unattached(cx);
+        }
+        if !pre {
+            cx.out.mark(Mark::Candidate);
+            let next = LeaderEpoch(self.state.epoch.0 + 1);
+            let rule = Mutant::StandInSameEpoch;
+            self.state.epoch = cx
+                .mutants
+                .instead(rule, next, || self.state.epoch.max(LeaderEpoch(1)));
+            self.state.leader = NodeId::NONE;
+            self.state.set_vote(Some(self.replica_key()));
+            let epoch = self.state.epoch;
+            cx.out
+                .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
+            self.lacks_state = false;
+            self.save(cx, store);
+        }
+        let wait = self.config.election_timeout;
+        let campaign = Campaign {
+            pre,
+            granted: BTreeSet::new(),
+            rejected: BTreeSet::new(),
+            ends_at: cx.now.mono + wait + self.jitter(cx, wait),
+        };
+        self.become_role(Role::Candidate(campaign));
+        let epoch = self.state.epoch;
+        let partition = vote_request::PartitionData {
+            replica_epoch: epoch.0,
+            replica_id: me.0,
+            replica_directory_id: self.directory_id,
+            last_offset_epoch: self.last_written_epoch(store).0,
+            last_offset: self.next.0,
+            pre_vote: pre,
+            ..Default::default()
+        };
+        for voter in self.other_voters() {
+            let partition = vote_request::PartitionData {
+                voter_directory_id: voter.directory,
+                ..partition.clone()
+            };
+            let request = VoteRequest {
+                cluster_id: store.cluster_id(),
+                voter_id: voter.id.0,
+                topics: vec![vote_request::TopicData {
+                    topic_name: Str::from_static(TOPIC),
+                    partitions: vec![partition],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            self.send_when_saved(cx, voter.id, request, SentRequest::Vote { epoch, pre });
+        }
+        if self.is_voter() {
+            self.count_vote(cx, store, me, (epoch, pre), true);
+        }
+    }
+
+    /// The epoch of the last record. It comes from a snapshot if the log is empty, for example after a truncation to its start.
+    pub(super) fn last_written_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
+        let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
+        let before = self.snapshots.epoch_before(self.next);
+        in_log.max(self.restored_epoch).max(before)
+    }
+
+    /// Ends a lost election. The next starts after a random backoff, which breaks repeated ties. After a pre-vote the node follows its previous
+    /// leader again, which other voters may still reach.
+    fn on_election_lost<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let (epoch, leader) = (self.state.epoch, self.state.leader);
+        if self.kraft_version() > 0 {
+            // The voters in this log may all have been replaced.
+            self.request_leader(cx, store);
+        }
+        if leader != self.config.node_id && self.address(leader).is_some() {
+            return self.follow(cx, store, epoch, leader);
+        }
+        if let Role::Candidate(campaign) = &self.role
+            && self.needs_every_vote()
+            && !std::mem::replace(&mut self.warned, true)
+        {
+            let missing = self.config.static_voters.keys();
+            let missing = missing.filter(|id| !campaign.granted.contains(id));
+            let missing: Vec<String> = missing.map(NodeId::to_string).collect();
+            let missing = missing.join(", ");
+            super::note(
+                cx,
+                format!(
+                    "This controller has no metadata yet. A new cluster begins when all its controllers run together for the first time; no vote came from {missing}."
+                ),
+            );
+        }
+        let election_at = cx.now.mono + self.jitter(cx, self.config.election_backoff_max);
+        self.become_role(Role::Unattached { election_at });
+    }
+
+    /// Handles another voter's Vote response.
+    pub(super) fn on_vote_response<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        from: NodeId,
+        (epoch, pre): (LeaderEpoch, bool),
+        response: &VoteResponse,
+    ) {
+        let topic = response.topics.first();
+        let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
+            return;
+        };
+        let (current, leader) = (
+            LeaderEpoch(partition.leader_epoch),
+            NodeId(partition.leader_id),
+        );
+        self.contacts.on_vote_response(from, partition.error_code);
+        let has_changed_role =
+            self.on_epoch_report(cx, store, current, leader, address_in!(response, leader));
+        if pre
+            && partition.vote_granted
+            && self.is_surveying()
+            && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
+        {
+            // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
+            let end = (self.last_written_epoch(store), self.next);
+            self.on_voter_report(cx, store, voter, end);
+        }
+        if !has_changed_role {
+            self.count_vote(cx, store, from, (epoch, pre), partition.vote_granted);
+        }
+    }
+
+    /// Counts a response to this node's campaign, and ends the campaign once it is decided.
+    pub(super) fn count_vote<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voter: NodeId,
+        (epoch, pre): (LeaderEpoch, bool),
+        is_granted: bool,
+    ) {
+        let (all, is_voter) = (self.voters().len(), self.voters().contains_id(voter));
+        let needed = match self.needs_every_vote() {
+            true => all,
+            false => self.voters().majority(),
+        };
+        let Role::Candidate(campaign) = &mut self.role else {
+            return;
+        };
+        if campaign.pre != pre || self.state.epoch != epoch || !is_voter {
+            return;
+        }
+        match is_granted {
+            true => campaign.granted.insert(voter),
+            false => campaign.rejected.insert(voter),
+        };
+        if campaign.granted.len() >= needed {
+            let votes = campaign.granted.iter().copied().collect();
+            match pre {
+                true => self.start_election(cx, store, false),
+                false => self.lead(cx, store, votes),
+            }
+        } else if campaign.rejected.len() > all - needed {
+            self.on_election_lost(cx, store);
+        }
+    }
+
+    fn needs_every_vote(&self) -> bool {
+        self.next == Offset(0) && self.kraft_version() == 0
+    }
+
+    /// Does this node accept an election or epoch of `sender`? A sender that addresses it by `directory` belongs to a dynamic quorum, and may
+    /// have joined after the end of the local log.
+    fn accepts(&self, cx: &mut Cx, sender: NodeId, directory: Uuid) -> bool {
+        let is_dynamic = self.kraft_version() > 0 || directory != Uuid::ZERO;
+        self.voters().contains_id(sender)
+            || (is_dynamic && sender.0 >= 0 && !cx.mutants.has(Mutant::RejectUnknownLeader))
+    }
+
+    /// Is a request for this voter meant for another replica, such as this node's previous disk? Version 0 names no voter.
+    fn is_misdirected(&self, cx: &mut Cx, voter: ReplicaKey) -> bool {
+        let me = self.replica_key();
+        voter.id.0 >= 0
+            && !voter.matches(me)
+            && (voter.id != me.id || !cx.mutants.has(Mutant::IgnoreVoterDirectory))
+    }
+
+    /// Another node reported an epoch, its leader and perhaps that leader's address. True if this node's role changed.
+    pub(super) fn on_epoch_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        epoch: LeaderEpoch,
+        leader: NodeId,
+        address: Option<Address>,
+    ) -> bool {
+        let is_other = leader.0 >= 0 && leader != self.config.node_id;
+        if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch) {
+            self.leader_address = Some(LeaderAddress {
+                epoch,
+                leader,
+                address,
+            });
+        }
+        let leads = is_other
+            && self.address(leader).is_some()
+            && (self.voters().contains_id(leader)
+                || !self.is_voter()
+                || !cx.mutants.has(Mutant::RejectUnknownLeader));
+        if epoch > self.state.epoch {
+            match leads {
+                true => self.follow(cx, store, epoch, leader),
+                false => self.enter_epoch(cx, store, epoch),
+            }
+            return true;
+        }
+        let is_free = match &self.role {
+            Role::Unattached { .. } => true,
+            // A candidate that has timed out on its leader ignores reports that name the same leader.
+            Role::Candidate(_) => self.state.leader != leader,
+            Role::Leader(_) | Role::Follower(_) => false,
+        };
+        if epoch == self.state.epoch && leads && is_free {
+            self.follow(cx, store, epoch, leader);
+            return true;
+        }
+        false
+    }
+
+    /// Enters a later epoch whose leader is unknown.
+    fn enter_epoch<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
+        self.state.epoch = epoch;
+        self.state.leader = NodeId::NONE;
+        self.state.set_vote(None);
+        self.save(cx, store);
+        self.unattached(cx);
+    }
+
+    /// Handles a Vote request.
+    pub fn on_vote<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        request: &VoteRequest,
+    ) -> VoteResponse {
+        let topic = request.topics.first();
+        let Some(requested) = topic.and_then(|topic| topic.partitions.first()) else {
+            return VoteResponse {
+                error_code: ErrorCode::INVALID_REQUEST,
+                ..Default::default()
+            };
+        };
+        let epoch = LeaderEpoch(requested.replica_epoch);
+        let candidate = ReplicaKey::new(requested.replica_id, requested.replica_directory_id);
+        let voter = ReplicaKey::new(request.voter_id, requested.voter_directory_id);
+        let error_code = match () {
+            () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
+            () if epoch < self.state.epoch => ErrorCode::FENCED_LEADER_EPOCH,
+            () if candidate.id == self.config.node_id
+                || !self.accepts(cx, candidate.id, voter.directory) =>
+            {
+                ErrorCode::INCONSISTENT_VOTER_SET
+            }
+            () if self.is_misdirected(cx, voter) => ErrorCode::INVALID_VOTER_KEY,
+            () => ErrorCode::NONE,
+        };
+        let mut vote_granted = false;
+        if error_code == ErrorCode::NONE {
+            if epoch > self.state.epoch {
+                self.enter_epoch(cx, store, epoch);
+            }
+            let end = (
+                LeaderEpoch(requested.last_offset_epoch),
+                Offset(requested.last_offset),
+            );
+            self.on_voter_report(cx, store, candidate, end);
+            vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote);
+            if vote_granted && !requested.pre_vote {
+                self.state.set_vote(Some(candidate));
+                self.lacks_state = false;
+                self.save(cx, store);
+                self.unattached(cx);
+            }
+        }
+        let partition = vote_response::PartitionData {
+            error_code,
+            leader_id: self.leader().unwrap_or(NodeId::NONE).0,
+            leader_epoch: self.state.epoch.0,
+            vote_granted,
+            ..Default::default()
+        };
+        VoteResponse {
+            topics: vec![vote_response::TopicData {
+                topic_name: Str::from_static(TOPIC),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    /// Does this voter grant its vote to a candidate whose log ends at `end`?
+    fn is_electable<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        candidate: ReplicaKey,
+        end: (LeaderEpoch, Offset),
+        pre: bool,
+    ) -> bool {
+        let is_free = match &self.role {
+            // The leader, and a follower with a recent response from it, reject pre-votes. KIP-996.
+            Role::Leader(_) => false,
+            Role::Follower(following) => {
+                let silent = cx.now.mono.since(following.last_contact_at);
+                pre && (!following.has_responded
+                    || silent >= self.config.fetch_timeout
+                    || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
+            }
+            Role::Unattached { .. } | Role::Candidate(_) => {
+                let has_led = self.state.leader != NodeId::NONE;
+                let is_open = !has_led && self.state.may_vote_for(candidate);
+                pre || is_open || cx.mutants.has(Mutant::VoteTwice)
+            }
+        };
+        let local_end = (self.last_written_epoch(store), self.next);
+        if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
+            return false;
+        }
+        if self.is_surveying() || self.is_below_survey(end) {
+            return false;
+        }
+        if self.lacks_state && end.1 > Offset(0) {
+            if !std::mem::replace(&mut self.warned, true) {
+                let candidate = candidate.id;
+                let message = format!(
+                    "cannot vote for controller {candidate}: this node has no quorum-state and an empty metadata log, and has not caught up. Start a majority of the controllers that have metadata. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`"
+                );
+                let level = Level::Warn;
+                cx.out.event(Event::Note { level, message });
+            }
+            return false;
+        }
+        true
+    }
+
+    /// Handles a BeginQuorumEpoch request.
+    pub fn on_begin_epoch<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        request: &BeginQuorumEpochRequest,
+    ) -> begin_quorum_epoch_response::PartitionData {
+        let topic = request.topics.first();
+        let partition = topic.and_then(|topic| topic.partitions.first());
+        let error_code = match partition {
+            None => ErrorCode::INVALID_REQUEST,
+            Some(_) if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
+            Some(partition) if LeaderEpoch(partition.leader_epoch) < self.state.epoch => {
+                ErrorCode::FENCED_LEADER_EPOCH
+            }
+            // A leader of another cluster, or with other voters, must not displace this quorum's leader.
+            Some(partition)
+                if !self.accepts(
+                    cx,
+                    NodeId(partition.leader_id),
+                    partition.voter_directory_id,
+                ) =>
+            {
+                ErrorCode::INCONSISTENT_VOTER_SET
+            }
+            Some(partition) => {
+                let (epoch, leader) = (
+                    LeaderEpoch(partition.leader_epoch),
+                    NodeId(partition.leader_id),
+                );
+                let endpoints = endpoints_of!(request.leader_endpoints);
+                let address = endpoints.get(&self.config.listener).cloned();
+                self.on_epoch_report(cx, store, epoch, leader, address);
+                let voter = ReplicaKey::new(request.voter_id, partition.voter_directory_id);
+                match self.is_misdirected(cx, voter) {
+                    true => ErrorCode::INVALID_VOTER_KEY,
+                    false => ErrorCode::NONE,
+                }
+            }
+        };
+        begin_quorum_epoch_response::PartitionData {
+            error_code,
+            leader_id: self.leader().unwrap_or(NodeId::NONE).0,
+            leader_epoch: self.state.epoch.0,
+            ..Default::default()
+        }
+    }
+
+    /// Handles an EndQuorumEpoch request. The resigning leader's preferred successors start their elections first.
+    pub fn on_end_epoch(&mut self, cx: &mut Cx, request: &EndQuorumEpochRequest) -> ErrorCode {
+        let topic = request.topics.first();
+        let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
+            return ErrorCode::INVALID_REQUEST;
+        };
+        let (epoch, leader) = (
+            LeaderEpoch(partition.leader_epoch),
+            NodeId(partition.leader_id),
+        );
+        if epoch < self.state.epoch {
+            return ErrorCode::FENCED_LEADER_EPOCH;
+        }
+        if epoch == self.state.epoch && self.leader() == Some(leader) {
+            let me = self.config.node_id.0;
+            let by_id = partition
+                .preferred_successors
+                .iter()
+                .position(|id| *id == me);
+            let candidates = &partition.preferred_candidates;
+            let rank = candidates.iter().position(|other| other.candidate_id == me);
+            let rank = rank.or(by_id).unwrap_or(candidates.len());
+            let wait = self.config.election_backoff_max / 10 * u32::try_from(rank).unwrap_or(10);
+            let election_at = cx.now.mono + wait;
+            self.become_role(Role::Unattached { election_at });
+        }
+        ErrorCode::NONE
+    }
+
+    /// Writes the current state to `quorum-state`. A node whose disk may have been replaced writes none until it has caught up.
+    pub(super) fn save<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let Some(log) = self.log.filter(|_| !self.lacks_state) else {
+            return;
+        };
+        if self.is_saving() {
+            self.unsaved = true;
+            return;
+        }
+        let text = self
+            .state
+            .to_text(self.kraft_version(), self.voters().ids());
+        let name = state_file::FILE_NAME;
+        let write = store.replace_file(cx, log, name, Bytes::from(text));
+        let copy = self.save_vote_copy(cx, store, log);
+        self.saving.extend([write].into_iter().chain(copy));
+    }
+
+    /// `quorum-state` is synced: sends the messages that were waiting for it.
+    pub(super) fn on_saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.saving.clear();
+        if std::mem::take(&mut self.unsaved) {
+            return self.save(cx, store);
+        }
+        for (to, request, timeout, waiter) in std::mem::take(&mut self.held) {
+            self.send(cx, to, request, timeout, waiter);
+        }
+        self.open_epoch(cx, store);
+        self.fetch_if_due(cx, store);
+        self.take_replies(cx, store);
+    }
+
+    /// True while `quorum-state` is being written. Responses to other voters must wait for that.
+    #[must_use]
+    pub fn is_saving(&self) -> bool {
+        !self.saving.is_empty()
+    }
+
+    /// Sends a request to another node once `quorum-state` is synced.
+    pub(super) fn send_when_saved(
+        &mut self,
+        cx: &mut Cx,
+        to: NodeId,
+        request: impl Into<PeerRequest>,
+        waiter: SentRequest,
+    ) {
+        let timeout = self.config.request_timeout;
+        match self.is_saving() {
+            true => self.held.push((to, request.into(), timeout, waiter)),
+            false => self.send(cx, to, request.into(), timeout, waiter),
+        }
+    }
+
+    /// Sends a request to the node's current address.
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Cx,
+        to: NodeId,
+        request: PeerRequest,
+        timeout: Duration,
+        waiter: SentRequest,
+    ) {
+        if let Some((host, port)) = self.address(to) {
+            let host = host.to_owned();
+            self.peers.set_address(cx, to, &host, port);
+        }
+        self.peers.send(cx, to, request, timeout, waiter);
+    }
+}

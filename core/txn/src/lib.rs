@@ -1,0 +1,508 @@
+//! Transactions: the coordinator's state machine, and the requests that brokers send each other for it. KIP-98, KIP-360, KIP-890.
+//!
+//! [`Transactions`] is the state machine of one partition of `__transaction_state`. It never sends a marker itself: it returns an
+//! [`Ending`], which reaches [`markers`] only after the decision is committed.
+//!
+//! Kafka returns CONCURRENT_TRANSACTIONS while the markers of the previous transaction are being written, and the sender backs off.
+//! Here such a request is parked until the markers are committed, and gets that error only if they take too long.
+#![forbid(unsafe_code)]
+
+mod admin;
+pub mod channels;
+mod instrumentation;
+pub mod markers;
+mod metadata;
+mod transitions;
+pub mod verification;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_base::config::Config;
+use trialog_base::config::limits::Limit;
+use trialog_base::event::Event;
+use trialog_base::time::Instant;
+use trialog_coordinator::{IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
+use trialog_metadata::{Image, TRANSACTIONS_TOPIC, features};
+use trialog_wire::ids::{PartitionIndex, ProducerId};
+use trialog_wire::{ErrorCode, Str, list_transactions_response};
+
+pub use admin::Filter;
+pub use instrumentation::Mutant;
+pub use metadata::{Metadata, State};
+use transitions::Decision;
+
+/// The `transaction.version` from which each transaction has its own producer epoch.
+const EPOCH_PER_TRANSACTION: i16 = 2;
+
+type TxnContext<'a> = trialog_coordinator::CoordinatorContext<'a, Response, Ending>;
+
+/// A topic name and a partition index.
+pub type TopicPartition = (Str, i32);
+
+/// A producer id with one of its epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// The producer id.
+    pub id: ProducerId,
+    /// No client gets an epoch above 32766, so that the coordinator can always fence it.
+    pub epoch: i16,
+}
+
+/// A request to the coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Changes the state of a transactional id.
+    Write(Str, Write),
+    /// Checks that partitions are part of the producer's open transaction.
+    Verify(Str, Producer, BTreeSet<TopicPartition>),
+    /// One id of DescribeTransactions.
+    Describe(Str),
+    /// The matching ids of this partition.
+    List(Filter),
+}
+
+/// A change of one transactional id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// InitProducerId: fences earlier producers, and aborts their open transaction.
+    Init {
+        /// The timeout of the producer's transactions.
+        timeout_ms: i32,
+        /// The id and epoch of a producer that wants to continue after an error (KIP-360).
+        expected: Option<Producer>,
+    },
+    /// Adds partitions, and opens a transaction if there is none.
+    Add {
+        /// The sender.
+        producer: Producer,
+        /// They exist in the metadata image.
+        partitions: BTreeSet<TopicPartition>,
+        /// True if a broker adds them for a producer of transaction version 2.
+        bumps_epoch: bool,
+    },
+    /// EndTxn.
+    End {
+        /// The sender.
+        producer: Producer,
+        /// False to abort.
+        commit: bool,
+        /// True for a producer of transaction version 2.
+        bumps_epoch: bool,
+    },
+}
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    /// The request that gets the response.
+    pub waiter: Waiter,
+    /// An unused producer id, with the first epoch for a new transactional id. See [`Request::may_need_producer_id`].
+    pub spare: Option<Producer>,
+}
+
+/// The result of a request.
+pub type Response = Result<Reply, ErrorCode>;
+
+/// The result of a successful request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// The id and epoch that the producer uses from now on.
+    Producer(Producer),
+    /// The partitions that were rejected. All others are part of the transaction.
+    Rejected(BTreeMap<TopicPartition, ErrorCode>),
+    /// The state of one transactional id.
+    Described(Box<Metadata>),
+    /// The ids that match a filter.
+    Listed(Vec<list_transactions_response::TransactionState>),
+}
+
+/// The content of a transaction marker, without the coordinator epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// Its epoch is above that of the records if the end of the transaction fences the producer.
+    pub producer: Producer,
+    /// False for an abort.
+    pub commit: bool,
+    /// The transaction version under which the transaction ended.
+    pub version: i16,
+}
+
+/// A decided transaction whose markers must be written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ending {
+    transactional_id: Str,
+    marker: Marker,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+/// The transactional ids of one partition of `__transaction_state`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Transactions {
+    ids: IdMap<Metadata>,
+    /// The timeout of each open transaction, and the expiry of each idle id.
+    deadlines: Timers<Str>,
+    /// Requests that wait for the markers of their id, oldest first.
+    parked: BTreeMap<Str, Vec<Parked>>,
+    /// The earliest deadline in each list of `parked`.
+    parked_deadlines: Timers<Str>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Parked {
+    sender: Sender,
+    write: Write,
+    deadline: Instant,
+}
+
+impl Request {
+    /// The transactional id; `None` for a list.
+    #[must_use]
+    pub fn transactional_id(&self) -> Option<&Str> {
+        match self {
+            Request::Write(id, _) | Request::Verify(id, ..) | Request::Describe(id) => Some(id),
+            Request::List(_) => None,
+        }
+    }
+
+    /// True if the request may start a transactional id or exhaust an epoch. It should then come with [`Sender::spare`].
+    #[must_use]
+    pub fn may_need_producer_id(&self) -> bool {
+        match self {
+            Request::Write(_, Write::Init { .. }) => true,
+            Request::Write(
+                _,
+                Write::End {
+                    producer,
+                    bumps_epoch,
+                    ..
+                },
+            ) => *bumps_epoch && producer.is_exhausted(),
+            _ => false,
+        }
+    }
+}
+
+impl Producer {
+    /// From the fields of a request or record.
+    #[must_use]
+    pub fn new(id: i64, epoch: i16) -> Producer {
+        let id = ProducerId(id);
+        Producer { id, epoch }
+    }
+
+    fn is_exhausted(self) -> bool {
+        self.epoch >= i16::MAX - 1
+    }
+}
+
+/// The partition of `__transaction_state` that holds a transactional id; `None` until that topic exists.
+#[must_use]
+pub fn state_partition(image: &Image, transactional_id: &str) -> Option<PartitionIndex> {
+    let topic = image.topics.by_name(TRANSACTIONS_TOPIC)?;
+    Some(partition_for(transactional_id, topic.partitions.len()))
+}
+
+/// Groups partitions by topic, as messages and records list them.
+pub fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> impl Iterator<Item = (Str, Vec<i32>)> {
+    let mut topics: BTreeMap<Str, Vec<i32>> = BTreeMap::new();
+    for (topic, index) in partitions {
+        topics.entry(topic.clone()).or_default().push(*index);
+    }
+    topics.into_iter()
+}
+
+fn millis(config: &Config, property: &str) -> Duration {
+    Duration::from_millis(config.int(property).unsigned_abs())
+}
+
+/// The longest that a request is parked.
+fn parking_time(config: &Config) -> Duration {
+    millis(config, "add.partitions.to.txn.retry.backoff.max.ms")
+}
+
+fn transaction_version(image: &Image) -> i16 {
+    let level = image.features.get(features::TRANSACTION_VERSION);
+    level.copied().unwrap_or(0)
+}
+
+impl Transactions {
+    /// How much of its share of the limit on transactional ids this partition uses.
+    pub fn usage(&self, config: &Config, image: &Image) -> Usage {
+        let (limit, used) = (Limit::TransactionalIds, self.ids.weight());
+        Usage::of_partition(config, image, TRANSACTIONS_TOPIC, limit, used)
+    }
+
+    /// Decides a write, or parks it until `deadline`.
+    fn write(&mut self, ctx: &mut TxnContext, id: &Str, request: Parked) {
+        if matches!(request.write, Write::Init { .. })
+            && !self.ids.contains_key(id)
+            && !self.usage(ctx.config, ctx.image).fits(id)
+            && !ctx.mutants.has(Mutant::ExceedTransactionalIdLimit)
+        {
+            ctx.out.event(Event::LimitReached {
+                property: Limit::TransactionalIds.property(),
+                resource: id.clone(),
+            });
+            return ctx.reply(request.sender.waiter, Err(ErrorCode::POLICY_VIOLATION));
+        }
+        let context = transitions::Context {
+            now_ms: ctx.now.wall.0,
+            version: transaction_version(ctx.image),
+            spare: request.sender.spare,
+        };
+        let decision = transitions::decide(self.ids.get(id), &request.write, context, ctx.mutants);
+        match decision {
+            Ok(Decision::Respond(reply)) => ctx.reply(request.sender.waiter, Ok(reply)),
+            Ok(Decision::Change(next, reply)) => {
+                self.put(ctx, id, next);
+                ctx.reply(request.sender.waiter, Ok(reply));
+            }
+            Ok(Decision::Fence(next)) => {
+                self.put(ctx, id, next);
+                self.park(id, request);
+            }
+            Err(ErrorCode::CONCURRENT_TRANSACTIONS) if ctx.now.mono < request.deadline => {
+                self.park(id, request)
+            }
+            Err(error) => ctx.reply(request.sender.waiter, Err(error)),
+        }
+    }
+
+    fn park(&mut self, id: &Str, request: Parked) {
+        let id = id.detached();
+        if self.parked_deadlines.when(&id).is_none() {
+            self.parked_deadlines.set(id.clone(), request.deadline);
+        }
+        self.parked.entry(id).or_default().push(request);
+    }
+
+    /// Decides the parked requests of an id again.
+    fn unpark(&mut self, ctx: &mut TxnContext, id: &Str) {
+        self.parked_deadlines.cancel(id);
+        for request in self.parked.remove(id).unwrap_or_default() {
+            self.write(ctx, id, request);
+        }
+    }
+
+    /// All markers of a transaction are committed. Returns its partitions.
+    fn complete(
+        &mut self,
+        ctx: &mut TxnContext,
+        id: &Str,
+        marker: Marker,
+    ) -> BTreeSet<TopicPartition> {
+        let current = self.ids.get_mut(id);
+        let Some(current) = current.filter(|current| current.marker() == Some(marker)) else {
+            return BTreeSet::new();
+        };
+        let partitions = std::mem::take(&mut current.partitions);
+        let next = transitions::complete(current, ctx.now.wall.0);
+        self.put(ctx, id, next);
+        self.unpark(ctx, id);
+        partitions
+    }
+
+    /// Writes the next state of an id, and applies it by replaying the record.
+    fn put(&mut self, ctx: &mut TxnContext, id: &Str, next: Metadata) {
+        let record = next.record(id, transaction_version(ctx.image));
+        let was_open = self.ids.get(id).map(|current| current.state) == Some(State::Ongoing);
+        if let Err(error) = self.replay(&record, None) {
+            panic!("a record that was just written cannot be replayed: {error}");
+        }
+        if let Some(current) = self.ids.get_mut(id) {
+            current.last_epoch = next.last_epoch;
+        }
+        let is_open = next.state == State::Ongoing;
+        if was_open || !is_open || !ctx.mutants.has(Mutant::KeepTransactionStartInMemory) {
+            ctx.records.push(record);
+        }
+        if !(was_open && is_open) {
+            self.schedule(ctx, id);
+        }
+    }
+
+    /// Starts what the state of an id waits for: its markers, its timeout or its expiry.
+    fn schedule(&mut self, ctx: &mut TxnContext, id: &Str) {
+        let Some((id, current)) = self.ids.get_key_value(id) else {
+            return;
+        };
+        self.deadlines.cancel(id);
+        if let Some(marker) = current.marker() {
+            return ctx.actions.push(Ending {
+                transactional_id: id.clone(),
+                marker,
+                partitions: current.partitions.clone(),
+            });
+        }
+        let (since_ms, limit_ms, interval) = match current.state {
+            // A two-phase commit (KIP-939) that Kafka began has no timeout.
+            State::Ongoing if current.timeout_ms == i32::MAX => return,
+            State::Ongoing => (
+                current.start_ms,
+                i64::from(current.timeout_ms),
+                "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            ),
+            _ => (
+                current.update_ms,
+                ctx.config.int("transactional.id.expiration.ms"),
+                "transaction.remove.expired.transaction.cleanup.interval.ms",
+            ),
+        };
+        // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
+        let age_ms = ctx.now.wall.0.saturating_sub(since_ms).max(0);
+        let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
+        let due = ctx.now.mono + Duration::from_millis(left_ms);
+        // As in Kafka, deadlines are checked at intervals. This also spaces the attempts while the log rejects appends.
+        let interval = ctx.config.int(interval).unsigned_abs().max(1) * 1_000_000;
+        let check = Instant((due.0 / interval + 1).saturating_mul(interval));
+        self.deadlines.set(id.clone(), check);
+    }
+
+    /// Aborts a transaction that has timed out, or removes an idle id.
+    fn on_deadline(&mut self, ctx: &mut TxnContext, id: &Str) {
+        match self.ids.get(id) {
+            Some(current) if current.state == State::Ongoing => {
+                if ctx.mutants.has(Mutant::NeverTimeOutTransactions) {
+                    return;
+                }
+                let version = transaction_version(ctx.image);
+                let next = transitions::fence(current, version, ctx.now.wall.0, ctx.mutants);
+                self.put(ctx, id, next);
+            }
+            Some(_) => {
+                self.ids.remove(id);
+                ctx.records.push(metadata::tombstone(id));
+            }
+            None => {}
+        }
+    }
+}
+
+impl Machine for Transactions {
+    type Request = Request;
+    type RequestContext = Sender;
+    type Response = Response;
+    type Action = Ending;
+
+    fn handle(&mut self, ctx: &mut TxnContext, sender: Sender, request: Request) {
+        match request {
+            Request::Write(id, write) => {
+                let deadline = ctx.now.mono + parking_time(ctx.config);
+                let request = Parked {
+                    sender,
+                    write,
+                    deadline,
+                };
+                self.write(ctx, &id, request);
+            }
+            read => self.read(self, ctx, sender, read),
+        }
+    }
+
+    fn is_read(request: &Request) -> bool {
+        !matches!(request, Request::Write(..))
+    }
+
+    fn read(&self, _latest: &Transactions, ctx: &mut TxnContext, sender: Sender, request: Request) {
+        let response = match request {
+            Request::Verify(id, producer, partitions) => {
+                transitions::verify(self.ids.get(&id), producer, partitions)
+            }
+            Request::Describe(id) => self.describe(&id),
+            Request::List(filter) => Ok(self.list(&filter, ctx.now.wall.0)),
+            Request::Write(..) => unreachable!("not a read: {request:?}"),
+        };
+        ctx.reply(sender.waiter, response);
+    }
+
+    fn inspect(&self, _ctx: &TxnContext, request: Option<&Request>) -> Vec<Response> {
+        let only = request.and_then(Request::transactional_id);
+        let ids = self.ids.keys();
+        let ids = ids.filter(|id| only.is_none_or(|only| only == *id));
+        ids.map(|id| self.describe(id)).collect()
+    }
+
+    fn check(&self) {
+        for (id, current) in self.ids.iter() {
+            let has_deadline = self.deadlines.when(id).is_some();
+            assert!(
+                !(has_deadline && current.marker().is_some()),
+                "{id}: a decided transaction can time out"
+            );
+        }
+        for (id, parked) in &self.parked {
+            let is_ending = self.ids.get(id).and_then(Metadata::marker).is_some();
+            assert!(is_ending, "{id}: a parked request has nothing to wait for");
+            assert_eq!(
+                self.parked_deadlines.when(id),
+                parked.first().map(|request| request.deadline),
+                "{id}: the oldest parked request has no timer"
+            );
+        }
+    }
+
+    fn time_out(_response: Response) -> Response {
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+    }
+
+    fn reject(_request: &Request, error: ErrorCode) -> Response {
+        Err(error)
+    }
+
+    fn fail(_response: Response, error: ErrorCode) -> Response {
+        Err(error)
+    }
+
+    fn replay(&mut self, record: &Record, _producer: Option<ProducerId>) -> Result<(), String> {
+        match metadata::decode(record)? {
+            Some((id, Some(current))) => self.ids.insert(id, current),
+            Some((id, None)) => self.ids.remove(&id),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// No producer writes to `__transaction_state`.
+    fn end_transaction(&mut self, _producer: ProducerId, _commit: bool) {}
+
+    fn resume(&mut self, ctx: &mut TxnContext) {
+        for id in Vec::from_iter(self.ids.keys().cloned()) {
+            self.schedule(ctx, &id);
+        }
+        if !ctx.actions.is_empty() && ctx.mutants.has(Mutant::ForgetMarkersAtLoad) {
+            ctx.actions.clear();
+        }
+    }
+
+    fn release(&mut self, ctx: &mut TxnContext, error: ErrorCode) {
+        self.parked_deadlines = Timers::default();
+        for request in std::mem::take(&mut self.parked).into_values().flatten() {
+            ctx.reply(request.sender.waiter, Err(error));
+        }
+    }
+
+    fn next_timer(&self) -> Option<Instant> {
+        let timers = [self.deadlines.next(), self.parked_deadlines.next()];
+        timers.into_iter().flatten().min()
+    }
+
+    fn on_timer(&mut self, ctx: &mut TxnContext) -> bool {
+        if let Some(id) = self.parked_deadlines.take_due(ctx.now.mono) {
+            self.unpark(ctx, &id);
+        } else if let Some(id) = self.deadlines.take_due(ctx.now.mono) {
+            self.on_deadline(ctx, &id);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The marker sender skips deleted partitions, so the state need not change.
+    fn on_topics(&mut self, _ctx: &mut TxnContext, _changed: &[Str], _removed: &[Str]) {}
+}
+
+#[cfg(test)]
+mod tests;
