@@ -77,6 +77,7 @@ trialog_base::mutants! {
     LeadInStalledDirectory = 302,
     ExceedProducerIdLimit = 304,
     RejectKnownProducerAtLimit = 305,
+    ForgetVerifierWakeup = 308,
 }
 
 trialog_base::marks! {

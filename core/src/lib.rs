@@ -10,14 +10,13 @@ pub mod api;
 mod broker;
 mod catalog;
 mod controller_client;
+mod coordinators;
 pub mod format;
 mod instrumentation;
 pub mod node;
 
 pub use catalog::{mark, mutant};
-pub use trialog_base::{
-    acl, config, escape, event, io, keyring, peer, pending, rng, situation, time, work,
-};
+pub use trialog_base::{acl, config, escape, event, io, keyring, peer, pending, rng, time, work};
 pub use trialog_controller as controller;
 pub use trialog_coordinator as coordinator;
 pub use trialog_group as group;

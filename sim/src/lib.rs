@@ -24,6 +24,7 @@ pub mod script;
 pub mod shrink;
 mod text;
 pub mod trace;
+mod wakeup_check;
 mod world;
 
 pub use check::{Invariant, Subject, Violation};

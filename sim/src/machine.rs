@@ -2,6 +2,7 @@
 //!
 //! Each start of the process is a new incarnation, and events for an earlier one are dropped. This module never decides when a fault occurs.
 
+use crate::wakeup_check::{InputKind, WakeupCheck};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
@@ -166,6 +167,7 @@ pub struct Machine {
     config: Config,
     /// Steps since its node was last checked.
     unchecked: u32,
+    wakeup_check: WakeupCheck,
     /// The node's `fetch.max.bytes`. Each fetch response is checked against it.
     pub fetch_max_bytes: i64,
     sizes: Sizes,
@@ -396,6 +398,7 @@ impl Machine {
             fetch_max_bytes: config.int("fetch.max.bytes"),
             config,
             unchecked: 0,
+            wakeup_check: WakeupCheck::default(),
             sizes,
             mutants: mutant.map_or(Mutants::NONE, Mutants::only),
         }
@@ -623,7 +626,11 @@ impl Machine {
             incarnation.inputs.push((now, input.clone()));
         }
         let stepped = catch_unwind(AssertUnwindSafe(|| {
+            let kind = InputKind::of(&input);
             node.step(now, input, out);
+            if let Err(lost) = self.wakeup_check.after_step(node, now, kind) {
+                panic!("lost wake-up: {lost}");
+            }
             // A check costs a quarter of a step, and still finds a broken invariant a few steps later.
             self.unchecked += 1;
             if self.unchecked >= CHECK_EVERY {

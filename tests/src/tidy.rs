@@ -37,7 +37,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["node", "catalog"],
             &["api"],
             &["broker"],
-            &["controller_client"],
+            &["controller_client", "coordinators"],
             &["format", "instrumentation"],
         ],
     ),
@@ -48,10 +48,11 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["pending", "keyring"],
             // An Effect carries Events, so the boundary stands on them.
             &["io"],
-            &["event", "situation"],
+            &["event"],
             &["work", "acl", "instrumentation"],
             &[
                 "time",
+                "trigger",
                 "rng",
                 "mark",
                 "mutant",

@@ -44,13 +44,15 @@ use trialog_sasl::{Mechanism, Outcome, Step};
 use trialog_wire::ids::{ConnId, DirId, FileId, ListenerId};
 
 use crate::config::Channel;
-pub use crate::event::CloseWhy;
 use crate::event::Event;
 use crate::mark::MarkId;
 use crate::mutant::Mutants;
 use crate::rng::Rng;
 use crate::time::{Now, WallMs};
+use crate::trigger::{Trigger, Triggers};
 use crate::work::{Job, JobResult};
+
+pub use crate::event::CloseWhy;
 pub use trialog_wire::Parts;
 
 /// The frame limit of a connection that has not authenticated: 64 KiB.
@@ -87,6 +89,21 @@ impl Component {
             Component::Log | Component::Api | Component::Group => {
                 unreachable!("{self:?} opens no connections")
             }
+        }
+    }
+
+    /// The trigger that wakes the tasks of this component.
+    #[must_use]
+    pub fn trigger(self) -> Trigger {
+        match self {
+            Component::Log => Trigger::Storage,
+            Component::Quorum => Trigger::Quorum,
+            Component::Api => Trigger::Requests,
+            Component::Group => Trigger::Group,
+            Component::Broker => Trigger::Broker,
+            Component::Forward => Trigger::Forward,
+            Component::Follow => Trigger::Follow,
+            Component::Transaction => Trigger::Transaction,
         }
     }
 }
@@ -650,6 +667,28 @@ pub struct Cx<'a> {
     pub rng: &'a Rng,
     /// The active mutant; none outside the simulator's mutant runs.
     pub mutants: &'a mut Mutants,
+    /// The triggers that the scheduler has not taken yet.
+    pub triggers: Triggers,
+}
+
+impl<'a> Cx<'a> {
+    /// The context at the start of a step.
+    pub fn new(now: Now, out: &'a mut Effects, rng: &'a Rng, mutants: &'a mut Mutants) -> Cx<'a> {
+        let triggers = Triggers::default();
+        Cx {
+            now,
+            out,
+            rng,
+            mutants,
+            triggers,
+        }
+    }
+
+    /// Wakes the tasks that depend on this state. They run later in this step, or in the next one.
+    #[inline]
+    pub fn wake(&mut self, trigger: Trigger) {
+        self.triggers.insert(trigger);
+    }
 }
 
 /// The reason for a wakeup.
@@ -657,10 +696,8 @@ pub struct Cx<'a> {
 pub enum Wake {
     /// The next chunk of long-running work is due now.
     Continue,
-    /// A delayed fetch expires.
-    DelayedFetch,
-    /// A delayed produce expires.
-    DelayedProduce,
+    /// A delayed operation expires, or a throttled fetch may continue.
+    DelayedOperation,
     /// Appends wait for a sync round.
     SyncRound,
     /// A log is due for a time-based roll, flush or retention.
@@ -669,11 +706,10 @@ pub enum Wake {
     IdleConnections,
     /// A quota's delay is over, or its state is due for expiry.
     Throttle,
-    /// Producer ids are due for expiry.
-    ProducerExpiry,
+
     /// Checkpoints are due.
     Checkpoint,
-    /// A controller request that waits for its commit times out.
+    /// A request to the controller is retried, or a wait for its response ends.
     ControllerTimeout,
     /// A timer of a coordinator is due, such as a session, a rebalance or a transaction timeout.
     Groups,

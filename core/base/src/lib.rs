@@ -16,8 +16,9 @@ pub mod mutant;
 pub mod peer;
 pub mod pending;
 pub mod rng;
-pub mod situation;
+
 pub mod time;
+pub mod trigger;
 pub mod work;
 
 pub use instrumentation::Mutant;

@@ -283,15 +283,24 @@ impl Controller {
         }
     }
 
-    /// When the first session of an unfenced broker expires.
+    /// When [`Controller::expire_sessions`] is due: at once if an unfenced broker has no session yet, and else when the first one ends.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Instant> {
-        self.me.as_ref()?;
+        if !self.is_active() || !self.jobs.is_empty() {
+            return None;
+        }
         let me = self.local_broker();
-        let unfenced = |id: &i32| self.image.is_unfenced(*id) && Some(*id) != me;
-        let sessions = self.sessions.iter().filter(|(id, _)| unfenced(id));
-        let first = sessions.map(|(_, session)| session.last_contact).min()?;
-        Some(first + self.session_timeout())
+        let others = self
+            .image
+            .brokers
+            .iter()
+            .filter(|(id, broker)| !broker.fenced && Some(**id) != me);
+        let expiry = |id| {
+            self.sessions.get(id).map_or(Instant(0), |session| {
+                session.last_contact + self.session_timeout()
+            })
+        };
+        others.map(|(id, _)| expiry(id)).min()
     }
 }
 

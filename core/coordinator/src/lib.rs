@@ -22,6 +22,7 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_base::work::ValidBatch;
 use trialog_log::{AppendError, Origin, ReadId};
 use trialog_partition::append::{AppendRejection, append};
@@ -31,8 +32,9 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 use committed::{Committed, Write};
-pub use instrumentation::Mutant;
 use load::Load;
+
+pub use instrumentation::Mutant;
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
     ContextOf, CoordinatorContext, IdMap, Machine, Record, Timers, Usage, Waiter,
@@ -131,6 +133,7 @@ impl<M: Machine> Coordinator<M> {
         context: M::RequestContext,
         request: M::Request,
     ) {
+        cx.wake(self.component.trigger());
         let shard = self.shards.get_mut(&partition);
         let replica = shard
             .as_ref()
@@ -259,6 +262,7 @@ impl<M: Machine> Coordinator<M> {
         cause: Cause,
         act: impl FnOnce(&mut M, &mut ContextOf<M>),
     ) {
+        cx.wake(self.component.trigger());
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
@@ -336,7 +340,7 @@ impl<M: Machine> Coordinator<M> {
         }
         let partition = world.partitions.of_mut(shard.log);
         let waits = partition.is_some_and(|partition| {
-            let waiter = trialog_partition::Waiter::Coordinator;
+            let waiter = trialog_partition::Waiter::Coordinator(self.component);
             partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
         });
         for action in actions {
@@ -412,7 +416,7 @@ impl<M: Machine> Coordinator<M> {
             commit,
         });
         // The state must follow the log if the marker is lost.
-        let waiter = trialog_partition::Waiter::Coordinator;
+        let waiter = trialog_partition::Waiter::Coordinator(self.component);
         replica.await_acks(Acks::All, end, waiter, cx.mutants);
         let Some(index) = self.by_log.get(&log).copied() else {
             return;
@@ -461,7 +465,9 @@ impl<M: Machine> Coordinator<M> {
         if shard.load == Some(Load::AwaitingCommit) {
             shard.load = Some(Load::Next);
             self.loading.insert(*index);
+            cx.wake(Trigger::Loading);
         }
+        cx.wake(self.component.trigger());
         self.schedule_write_timeout(*index);
     }
 
@@ -498,6 +504,7 @@ impl<M: Machine> Coordinator<M> {
             shard.held_actions.clear();
             shard.load = Some(Load::First);
             self.loading.insert(index);
+            cx.wake(Trigger::Loading);
         }
     }
 
@@ -509,6 +516,7 @@ impl<M: Machine> Coordinator<M> {
         index: PartitionIndex,
         error: ErrorCode,
     ) {
+        cx.wake(self.component.trigger());
         self.timers.cancel(&index);
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
@@ -527,7 +535,8 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Notes that a partition's leader may have changed, or that its log was opened or removed.
-    pub fn mark_stale(&mut self) {
+    pub fn mark_stale(&mut self, cx: &mut Cx) {
+        cx.wake(Trigger::Loading);
         self.needs_reconcile = true;
     }
 
@@ -634,10 +643,6 @@ impl<M: Machine> Coordinator<M> {
     /// When [`Coordinator::on_wakeup`] is due.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        // A shutdown fails the waiting requests at the very end of a step.
-        if !self.responses.is_empty() || !self.actions.is_empty() {
-            return Some((Instant(0), Wake::Groups));
-        }
         let due = self
             .timers
             .next()
@@ -655,6 +660,7 @@ impl<M: Machine> Coordinator<M> {
                     shard.load = Some(Load::First);
                     shard.machine = M::default();
                     self.loading.insert(index);
+                    cx.wake(Trigger::Loading);
                 }
                 Some(shard) if shard.load.is_none() => {
                     self.run_machine(cx, world, index, Cause::Timer, |machine, ctx| {

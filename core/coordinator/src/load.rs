@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use trialog_base::io::{Cx, Effect, Token};
 use trialog_base::mutant::Mutants;
+use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult, UnpackedBatch};
 use trialog_log::{ReadError, ReadId, ReadOutcome, Records};
 use trialog_partition::read::{Isolation, ReadRequest, read};
@@ -81,7 +82,7 @@ impl<M: Machine> Coordinator<M> {
             !partition.await_acks(
                 Acks::All,
                 next,
-                Waiter::Coordinator,
+                Waiter::Coordinator(self.component),
                 &mut Mutants::default(),
             )
         });
@@ -128,6 +129,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Handles the completion of a disk read.
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {
+        cx.wake(Trigger::Loading);
         let Some(index) = self.reads.remove(&read) else {
             return;
         };
@@ -153,6 +155,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Handles the result of an unpack job.
     pub fn on_worked(&mut self, cx: &mut Cx, token: Token, result: JobResult) {
+        cx.wake(Trigger::Loading);
         let JobResult::Unpacked(unpacked) = result else {
             return;
         };
@@ -218,6 +221,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     fn fail_load(&mut self, cx: &mut Cx, index: PartitionIndex, why: &str) {
+        cx.wake(self.component.trigger());
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };

@@ -55,7 +55,7 @@ pub fn append<E>(
         epoch: partition.assignment().leader_epoch,
         origin,
     };
-    let is_awaited = acks == Acks::All || partition.has_consumers();
+    let is_awaited = acks == Acks::All || partition.watchers.has_consumers();
     store
         .append_with(cx, log, append, is_awaited)
         .map_err(AppendRejection::Log)

@@ -20,6 +20,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult};
 use trialog_log::{LogStore, LogView};
 use trialog_metadata::Image;
@@ -31,12 +32,14 @@ use trialog_wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use super::{Partition, Partitions};
-use crate::instrumentation::{Mark, Mutant};
 use append::{Check, append, awaits_gap, begins_within};
-pub use catch_up::CatchUp;
 use fetcher_id::FetcherId;
 use throttling::{FollowerThrottle, SyncState};
+
+use super::{Partition, Partitions};
+use crate::instrumentation::{Mark, Mutant};
+
+pub use catch_up::CatchUp;
 pub use truncation_guard::TruncationGuard;
 
 /// How long a fetcher waits for the syncs of its last response. Slower replicas join a later fetch.
@@ -280,7 +283,7 @@ impl Followers {
         }
     }
 
-    fn set_phase(&mut self, cx: &Cx, log: LogId, phase: Phase) {
+    fn set_phase(&mut self, cx: &mut Cx, log: LogId, phase: Phase) {
         let Some(replica) = self.replicas.get_mut(&log) else {
             return;
         };
@@ -292,6 +295,7 @@ impl Followers {
             _ => self.throttling.held.remove(log),
         }
         replica.phase = phase;
+        cx.wake(Trigger::Follow);
         let fetcher = self.fetchers.entry(replica.fetcher).or_default();
         fetcher.changed.insert(log);
         match phase {
@@ -310,12 +314,12 @@ impl Followers {
         }
     }
 
-    fn back_off(&mut self, cx: &Cx, log: LogId, backoff: Duration) {
+    fn back_off(&mut self, cx: &mut Cx, log: LogId, backoff: Duration) {
         self.set_phase(cx, log, Phase::Backoff(cx.now.mono + backoff));
     }
 
     /// A log has finished a sync. If it is synced to its end, the replica can fetch again.
-    pub fn on_synced(&mut self, cx: &Cx, store: &LogStore, log: LogId) {
+    pub fn on_synced(&mut self, cx: &mut Cx, store: &LogStore, log: LogId) {
         let is_writing = |replica: &Replica| replica.phase == Phase::Writing;
         if !self.replicas.get(&log).is_some_and(is_writing) || self.is_checking(log) {
             return;
@@ -326,15 +330,16 @@ impl Followers {
     }
 
     /// A replica's durable log start offset has moved. The next fetch reports it, because the leader may be waiting for it.
-    pub fn on_start_moved(&mut self, log: LogId) {
+    pub fn on_start_moved(&mut self, cx: &mut Cx, log: LogId) {
         let replica = self.replicas.get(&log);
         if let Some(fetcher) = replica.and_then(|replica| self.fetchers.get_mut(&replica.fetcher)) {
             fetcher.changed.insert(log);
+            cx.wake(Trigger::Follow);
         }
     }
 
     /// A log has lost appends. The replica backs off, because the disk may be full.
-    pub fn on_lost(&mut self, cx: &Cx, log: LogId) {
+    pub fn on_lost(&mut self, cx: &mut Cx, log: LogId) {
         if self.replicas.contains_key(&log) && !self.is_checking(log) {
             self.back_off(cx, log, self.backoff);
         }
@@ -345,7 +350,7 @@ impl Followers {
     }
 
     /// A log's truncation has finished.
-    pub fn on_truncated(&mut self, cx: &Cx, log: LogId) {
+    pub fn on_truncated(&mut self, cx: &mut Cx, log: LogId) {
         if self.replicas.contains_key(&log) {
             self.set_phase(cx, log, Phase::Ready);
         }
@@ -375,7 +380,7 @@ impl Followers {
         let mut next = self.fetchers.keys().next().copied();
         while let Some(id) = next {
             next = self.fetchers.keys().copied().find(|other| *other > id);
-            // This runs after every step, so it must not visit the partitions of a waiting fetcher.
+            // This runs after every response and sync, so it must not visit the partitions of a waiting fetcher.
             if !self.fetchers[&id].is_due(cx.now.mono) {
                 continue;
             }
@@ -750,6 +755,7 @@ impl Followers {
         token: Token,
         result: JobResult,
     ) {
+        cx.wake(Trigger::Follow);
         let Some(check) = self.checks.complete(token, cx.mutants) else {
             return;
         };

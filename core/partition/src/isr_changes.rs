@@ -43,11 +43,11 @@ impl IsrChanges {
 
     /// Marks the partitions whose ISR is due for a check.
     pub fn schedule_checks(&mut self, now: Instant, logs: &mut LocalLogs) {
-        if self.expand_check_at <= now {
+        if self.expand_check_at <= now && logs.partitions.has_under_replicated() {
             self.expand_check_at = now + EXPAND_CHECK_INTERVAL;
             logs.partitions.schedule_expand_checks();
         }
-        if self.shrink_check_at <= now {
+        if self.shrink_check_at <= now && logs.partitions.has_followers() {
             let from = self.shrink_cursor.unwrap_or(LogId(0));
             self.shrink_cursor = logs.partitions.schedule_shrink_checks(from, CHUNK);
             if self.shrink_cursor.is_none() {
@@ -144,18 +144,18 @@ impl IsrChanges {
         moved
     }
 
-    /// The next check, or the next retry if there is a controller to send it to.
+    /// The next check, or the next request if there is a controller to send it to.
     pub fn next_deadline(&self, partitions: &Partitions, has_controller: bool) -> Option<Instant> {
         let expand = partitions
             .has_under_replicated()
             .then_some(self.expand_check_at);
         let shrink = partitions.has_followers().then_some(self.shrink_check_at);
-        let retry = self
-            .retry
-            .as_ref()
-            .filter(|_| has_controller)
-            .map(|(at, _)| *at);
-        [expand, shrink, retry].into_iter().flatten().min()
+        let proposal = match &self.retry {
+            _ if !has_controller || self.is_in_flight() => None,
+            Some((at, _)) => Some(*at),
+            None => partitions.has_isr_checks().then_some(Instant(0)),
+        };
+        [expand, shrink, proposal].into_iter().flatten().min()
     }
 }
 

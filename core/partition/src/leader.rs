@@ -4,17 +4,18 @@
 //! lowest synced offset of the maximal ISR (KIP-497). A follower's is the leader's, limited to its own synced offset. Never touches a log: the
 //! caller reports the written and synced offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
-use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, RequestId, Uuid};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
 use super::eligibility::Eligibility;
 use super::in_sync::{FollowerState, InSync, IsrCheck};
+use super::watchers::{Waiter, Wakeups, Watch, Watchers};
 use crate::instrumentation::Mutant;
 
 /// When a produce request gets its response.
@@ -39,30 +40,6 @@ impl Acks {
             _ => None,
         }
     }
-}
-
-/// A waiter for the acknowledgement of an append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Waiter {
-    /// A client's request.
-    Request(RequestId),
-    /// The coordinator whose state the partition holds.
-    Coordinator,
-    /// The transaction coordinator of this broker, for its markers.
-    Markers,
-}
-
-/// Requests and fetch sessions to wake.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wakeups {
-    /// The waiters for appends, syncs or the log start offset.
-    pub waiting: Vec<Waiter>,
-    /// Fetches that wait for data.
-    pub fetches: Vec<RequestId>,
-    /// Fetch sessions.
-    pub sessions: Vec<i32>,
-    /// The partition's topic name, topic id and index; `None` if only its high watermark has moved.
-    pub partition: Option<(Str, Uuid, PartitionIndex)>,
 }
 
 /// A partition's leader, ISR and replicas in the metadata.
@@ -114,17 +91,8 @@ pub struct Partition {
     /// The highest low watermark computed for DeleteRecords, or the durable log start offset when this leader epoch began. A follower with
     /// records below it cannot join the ISR.
     low_watermark: Offset,
-    /// The waiters for appends, by the end offset that must be written (this set) or committed (the next).
-    awaiting_written: BTreeSet<(Offset, Waiter)>,
-    awaiting_committed: BTreeSet<(Offset, Waiter)>,
-    /// Delayed fetches. The value is true for a follower's, which waits for appends instead of commits.
-    fetches: BTreeMap<RequestId, bool>,
-    /// Fetch sessions to notify of every change. The value is true for a follower's.
-    sessions: BTreeMap<i32, bool>,
-    /// DeleteRecords requests, each with the low watermark that it waits for.
-    deletes: BTreeMap<RequestId, Offset>,
-    /// Requests that wait for this node to sync its log up to an offset.
-    awaiting_sync: BTreeMap<RequestId, Offset>,
+    /// The requests, coordinators and fetch sessions that wait for this partition.
+    pub watchers: Watchers,
 }
 
 impl Partition {
@@ -157,12 +125,7 @@ impl Partition {
             durable: Offset(0),
             durable_start: Offset(0),
             low_watermark: Offset(0),
-            awaiting_written: BTreeSet::new(),
-            awaiting_committed: BTreeSet::new(),
-            fetches: BTreeMap::new(),
-            sessions: BTreeMap::new(),
-            deletes: BTreeMap::new(),
-            awaiting_sync: BTreeMap::new(),
+            watchers: Watchers::default(),
         }
     }
 
@@ -350,9 +313,9 @@ impl Partition {
     }
 
     /// The log is written up to `end`. Returns the waiters that this releases.
-    pub fn on_written(&mut self, end: Offset) -> Vec<Waiter> {
+    pub fn on_written(&mut self, end: Offset) -> Vec<(Watch, Waiter)> {
         self.written = self.written.max(end);
-        release(&mut self.awaiting_written, self.written)
+        self.watchers.take_reached(Watch::Written, self.written)
     }
 
     /// The log is synced up to `end`. True if the high watermark moved.
@@ -484,7 +447,7 @@ impl Partition {
     /// True if the high watermark or a deletion may be waiting for a follower outside the ISR.
     #[must_use]
     pub fn awaits_followers(&self) -> bool {
-        self.leads() && (self.in_sync.has_joining() || !self.deletes.is_empty())
+        self.leads() && (self.in_sync.has_joining() || self.watchers.has_deletions())
     }
 
     /// The ISR to propose to the controller, each member with its broker epoch. `None` if the current ISR is right, or a proposal is already
@@ -535,36 +498,40 @@ impl Partition {
     }
 
     /// Removes and returns the waiters whose appends are below the high watermark.
-    pub fn take_committed(&mut self) -> Vec<Waiter> {
-        release(&mut self.awaiting_committed, self.high_watermark)
+    pub fn take_committed(&mut self) -> Vec<(Watch, Waiter)> {
+        self.watchers
+            .take_reached(Watch::Committed, self.high_watermark)
     }
 
     /// Releases all waiters and readers, because the partition is deleted, is offline or has another leader.
     pub fn release_all(&mut self) -> Wakeups {
-        Wakeups {
-            waiting: self.release_waiters(),
-            ..self.readers()
-        }
+        let mut wakeups = self.readers();
+        wakeups.waiters.splice(..0, self.watchers.take_writers());
+        wakeups
     }
 
     /// The fetches and fetch sessions that must read the partition again after its leader epoch has changed.
     #[must_use]
     pub fn readers(&self) -> Wakeups {
         Wakeups {
-            waiting: Vec::new(),
-            fetches: self.fetches.keys().copied().collect(),
-            sessions: self.sessions.keys().copied().collect(),
+            waiters: self.watchers.readers(),
             partition: Some((self.topic.clone(), self.topic_id, self.index)),
         }
     }
 
-    fn release_waiters(&mut self) -> Vec<Waiter> {
-        let mut waiters = release(&mut self.awaiting_written, Offset(i64::MAX));
-        waiters.extend(release(&mut self.awaiting_committed, Offset(i64::MAX)));
-        let deletes = std::mem::take(&mut self.deletes).into_keys();
-        let syncs = std::mem::take(&mut self.awaiting_sync).into_keys();
-        waiters.extend(deletes.chain(syncs).map(Waiter::Request));
-        waiters
+    /// The watch that fires when everything below `end` is acknowledged according to `acks`; `None` if it already is.
+    #[must_use]
+    pub fn watch_for_acks(&self, acks: Acks, end: Offset, mutants: &mut Mutants) -> Option<Watch> {
+        if self.is_acknowledged(acks, end, mutants) {
+            return None;
+        }
+        // Waiting for less than the high watermark would acknowledge records that a power loss can remove.
+        Some(
+            match acks == Acks::All && !mutants.has(trialog_log::Mutant::AckBeforeSync) {
+                true => Watch::Committed(end),
+                false => Watch::Written(end),
+            },
+        )
     }
 
     /// Registers `waiter` until everything below `end` is acknowledged according to `acks`. False if it already is.
@@ -575,16 +542,10 @@ impl Partition {
         waiter: Waiter,
         mutants: &mut Mutants,
     ) -> bool {
-        if self.is_acknowledged(acks, end, mutants) {
-            return false;
-        }
-        let waiters = if awaits_commit(acks, mutants) {
-            &mut self.awaiting_committed
-        } else {
-            &mut self.awaiting_written
-        };
-        waiters.insert((end, waiter));
-        true
+        let watch = self.watch_for_acks(acks, end, mutants);
+        watch
+            .inspect(|watch| self.watchers.insert(*watch, waiter))
+            .is_some()
     }
 
     /// Is everything below `end` acknowledged according to `acks`?
@@ -598,69 +559,8 @@ impl Partition {
     }
 
     /// The appends at `from` and above are lost. Removes and returns their waiters.
-    pub fn lost(&mut self, from: Offset) -> Vec<Waiter> {
-        for end in self.awaiting_sync.values_mut() {
-            *end = from.min(*end);
-        }
-        let mut lost = BTreeSet::new();
-        for waiters in [&mut self.awaiting_written, &mut self.awaiting_committed] {
-            let after = (from.next(), Waiter::Request(RequestId(0)));
-            let after = waiters.split_off(&after).into_iter();
-            lost.extend(after.map(|(_, waiter)| waiter));
-        }
-        lost.into_iter().collect()
-    }
-
-    /// `waiter` no longer waits for `end`.
-    pub fn forget_acks(&mut self, end: Offset, waiter: Waiter) {
-        self.awaiting_written.remove(&(end, waiter));
-        self.awaiting_committed.remove(&(end, waiter));
-    }
-
-    /// Registers a delayed fetch for every move of the high watermark, or of the log end if it is a follower's.
-    pub fn watch(&mut self, request: RequestId, follower: bool) {
-        self.fetches.insert(request, follower);
-    }
-
-    /// Unregisters a delayed fetch.
-    pub fn unwatch(&mut self, request: RequestId) {
-        self.fetches.remove(&request);
-    }
-
-    /// Registers fetch session `id` for every change.
-    pub fn subscribe(&mut self, id: i32, follower: bool) {
-        self.sessions.insert(id, follower);
-    }
-
-    /// Unregisters a fetch session.
-    pub fn unsubscribe(&mut self, id: i32) {
-        self.sessions.remove(&id);
-    }
-
-    /// Whether a consumer has a fetch session or a waiting fetch here.
-    pub fn has_consumers(&self) -> bool {
-        (self.sessions.values().chain(self.fetches.values())).any(|is_follower| !is_follower)
-    }
-
-    /// The registered fetch sessions of either followers or consumers.
-    pub fn sessions(&self, followers: bool) -> impl Iterator<Item = i32> {
-        let sessions = self.sessions.iter();
-        let sessions = sessions.filter(move |(_, follower)| **follower == followers);
-        sessions.map(|(id, _)| *id)
-    }
-
-    /// The delayed fetches of either followers or consumers.
-    pub fn watchers(&self, followers: bool) -> impl Iterator<Item = RequestId> {
-        let fetches = self.fetches.iter();
-        let fetches = fetches.filter(move |(_, follower)| **follower == followers);
-        fetches.map(|(id, _)| *id)
-    }
-
-    /// How many requests wait here.
-    #[must_use]
-    pub fn waiting(&self) -> usize {
-        let produces = self.awaiting_written.len() + self.awaiting_committed.len();
-        produces + self.fetches.len() + self.deletes.len() + self.awaiting_sync.len()
+    pub fn take_lost(&mut self, from: Offset) -> BTreeSet<Waiter> {
+        self.watchers.take_lost(from)
     }
 
     /// True if the log is not synced up to `end`, and no other member of the ISR is needed to commit that far.
@@ -672,29 +572,9 @@ impl Partition {
             && self.has_enough_replicas()
     }
 
-    /// `request` waits until the log is synced up to `end`.
-    pub fn await_sync(&mut self, end: Offset, request: RequestId) {
-        self.awaiting_sync.insert(request, end);
-    }
-
-    /// `request` no longer waits for a sync.
-    pub fn forget_sync(&mut self, request: RequestId) {
-        self.awaiting_sync.remove(&request);
-    }
-
     /// Removes and returns the requests whose sync has ended.
-    pub fn take_synced(&mut self) -> Vec<RequestId> {
-        take_reached(&mut self.awaiting_sync, self.durable)
-    }
-
-    /// `request` waits until the low watermark reaches `start`.
-    pub fn await_start(&mut self, start: Offset, request: RequestId) {
-        self.deletes.insert(request, start);
-    }
-
-    /// `request` no longer waits for the low watermark.
-    pub fn forget_start(&mut self, request: RequestId) {
-        self.deletes.remove(&request);
+    pub fn take_synced(&mut self) -> Vec<(Watch, Waiter)> {
+        self.watchers.take_reached(Watch::Synced, self.durable)
     }
 
     /// The durable log start offset is now `start`.
@@ -706,12 +586,12 @@ impl Partition {
     }
 
     /// Removes and returns the DeleteRecords requests whose offset the low watermark has reached.
-    pub fn take_deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<RequestId> {
-        if self.deletes.is_empty() {
+    pub fn take_deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<(Watch, Waiter)> {
+        if !self.watchers.has_deletions() {
             return Vec::new();
         }
         let low_watermark = self.report_low_watermark(image, mutants);
-        take_reached(&mut self.deletes, low_watermark)
+        self.watchers.take_reached(Watch::Deleted, low_watermark)
     }
 
     /// Asserts the invariants that hold after every step. `start` and `end` are the log's bounds.
@@ -730,31 +610,10 @@ impl Partition {
     }
 }
 
-/// Does `acks` wait for the high watermark? For `acks=all`, anything less would acknowledge records that power loss can remove.
-fn awaits_commit(acks: Acks, mutants: &mut Mutants) -> bool {
-    acks == Acks::All && !mutants.has(trialog_log::Mutant::AckBeforeSync)
-}
-
-fn take_reached(requests: &mut BTreeMap<RequestId, Offset>, reached: Offset) -> Vec<RequestId> {
-    let done = requests.extract_if(.., |_, offset| *offset <= reached);
-    done.map(|(request, _)| request).collect()
-}
-
-/// Removes and returns the waiters whose offset is reached, in offset order.
-fn release(waiters: &mut BTreeSet<(Offset, Waiter)>, reached: Offset) -> Vec<Waiter> {
-    let mut released = Vec::new();
-    while let Some(&(end, waiter)) = waiters.first() {
-        if end > reached {
-            break;
-        }
-        waiters.pop_first();
-        released.push(waiter);
-    }
-    released
-}
-
 #[cfg(test)]
 mod tests {
+    use trialog_wire::ids::RequestId;
+
     use super::*;
 
     fn partition(isr: &[i32]) -> Partition {
@@ -792,11 +651,17 @@ mod tests {
         assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut no_mutants()));
         assert!(partition.await_acks(Acks::Leader, Offset(5), client(2), &mut no_mutants()));
         assert_eq!(partition.on_written(Offset(4)), []);
-        assert_eq!(partition.on_written(Offset(5)), [client(2)]);
+        assert_eq!(
+            partition.on_written(Offset(5)),
+            [(Watch::Written(Offset(5)), client(2))]
+        );
         assert!(!partition.await_acks(Acks::Leader, Offset(5), client(3), &mut no_mutants()));
         assert_eq!(partition.take_committed(), []);
         assert!(partition.on_durable(Offset(6)));
-        assert_eq!(partition.take_committed(), [client(1)]);
+        assert_eq!(
+            partition.take_committed(),
+            [(Watch::Committed(Offset(5)), client(1))]
+        );
         assert_eq!(partition.high_watermark(), Offset(6));
         assert!(!partition.on_durable(Offset(5)), "it never goes back");
         partition.check(Offset(0), Offset(6));
@@ -807,7 +672,10 @@ mod tests {
         let mut partition = partition(&[1]);
         let mut mutants = Mutants::only(trialog_log::Mutant::AckBeforeSync);
         assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut mutants));
-        assert_eq!(partition.on_written(Offset(5)), [client(1)]);
+        assert_eq!(
+            partition.on_written(Offset(5)),
+            [(Watch::Written(Offset(5)), client(1))]
+        );
     }
 
     #[test]
@@ -832,19 +700,24 @@ mod tests {
         for (end, request) in [(5, 1), (6, 2), (9, 3)] {
             partition.await_acks(Acks::All, Offset(end), client(request), &mut no_mutants());
         }
-        assert_eq!(partition.lost(Offset(5)), [client(2), client(3)]);
+        assert_eq!(
+            partition.take_lost(Offset(5)),
+            [client(2), client(3)].into()
+        );
         assert!(partition.on_durable(Offset(5)));
-        assert_eq!(partition.take_committed(), [client(1)]);
+        assert_eq!(
+            partition.take_committed(),
+            [(Watch::Committed(Offset(5)), client(1))]
+        );
     }
 
     #[test]
     fn a_request_does_not_wait_for_the_sync_of_a_lost_append() {
         let mut partition = partition(&[1]);
-        partition.await_sync(Offset(9), RequestId(1));
-        partition.lost(Offset(5));
-        assert_eq!(partition.take_synced(), []);
-        partition.on_durable(Offset(5));
-        assert_eq!(partition.take_synced(), [RequestId(1)]);
+        partition
+            .watchers
+            .insert(Watch::Synced(Offset(9)), client(1));
+        assert_eq!(partition.take_lost(Offset(5)), [client(1)].into());
     }
 
     #[test]

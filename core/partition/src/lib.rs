@@ -16,6 +16,7 @@ pub mod read;
 pub mod replicas;
 pub mod selector;
 pub mod throttle;
+mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +24,10 @@ use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
 pub use instrumentation::{Mark, Mutant};
 pub use isr_changes::IsrChanges;
-pub use leader::{Acks, Partition, Waiter, Wakeups};
+pub use leader::{Acks, Partition};
 pub use local_logs::LocalLogs;
 pub use replicas::Replicas;
+pub use watchers::{Waiter, Wakeups, Watch, Watchers};
 
 /// Every partition that this node has a replica of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,12 +20,14 @@ use trialog_metadata::{Delta, Image, Resource, Topic};
 use trialog_wire::Str;
 use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 
-use super::Partitions;
-use super::leader::{Assignment, Partition, Wakeups};
-use crate::instrumentation::Mutant;
 use placement::Source;
 use removals::Removals;
 use strays::Strays;
+
+use super::Partitions;
+use super::leader::{Assignment, Partition};
+use super::watchers::Wakeups;
+use crate::instrumentation::Mutant;
 
 /// The maximum number of partitions in one chunk.
 const CHUNK: usize = 500;

@@ -4,6 +4,7 @@
 //! the previous change, and a record of the leader's own epoch, are committed first.
 
 use trialog_base::io::Cx;
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{ApiVersionsRequest, ApiVersionsResponse, ErrorCode, KRaftVersionRecord, Str};
 
@@ -51,6 +52,7 @@ fn reject<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Rejection
 impl Quorum {
     /// Starts to add a voter. Unless it is rejected here, [`Quorum::take_addition`] returns the result later.
     pub fn add_voter(&mut self, cx: &mut Cx, voter: Voter) -> Result<(), Rejection> {
+        cx.wake(Trigger::Quorum);
         self.check_leader()?;
         let (host, port) = self.check_voter(&voter)?;
         self.check_addition(cx, voter.key)?;
@@ -126,6 +128,7 @@ impl Quorum {
         store: &mut L,
         key: ReplicaKey,
     ) -> Result<AppendedChange, Rejection> {
+        cx.wake(Trigger::Quorum);
         self.check_leader()?;
         check_key(key)?;
         self.check_ready(cx)?;
@@ -146,6 +149,7 @@ impl Quorum {
         epoch: LeaderEpoch,
         voter: Voter,
     ) -> Result<(), Rejection> {
+        cx.wake(Trigger::Quorum);
         if epoch < self.state.epoch {
             return reject(ErrorCode::FENCED_LEADER_EPOCH, "The epoch has ended.");
         } else if epoch > self.state.epoch {
@@ -188,6 +192,7 @@ impl Quorum {
 
     /// Appends `kraft.version` 1 and the set from [`Quorum::upgraded_voters`].
     pub fn upgrade<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, voters: &VoterSet) {
+        cx.wake(Trigger::Quorum);
         self.append_controls(cx, store, version_and_voters(1, voters).into());
     }
 

@@ -5,6 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use trialog_base::io::Cx;
+use trialog_base::trigger::Trigger;
 use trialog_log::ReadId;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 use trialog_wire::{
@@ -200,6 +201,7 @@ impl Quorum {
         store: &mut L,
         request: &FetchSnapshotRequest,
     ) -> Result<ReadId, ErrorCode> {
+        cx.wake(Trigger::Quorum);
         let topic = request.topics.first();
         let requested = topic.and_then(|topic| topic.partitions.first());
         let requested = requested.ok_or(ErrorCode::INVALID_REQUEST)?;

@@ -6,6 +6,7 @@
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{NodeId, Offset};
 use trialog_wire::leader_change_message::Voter as GrantingVoter;
 use trialog_wire::{
@@ -222,6 +223,7 @@ impl Quorum {
 
     /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.
     pub fn stop(&mut self, cx: &mut Cx) {
+        cx.wake(Trigger::Quorum);
         if self.phase != Phase::Voting || (self.is_alone() && matches!(self.role, Role::Leader(_)))
         {
             return;
@@ -232,6 +234,7 @@ impl Quorum {
 
     /// Ends the epoch if this node leads it, and names the voters with the longest logs as its successors.
     pub fn resign(&mut self, cx: &mut Cx) {
+        cx.wake(Trigger::Quorum);
         let Role::Leader(leading) = &self.role else {
             return;
         };

@@ -41,10 +41,23 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::peer::{PeerRequest, Peers};
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_base::work::ValidBatch;
 use trialog_log::{Append, AppendError, LogEvent, Origin, ReadError, ReadId, Records};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use trialog_wire::{ApiKey, MetadataRecord, Str};
+
+use changes::Addition;
+use divergence::Divergence;
+use follower::Following;
+use history::VoterHistory;
+use leader::Leading;
+use lost_state::LostState;
+use membership::LeaderAddress;
+use observer::Search;
+use outage::Contacts;
+use snapshots::Snapshots;
+use voting::Campaign;
 
 pub use changes::{AppendedChange, Rejection};
 use checkpoint::CheckpointReader;
@@ -58,18 +71,6 @@ pub use serving::FetchOutcome;
 pub use state_file::QuorumState;
 pub use store::{DirectoryOrigin, MetadataLog};
 pub use voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
-
-use changes::Addition;
-use divergence::Divergence;
-use follower::Following;
-use history::VoterHistory;
-use leader::Leading;
-use lost_state::LostState;
-use membership::LeaderAddress;
-use observer::Search;
-use outage::Contacts;
-use snapshots::Snapshots;
-use voting::Campaign;
 
 /// The greatest `kraft.version` that is implemented: voters as records, with the directory of each (KIP-853).
 pub const KRAFT_VERSION_MAX: i16 = 1;
@@ -308,6 +309,7 @@ impl Quorum {
 
     /// Starts on `log`, the opened metadata log.
     pub fn start<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, log: LogId) {
+        cx.wake(Trigger::Quorum);
         self.log = Some(log);
         self.directory_id = store.directory_id(log);
         self.cluster_id = store.cluster_id();
@@ -317,6 +319,12 @@ impl Quorum {
     /// The next event, in order.
     pub fn next_event(&mut self) -> Option<QuorumEvent> {
         self.events.pop_front()
+    }
+
+    /// Whether [`Quorum::next_event`] has an event.
+    #[must_use]
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
     }
 
     /// The metadata log.
@@ -387,6 +395,7 @@ impl Quorum {
 
     /// Processes the next chunk of the log or of a snapshot, if one is due, and then the expired timers.
     pub fn on_wakeup<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        cx.wake(Trigger::Quorum);
         if self.resume_at.take().is_some() {
             match self.phase {
                 Phase::Restoring => self.restore(cx, store),
@@ -410,7 +419,7 @@ impl Quorum {
         store: &mut L,
         event: &LogEvent,
     ) -> bool {
-        match event {
+        let is_taken = match event {
             LogEvent::FileRead(id, result) => self.on_file_read(cx, store, *id, result),
             LogEvent::FileReplaced(id, result) => self.on_file_replaced(cx, store, *id, result),
             LogEvent::ReadDone(id, result) => self.on_read(cx, store, *id, result),
@@ -426,7 +435,11 @@ impl Quorum {
             ),
             LogEvent::Offline(log, message) => self.on_lost(*log, message),
             _ => false,
+        };
+        if is_taken {
+            cx.wake(Trigger::Quorum);
         }
+        is_taken
     }
 
     /// Handles the result of a file read. False if the quorum did not request it.
@@ -551,6 +564,7 @@ impl Quorum {
         store: &mut L,
         records: &[(MetadataRecord, i16)],
     ) -> Offset {
+        cx.wake(Trigger::Quorum);
         let bytes = records::encode_records(records, cx.now.wall.0);
         let content = Content::Records(records.iter().map(|(record, _)| record.clone()).collect());
         self.append_batch(cx, store, &bytes, content)

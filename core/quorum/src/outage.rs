@@ -6,6 +6,7 @@ use std::time::Duration;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_log::LogStore;
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::{NodeId, Offset};
 
@@ -14,14 +15,17 @@ use super::{Phase, Quorum, Role};
 const FIRST_REPORT: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The start of the current outage, and the time of its next report. It needs no timer, because the search for a leader keeps the node
-/// stepping.
+/// The start of the current outage, and the time of its next report.
 #[derive(Clone, Debug, Default)]
 pub struct Outage(Option<(Instant, Instant)>);
 
 impl Outage {
     /// Reports an outage while the quorum has no responsive leader.
-    pub fn observe(&mut self, cx: &mut Cx, quorum: &Quorum) {
+    pub fn observe(&mut self, cx: &mut Cx, quorum: &Quorum, store: &LogStore) {
+        // A node that cannot write does not fetch, so it cannot know whether the quorum has a leader.
+        if store.is_metadata_dir_stalled() {
+            return;
+        }
         let now = cx.now.mono;
         // A voter that loses a pre-vote follows its old leader again, so knowing a leader is not enough.
         let has_leader = match &quorum.role {
@@ -46,6 +50,19 @@ impl Outage {
                     seconds,
                     cause,
                 }));
+        }
+    }
+
+    /// When the next report is due, or the leader will have been silent for too long.
+    #[must_use]
+    pub fn next_check(&self, quorum: &Quorum, store: &LogStore) -> Option<Instant> {
+        match (self.0, &quorum.role) {
+            _ if quorum.phase != Phase::Voting || store.is_metadata_dir_stalled() => None,
+            (Some((_, report_at)), _) => Some(report_at),
+            (None, Role::Follower(following)) => {
+                Some(following.last_contact_at + quorum.config.fetch_timeout)
+            }
+            (None, Role::Leader(_) | Role::Unattached { .. } | Role::Candidate(_)) => None,
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use trialog_base::io::{Component, Cx};
 use trialog_base::time::Now;
+use trialog_base::trigger::Trigger;
 use trialog_log::{Read, ReadId, ReadOutcome};
 use trialog_wire::describe_quorum_response::{
     Listener, Node, PartitionData as Described, ReplicaState,
@@ -38,6 +39,7 @@ impl Quorum {
         store: &mut L,
         request: &FetchRequest,
     ) -> FetchOutcome {
+        cx.wake(Trigger::Quorum);
         let mut response = PartitionData {
             high_watermark: -1,
             current_leader: LeaderIdAndEpoch {

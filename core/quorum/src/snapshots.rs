@@ -3,9 +3,12 @@
 //! A snapshot is on disk before any record that it covers is deleted. Snapshots are read and written batch by batch, so that a step stays short
 //! with a large image.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_log::ReadId;
 use trialog_wire::MetadataRecord;
 use trialog_wire::ids::{LeaderEpoch, Offset};
@@ -79,6 +82,16 @@ impl Quorum {
     /// Is a snapshot due? As in Kafka, either enough bytes were appended, or the interval has passed and the log has new records.
     #[must_use]
     pub fn is_snapshot_due(&self, now: Instant) -> bool {
+        self.snapshot_due_at().is_some_and(|at| at <= now)
+    }
+
+    /// When the snapshot interval ends, if that is after `now` and there are records for a snapshot.
+    #[must_use]
+    pub fn next_snapshot(&self, now: Instant) -> Option<Instant> {
+        self.snapshot_due_at().filter(|at| *at > now)
+    }
+
+    fn snapshot_due_at(&self) -> Option<Instant> {
         let Snapshots {
             writing,
             bytes_since,
@@ -86,16 +99,20 @@ impl Quorum {
             ..
         } = &self.snapshots;
         if self.phase != Phase::Voting || writing.is_some() || *bytes_since == 0 {
-            return false;
+            return None;
         }
-        let interval = self.config.snapshot_interval_ms;
-        let waited = taken_at.map_or(0, |at| now.since(at).as_millis());
-        *bytes_since >= self.config.snapshot_bytes
-            || (interval > 0 && waited >= u128::from(interval))
+        if *bytes_since >= self.config.snapshot_bytes {
+            return Some(Instant(0));
+        }
+        let interval = Duration::from_millis(self.config.snapshot_interval_ms);
+        taken_at
+            .filter(|_| !interval.is_zero())
+            .map(|at| at + interval)
     }
 
     /// Starts a snapshot of the image at `id`. False if the newest snapshot already covers that offset, or the image is empty.
     pub fn begin_snapshot(&mut self, cx: &mut Cx, id: SnapshotId) -> bool {
+        cx.wake(Trigger::Quorum);
         self.snapshots.bytes_since = 0;
         self.snapshots.taken_at = Some(cx.now.mono);
         let newest = self.snapshots.taken.last();
@@ -123,6 +140,7 @@ impl Quorum {
 
     /// Writes the snapshot to disk, after all its records were added.
     pub fn finish_snapshot<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        cx.wake(Trigger::Quorum);
         self.snapshots.writing = match (self.log, self.snapshots.writing.take()) {
             (Some(log), Some(Writing::Encoding(id, writer))) => {
                 let read = store.replace_file(cx, log, &id.file_name(), writer.finish());

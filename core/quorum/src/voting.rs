@@ -18,6 +18,7 @@ use trialog_base::io::Cx;
 use trialog_base::peer::PeerRequest;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{
     BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, Str, VoteRequest, VoteResponse,
@@ -378,6 +379,7 @@ impl Quorum {
         store: &mut L,
         request: &VoteRequest,
     ) -> VoteResponse {
+        cx.wake(Trigger::Quorum);
         let topic = request.topics.first();
         let Some(requested) = topic.and_then(|topic| topic.partitions.first()) else {
             return VoteResponse {
@@ -486,6 +488,7 @@ impl Quorum {
         store: &mut L,
         request: &BeginQuorumEpochRequest,
     ) -> begin_quorum_epoch_response::PartitionData {
+        cx.wake(Trigger::Quorum);
         let topic = request.topics.first();
         let partition = topic.and_then(|topic| topic.partitions.first());
         let error_code = match partition {
@@ -529,6 +532,7 @@ impl Quorum {
 
     /// Handles an EndQuorumEpoch request. The resigning leader's preferred successors start their elections first.
     pub fn on_end_epoch(&mut self, cx: &mut Cx, request: &EndQuorumEpochRequest) -> ErrorCode {
+        cx.wake(Trigger::Quorum);
         let topic = request.topics.first();
         let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
             return ErrorCode::INVALID_REQUEST;

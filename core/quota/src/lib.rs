@@ -11,14 +11,14 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::config::connections::address;
 use trialog_base::config::quotas::{QuotaKind, QuotaWindow};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_metadata::quotas::{CLIENT_ID, IP, QuotaEntity, USER};
 use trialog_wire::{F64Bits, Str};
 
-pub use bucket::{Bucket, Limit, Rate};
 use table::{Part, Sharing, Table};
 use usage::{Key, Usage};
+
+pub use bucket::{Bucket, Limit, Rate};
 
 /// The quotas of the committed metadata, and the usage under them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,11 +123,6 @@ impl ClientQuotas {
     /// When to call [`ClientQuotas::expire`].
     pub fn next_expiry(&self) -> Option<Instant> {
         self.usage.next_check()
-    }
-
-    /// Adds the usage to a description of the node's state.
-    pub fn describe(&self, out: &mut Situation) {
-        self.usage.describe(out);
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::quotas::QuotaKind;
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_wire::Str;
 
@@ -105,15 +104,6 @@ impl Usage {
 
     pub fn next_check(&self) -> Option<Instant> {
         self.checks.first().map(|(due, _)| *due)
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        for (key, (bucket, rate)) in &self.buckets {
-            out.count(key.kind as usize);
-            out.bytes(key.user.as_bytes());
-            out.bytes(key.client.as_bytes());
-            out.moment(bucket.empty_at(*rate));
-        }
     }
 }
 

@@ -18,18 +18,19 @@ use trialog_base::config::Config;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
 use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
+use throttling::Throttles;
+
 use super::connection_quotas::{Admission, ConnectionQuotas};
 use super::context::{Client, Incoming, Principal, RequestContext};
 use crate::instrumentation::Mark;
+
 pub use access::Access;
 pub use completion::Response;
 pub use throttling::FetchAllowance;
-use throttling::Throttles;
 
 /// The budget for pending requests if `queued.max.request.bytes` is not set.
 const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;
@@ -624,34 +625,6 @@ impl Connections {
         if done && let Some(connection) = self.connections.remove(&conn) {
             self.checks.remove(&(connection.check_at, conn));
             self.starved.remove(&conn);
-        }
-    }
-
-    /// Adds the connections to the node's digest.
-    pub fn describe(&self, out: &mut Situation) {
-        self.throttles.describe(out);
-        out.count(self.connections.len());
-        for (conn, connection) in &self.connections {
-            out.connection(*conn);
-            out.number(i64::from(connection.listener.0));
-            out.count(connection.queued.len());
-            connection
-                .queued
-                .iter()
-                .for_each(|(frame, _)| out.bytes(frame));
-            for running in &connection.running {
-                out.request(running.id);
-                out.flag(running.produce);
-                out.flag(running.response.is_some());
-            }
-            out.number(i64::try_from(connection.unsent).unwrap_or(i64::MAX));
-            out.flag(connection.paused);
-            out.flag(connection.admitted);
-            out.flag(connection.access.is_granted());
-            out.flag(connection.gone);
-            out.flag(connection.closing);
-            out.moment(connection.active);
-            out.moment(connection.check_at);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use trialog_base::acl::{Access, Operation, ResourceType};
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
+use trialog_base::trigger::Trigger;
 use trialog_wire::{DescribeConfigsRequest, MetadataRequest};
 
 use super::chunks::Chunks;
@@ -43,6 +43,7 @@ impl Listings {
         mut request: MetadataRequest,
     ) {
         if let Some(topics) = Topics::start(conns, view, ctx, &mut request) {
+            cx.wake(Trigger::LargeRequests);
             return self
                 .queue
                 .push_back((ctx.clone(), Source::Topics(topics), Chunks::default()));
@@ -56,10 +57,12 @@ impl Listings {
 
     pub fn describe_configs(
         &mut self,
+        cx: &mut Cx,
         conns: &mut Connections,
         ctx: RequestContext,
         request: DescribeConfigsRequest,
     ) {
+        cx.wake(Trigger::LargeRequests);
         let configs = Configs::start(conns, &ctx, request);
         self.queue
             .push_back((ctx, Source::Configs(configs), Chunks::default()));
@@ -96,16 +99,6 @@ impl Listings {
             None => {
                 self.bytes += chunks.len();
                 self.queue.push_back((ctx, source, chunks));
-            }
-        }
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        for (ctx, source, _) in &self.queue {
-            out.request(ctx.id);
-            match source {
-                Source::Topics(topics) => topics.describe(out),
-                Source::Configs(configs) => configs.describe(out),
             }
         }
     }

@@ -9,7 +9,6 @@ use bytes::BufMut;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, LoginEvent};
 use trialog_base::io::{CloseWhy, Cx, Effect, FRAME_LIMIT_UNTRUSTED, SaslRole};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Step};
@@ -294,13 +293,6 @@ impl Logins {
 
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(at, _)| *at)
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        for (at, conn) in &self.deadlines {
-            out.connection(*conn);
-            out.moment(*at);
-        }
     }
 
     fn listener(&self, listener: ListenerId) -> Option<&SaslListener> {

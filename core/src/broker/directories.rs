@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -65,10 +66,15 @@ impl DirectoryReports {
     pub(super) fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs) -> bool {
         let was_full = self.disk_space.is_any_full();
         if self.disk_space.needs_review(cx, logs) {
+            cx.wake(Trigger::Broker);
             self.due
                 .extend(logs.partitions.iter().map(|partition| partition.log));
         }
         was_full || self.disk_space.is_any_full()
+    }
+
+    pub(super) fn next_disk_review(&self, image: &Image) -> Option<Instant> {
+        self.disk_space.next_review(image)
     }
 
     /// When the next request is due. An unregistered broker sends none, because it would be rejected.

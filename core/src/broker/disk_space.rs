@@ -13,7 +13,7 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
-use trialog_metadata::{Partition, Resource};
+use trialog_metadata::{Image, Partition, Resource};
 use trialog_partition::LocalLogs;
 use trialog_quorum::Quorum;
 use trialog_wire::Str;
@@ -21,7 +21,7 @@ use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 
 use crate::instrumentation::Mutant;
 
-/// While a directory is full, metadata changes cause a review of all replicas at most this often. The store's retry timer wakes the node.
+/// While a directory is full, metadata changes cause a review of all replicas at most this often.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -69,6 +69,11 @@ impl DiskSpace {
         (self.full, self.reviewed) = (full, reviewed);
         self.next_review_at = cx.now.mono + REVIEW_INTERVAL;
         self.is_any_full() || !cx.mutants.has(Mutant::StayOfflineWithSpace)
+    }
+
+    /// When [`DiskSpace::needs_review`] is due for metadata that has changed while a directory is full.
+    pub fn next_review(&self, image: &Image) -> Option<Instant> {
+        (self.is_any_full() && self.reviewed != Some(image.offset)).then_some(self.next_review_at)
     }
 
     /// The broker reports an offline replica as online again.

@@ -127,7 +127,7 @@ impl Lifecycle {
         (broker.incarnation_id == incarnation).then_some(broker)
     }
 
-    /// True if the broker is registered and no heartbeat is due. This is the fast path of every step.
+    /// True if the broker is registered and no heartbeat is due.
     pub(super) fn is_idle(&mut self, now: Instant, image: &Image, alone: bool) -> bool {
         let entry = self.entry(image);
         self.wants_unfence &= entry.is_some_and(|entry| entry.fenced);

@@ -23,6 +23,7 @@ use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Component, Cx, Wake};
 use trialog_base::peer::Versions;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_metadata::Image;
 use trialog_partition::{IsrChanges, LocalLogs, Partitions};
 use trialog_quorum::Quorum;
@@ -32,11 +33,13 @@ use trialog_wire::{
     BrokerRegistrationRequest, ErrorCode,
 };
 
-use crate::controller_client::ControllerClient;
-use crate::instrumentation::Mutant;
 use directories::DirectoryReports;
 use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
+
+use crate::controller_client::ControllerClient;
+use crate::instrumentation::Mutant;
+
 pub use readiness::{
     can_serve, check_stored_security, warn_of_overridden_settings, warn_of_stored_security,
 };
@@ -121,10 +124,10 @@ impl Broker {
         let timeout = self.request_timeout;
         match self.lifecycle.next_request(now, status, alone) {
             Some(LifecycleRequest::Registration(request)) => {
-                self.client.send(Call::Registration, request, timeout)
+                self.client.send(cx, Call::Registration, request, timeout)
             }
             Some(LifecycleRequest::Heartbeat(request)) => {
-                self.client.send(Call::Heartbeat, request, timeout)
+                self.client.send(cx, Call::Heartbeat, request, timeout)
             }
             None => {}
         }
@@ -139,16 +142,16 @@ impl Broker {
         }
         if let Some(request) = self.isr_changes.next_request(cx, logs) {
             self.client
-                .send(Call::IsrChanges, request, self.request_timeout);
+                .send(cx, Call::IsrChanges, request, self.request_timeout);
         }
         if let Some(request) = self.directories.next_request(cx, logs) {
             self.client
-                .send(Call::Directories, request, self.request_timeout);
+                .send(cx, Call::Directories, request, self.request_timeout);
         }
     }
 
     /// Requests to be fenced, so that a controller that keeps running need not wait for the session to expire.
-    pub fn report_stop(&mut self, image: &Image) {
+    pub fn report_stop(&mut self, cx: &mut Cx, image: &Image) {
         if self
             .client
             .active()
@@ -156,7 +159,7 @@ impl Broker {
             && let Some(request) = self.lifecycle.last_heartbeat(image)
         {
             self.client
-                .send(Call::Heartbeat, request, self.request_timeout);
+                .send(cx, Call::Heartbeat, request, self.request_timeout);
         }
     }
 
@@ -203,26 +206,28 @@ impl Broker {
         Ok(moved)
     }
 
-    /// Reacts to log directories that have filled up or stalled, or accept writes again. True if the replicas need a review.
-    pub fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) -> bool {
-        let needs_review = self.directories.watch_disk_space(cx, logs);
-        if needs_review {
+    /// Reacts to log directories that have filled up or stalled, or accept writes again.
+    pub fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) {
+        if self.directories.watch_disk_space(cx, logs) {
             self.lifecycle.is_suspended =
                 disk_space::check_metadata_log(cx, logs.store, quorum, self.client.node());
         }
-        needs_review
     }
 
-    /// Reacts to a stall of the metadata directory, and to its end. True while that gives other modules work.
-    pub fn watch_stall(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) -> bool {
+    /// When the replicas in a full directory are due for a review.
+    pub fn next_disk_review(&self, image: &Image) -> Option<(Instant, Wake)> {
+        Some((self.directories.next_disk_review(image)?, Wake::Replicas))
+    }
+
+    /// Reacts to a stall of the metadata directory, and to its end.
+    pub fn watch_stall(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) {
         let must_withdraw = stall::must_withdraw(cx, logs, quorum);
-        let has_changed = must_withdraw != self.is_withdrawn;
-        if has_changed {
+        if must_withdraw != self.is_withdrawn {
+            cx.wake(Trigger::Broker);
             self.is_withdrawn = must_withdraw;
             let wants_fence = must_withdraw && !cx.mutants.has(Mutant::StayUnfencedOnStalledDisk);
             self.lifecycle.request_fence(cx.now.mono, wants_fence);
         }
-        has_changed || logs.store.is_metadata_dir_stalled()
     }
 
     /// Whether the broker turns clients away, because its metadata directory has stalled.
@@ -230,32 +235,25 @@ impl Broker {
         self.is_withdrawn
     }
 
-    /// `now` is the time of the last step.
-    pub fn next_wakeup(
-        &self,
-        now: Instant,
-        partitions: &Partitions,
-        image: &Image,
-        alone: bool,
-    ) -> Option<(Instant, Wake)> {
+    /// When [`Broker::report_status`] is due. `now` is the time of the last step.
+    pub fn next_status(&self, now: Instant, image: &Image, alone: bool) -> Option<(Instant, Wake)> {
+        self.client.active()?;
+        Some((
+            self.lifecycle.next_deadline(now, image, alone)?,
+            Wake::Broker,
+        ))
+    }
+
+    /// When [`Broker::report_replicas`] is due.
+    pub fn next_report(&self, partitions: &Partitions, image: &Image) -> Option<(Instant, Wake)> {
         let has_controller = self.client.active().is_some();
-        let lifecycle = self
-            .lifecycle
-            .next_deadline(now, image, alone)
-            .filter(|_| has_controller);
-        let directories = self
-            .directories
-            .next_deadline(image, self.client.node())
-            .filter(|_| has_controller);
-        let wakeups = [
-            lifecycle.map(|at| (at, Wake::Broker)),
-            directories.map(|at| (at, Wake::Replicas)),
-            self.isr_changes
-                .next_deadline(partitions, has_controller)
-                .map(|at| (at, Wake::Replicas)),
-            self.client.peers.next_wakeup(),
-        ];
-        wakeups.into_iter().flatten().min()
+        let directories = self.directories.next_deadline(image, self.client.node());
+        let isr_changes = self.isr_changes.next_deadline(partitions, has_controller);
+        let deadlines = directories
+            .filter(|_| has_controller)
+            .into_iter()
+            .chain(isr_changes);
+        Some((deadlines.min()?, Wake::Replicas))
     }
 }
 

@@ -13,12 +13,14 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::io::{Component, Cx};
 use trialog_base::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
+use trialog_base::trigger::Trigger;
 use trialog_controller::Controller;
 use trialog_quorum::Quorum;
 use trialog_wire::Request;
 use trialog_wire::ids::{NodeId, Offset};
 
 use local::LocalCalls;
+
 pub use standby::StandbyRegistration;
 pub use writer::MetadataWriter;
 
@@ -29,6 +31,8 @@ pub use writer::MetadataWriter;
 pub struct ControllerClient<T> {
     /// The connection to a remote controller.
     pub peers: Peers<T>,
+    /// Wakes the task that polls this client.
+    trigger: Trigger,
     node: NodeId,
     /// The active controller, as of the last [`ControllerClient::locate`].
     active: Option<NodeId>,
@@ -57,6 +61,7 @@ impl<T> ControllerClient<T> {
         ControllerClient {
             peers: Peers::new(owner, format!("broker-{node}"), SetupTimeout::of(config))
                 .with_login(config.channel_mechanism(owner.channel())),
+            trigger: owner.trigger(),
             node,
             active: None,
             unsent: Vec::new(),
@@ -89,13 +94,19 @@ impl<T> ControllerClient<T> {
     }
 
     /// Queues a request. The timeout applies to the network: a local controller either commits or resigns.
-    pub fn send(&mut self, tag: T, request: impl Into<PeerRequest>, timeout: Duration) {
+    pub fn send(
+        &mut self,
+        cx: &mut Cx,
+        tag: T,
+        request: impl Into<PeerRequest>,
+        timeout: Duration,
+    ) {
+        cx.wake(self.trigger);
         self.unsent.push((tag, request.into(), timeout));
     }
 
-    /// Sends the queued requests, and releases the local responses that the image at `committed` covers. True if the node has work left
-    /// in this step.
-    pub fn poll(&mut self, cx: &mut Cx, writer: &mut MetadataWriter, committed: Offset) -> bool {
+    /// Sends the queued requests, and releases the local responses that the image at `committed` covers.
+    pub fn poll(&mut self, cx: &mut Cx, writer: &mut MetadataWriter, committed: Offset) {
         for (tag, request, timeout) in self.unsent.drain(..) {
             match self.active {
                 None => self.replies.push_back((tag, Reply(None))),
@@ -111,7 +122,12 @@ impl<T> ControllerClient<T> {
         let has_run = self.local.poll(cx, writer, committed, |tag, response| {
             self.replies.push_back((tag, Reply(response)))
         });
-        has_run || !self.replies.is_empty() || self.peers.has_replies()
+        if has_run {
+            cx.wake(Trigger::Controller);
+        }
+        if !self.replies.is_empty() || self.peers.has_replies() {
+            cx.wake(self.trigger);
+        }
     }
 
     pub fn next_reply(&mut self) -> Option<(T, Reply)> {

@@ -28,7 +28,7 @@ impl StandbyRegistration {
     /// Sends a request with `tag` unless `image`, which must be current, has this incarnation.
     pub fn poll<T>(
         &mut self,
-        now: Instant,
+        cx: &mut Cx,
         identity: &Registration,
         image: &Image,
         client: &mut ControllerClient<T>,
@@ -36,12 +36,12 @@ impl StandbyRegistration {
     ) {
         let known = image.controllers.get(&identity.node_id.0);
         if !self.in_flight
-            && self.next_at <= now
+            && self.next_at <= cx.now.mono
             && known.is_none_or(|known| known.incarnation_id != identity.incarnation)
             && image.metadata_version() >= CONTROLLER_REGISTRATION_FROM
         {
             self.in_flight = true;
-            client.send(tag, identity.controller_request(), TIMEOUT);
+            client.send(cx, tag, identity.controller_request(), TIMEOUT);
         }
     }
 
@@ -59,5 +59,10 @@ impl StandbyRegistration {
                 ),
             });
         }
+    }
+
+    /// The end of the backoff, if that is after `now`.
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        Some(self.next_at).filter(|at| *at > now)
     }
 }

@@ -9,7 +9,6 @@ use trialog_wire::ApiKey;
 
 use super::Node;
 use crate::api::authorization::{Cluster, InHandler, Open, admin, groups, records, transactions};
-pub use crate::api::cluster::api_versions::served_versions;
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
@@ -19,8 +18,15 @@ use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
 use crate::api::groups::{find_coordinator, split};
 use crate::api::quorum;
-use crate::api::records::{alter_replica_log_dirs, describe_log_dirs, offset_for_leader_epoch};
-use crate::api::transactions::{describe_producers, split as txn};
+use crate::api::records::{
+    alter_replica_log_dirs, delete_records, describe_log_dirs, list_offsets,
+    offset_for_leader_epoch,
+};
+use crate::api::transactions::{
+    describe_producers, split as txn, txn_offset_commit, write_txn_markers,
+};
+
+pub use crate::api::cluster::api_versions::served_versions;
 
 #[derive(Clone, Copy)]
 pub(super) struct Row {
@@ -104,29 +110,29 @@ api_table! {
     |node, cx, ctx, request|
     served {
         // Records
-        Produce(Broker, Local, records::PRODUCE): node.api.produce.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        Produce(Broker, Local, records::PRODUCE): node.api.produce.handle(cx, &mut node.conns, &mut logs!(node), &mut node.delayed, ctx, request);
         Fetch(Both, Local, records::FETCH): match ctx.on_controller_listener {
-            true => node.api.metadata_fetch.fetch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request),
+            true => quorum::fetch::fetch(cx, &mut handler_env!(node), &mut node.delayed, ctx, request),
             false => node.fetch(cx, ctx, &request),
         };
-        ListOffsets(Broker, Local, records::LIST_OFFSETS): node.api.list_offsets.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
-        DeleteRecords(Broker, Local, records::DELETE_RECORDS): node.api.delete_records.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        ListOffsets(Broker, Local, records::LIST_OFFSETS): list_offsets::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
+        DeleteRecords(Broker, Local, records::DELETE_RECORDS): delete_records::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
         DescribeLogDirs(Broker, Local, Cluster(Describe)): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
         AlterReplicaLogDirs(Broker, Local, Cluster(Alter)): alter_replica_log_dirs::handle(cx, &request, &mut logs!(node), &mut node.replicas) => respond;
 
         // Producers and transactions
         InitProducerId(Broker, Local, transactions::INIT_PRODUCER_ID): node.init_producer_id(cx, ctx, request);
-        AddPartitionsToTxn(Broker, Local, transactions::ADD_PARTITIONS): txn::add_partitions(request, ctx.version, &node.image) => transact;
+        AddPartitionsToTxn(Broker, Local, transactions::ADD_PARTITIONS): txn::add_partitions(request, ctx.version, &node.image) => coordinate;
         AddOffsetsToTxn(Broker, Local, transactions::ADD_OFFSETS):
-            txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => transact;
-        TxnOffsetCommit(Broker, Local, transactions::OFFSET_COMMIT): node.txn_offset_commit(cx, ctx, request);
-        EndTxn(Broker, Local, transactions::END): txn::end(request, ctx.version) => transact;
+            txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => coordinate;
+        TxnOffsetCommit(Broker, Local, transactions::OFFSET_COMMIT): txn_offset_commit::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
+        EndTxn(Broker, Local, transactions::END): txn::end(request, ctx.version) => coordinate;
         WriteTxnMarkers(Broker, Local, transactions::WRITE_MARKERS):
-            node.api.markers.handle(cx, &mut node.conns, &mut logs!(node), &mut node.coordinators.groups, ctx, request);
+            write_txn_markers::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         DescribeProducers(Broker, Local, records::DESCRIBE_PRODUCERS): describe_producers::handle(&request, &logs!(node)) => respond;
-        ListTransactions(Broker, Local, InHandler("Lists each TransactionalId with Describe")): txn::list(request) => transact;
-        DescribeTransactions(Broker, Local, transactions::DESCRIBE): txn::describe(request) => transact;
+        ListTransactions(Broker, Local, InHandler("Lists each TransactionalId with Describe")): txn::list(request) => coordinate;
+        DescribeTransactions(Broker, Local, transactions::DESCRIBE): txn::describe(request) => coordinate;
 
         // Groups
         FindCoordinator(Broker, Local, groups::FIND_COORDINATOR):
@@ -165,7 +171,7 @@ api_table! {
         } => respond;
 
         // Configuration
-        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS): node.api.listings.describe_configs(&mut node.conns, ctx, request);
+        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS): node.api.listings.describe_configs(cx, &mut node.conns, ctx, request);
         ListConfigResources(Broker, Local, Cluster(DescribeConfigs)): list_resources::handle(&request, ctx.version, &node.image) => respond;
         AlterConfigs(Both, ForwardWrite, admin::ALTER_CONFIGS, alter::check(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
@@ -199,8 +205,10 @@ api_table! {
 
         // From brokers to the controller
         Envelope(Controller, Local, Cluster(ClusterAction)): node.open_envelope(cx, &ctx, request);
-        BrokerRegistration(Controller, Local, Cluster(ClusterAction)):
-            node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
+        BrokerRegistration(Controller, Local, Cluster(ClusterAction)): {
+            let responses = node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
+            node.hold(cx, responses)
+        };
         BrokerHeartbeat(Controller, Local, Cluster(ClusterAction)):
             Decision::heartbeat(heartbeat::handle(cx, &request, &mut node.controller, &node.image)) => commit;
         AllocateProducerIds(Controller, Write, Cluster(ClusterAction)): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
@@ -209,18 +217,18 @@ api_table! {
 
         // The metadata quorum
         Vote(Controller, Local, Cluster(ClusterAction)):
-            node.api.elections.vote(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+            quorum::elections::vote(cx, &mut handler_env!(node), &mut node.delayed, ctx, &request);
         BeginQuorumEpoch(Controller, Local, Cluster(ClusterAction)):
-            node.api.elections.begin_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+            quorum::elections::begin_epoch(cx, &mut handler_env!(node), &mut node.delayed, ctx, &request);
         EndQuorumEpoch(Controller, Local, Cluster(ClusterAction)):
-            node.api.elections.end_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+            quorum::elections::end_epoch(cx, &mut handler_env!(node), &mut node.delayed, ctx, &request);
         FetchSnapshot(Controller, Local, Cluster(ClusterAction)):
-            node.api.metadata_fetch.fetch_snapshot(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request);
+            quorum::fetch::fetch_snapshot(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
         DescribeQuorum(Both, ForwardRead, Cluster(Describe)): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now) => respond;
         AddRaftVoter(Both, ForwardToLeader, Cluster(Alter)):
-            node.api.voter_changes.add(cx, &mut node.conns, &mut node.quorum, &node.store, ctx, &request);
+            quorum::voters::add(cx, &mut handler_env!(node), &mut node.delayed, ctx, &request);
         RemoveRaftVoter(Both, ForwardToLeader, Cluster(Alter)):
-            node.api.voter_changes.remove(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+            quorum::voters::remove(cx, &mut handler_env!(node), &mut node.delayed, ctx, &request);
         UpdateRaftVoter(Controller, Local, Cluster(ClusterAction)):
             quorum::voters::update(cx, &mut node.quorum, &mut node.store, &ctx, &request) => respond;
         ControllerRegistration(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.register_controller(&request)) => commit;

@@ -138,6 +138,7 @@ impl Node {
     pub fn check(&self) {
         self.conns.check();
         self.api.check();
+        self.delayed.check();
         self.coordinators.check(&self.store);
         self.store.check();
         self.quorum.check();

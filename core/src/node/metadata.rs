@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::io::{Cx, Halt};
+use trialog_base::io::{Cx, Halt, Wake};
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image, Listing, ReplayError};
 use trialog_quorum::{QuorumEvent, SnapshotId, checkpoint};
 use trialog_wire::ids::{LeaderEpoch, Offset, Uuid};
 use trialog_wire::{MetadataRecord, Str};
 
+use super::scheduler::Timer;
 use super::{Node, Phase};
 use crate::api::connection::Serving;
 use crate::api::controller::Purpose;
@@ -30,17 +33,34 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    pub fn is_step_full(&self) -> bool {
-        self.records >= RECORDS_PER_STEP
-    }
-
-    pub fn is_paused(&self) -> bool {
-        self.outgoing.is_some() || self.is_step_full()
+    fn is_paused(&self) -> bool {
+        self.outgoing.is_some() || self.records >= RECORDS_PER_STEP
     }
 }
 
 impl Node {
-    pub(super) fn on_quorum_event(&mut self, cx: &mut Cx, event: QuorumEvent) {
+    /// Routes the quorum's events until the replay budget of the step is spent. The events of the logs go first.
+    pub(super) fn route_quorum_events(&mut self, cx: &mut Cx) {
+        while self.phase != Phase::Halted
+            && !self.replay.is_paused()
+            && let Some(event) = self.quorum.next_event()
+        {
+            cx.wake(Trigger::Quorum);
+            cx.wake(Trigger::Controller);
+            self.on_quorum_event(cx, event);
+            self.route_log_events(cx);
+        }
+        self.note_loaded_acls();
+    }
+
+    pub(super) fn quorum_timer(&self) -> Timer {
+        match self.quorum.has_events() && self.replay.outgoing.is_none() {
+            true => Some((Instant(0), Wake::Continue)),
+            false => self.quorum.next_wakeup(),
+        }
+    }
+
+    fn on_quorum_event(&mut self, cx: &mut Cx, event: QuorumEvent) {
         match event {
             QuorumEvent::Leads { epoch: _ } => {
                 let identity =
@@ -58,9 +78,7 @@ impl Node {
             }
             QuorumEvent::Resigned => {
                 self.controller.deactivate(&self.image, cx.mutants);
-                self.api.commits.on_resigned(cx, &mut self.conns);
-                self.broker.client.on_resigned();
-                self.forwarding.on_resigned();
+                self.on_resigned(cx);
             }
             QuorumEvent::Joined => {
                 if self.phase == Phase::Starting {
@@ -105,7 +123,7 @@ impl Node {
             let incarnation = &mut self.broker.incarnation;
             let identity = incarnation.identity(cx, &self.config, &self.store, &self.quorum);
             self.standby.poll(
-                cx.now.mono,
+                cx,
                 identity,
                 &self.image,
                 &mut self.forwarding,
@@ -115,7 +133,7 @@ impl Node {
     }
 
     /// A snapshot or a part of the log may lack later denials, so the ACLs count only once the image has caught up with the quorum.
-    pub(super) fn note_loaded_acls(&mut self) {
+    fn note_loaded_acls(&mut self) {
         self.has_loaded_acls = self.has_loaded_acls
             || (self.image.metadata_version() > 0
                 && (self.controller.is_active() || self.quorum.is_caught_up()));
@@ -154,6 +172,7 @@ impl Node {
     }
 
     fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
+        cx.wake(Trigger::Metadata);
         if delta.configures_brokers() {
             self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             self.store
@@ -218,14 +237,14 @@ impl Node {
         }
     }
 
-    /// Writes the next chunk of a snapshot, if one is due or in progress.
-    pub(super) fn write_snapshot(&mut self, cx: &mut Cx) {
+    /// Writes the next chunk of a snapshot, if one is due or in progress. True if there is another.
+    pub(super) fn write_snapshot(&mut self, cx: &mut Cx) -> bool {
         let (quorum, image, store) = (&mut self.quorum, &self.image, &mut self.store);
         if self.replay.outgoing.is_none() {
             if !quorum.is_snapshot_due(cx.now.mono)
                 || (image.in_transaction() && !cx.mutants.has(Mutant::SnapshotInTransaction))
             {
-                return;
+                return false;
             }
             let (end, next) = (image.offset.next(), quorum.next_offset());
             let id = SnapshotId {
@@ -235,7 +254,7 @@ impl Node {
             self.replay.outgoing = quorum.begin_snapshot(cx, id).then(Listing::default);
         }
         let Some(listing) = &mut self.replay.outgoing else {
-            return;
+            return false;
         };
         let mut records = image.list(listing, checkpoint::BATCH_RECORDS);
         records.retain(|(record, _)| {
@@ -247,8 +266,7 @@ impl Node {
             quorum.finish_snapshot(cx, store);
             self.replay.outgoing = None;
         }
-        // The next step writes another chunk, or replays what was committed meanwhile.
-        self.more = true;
+        self.replay.outgoing.is_some()
     }
 
     /// Starts the search for logs without a topic. The image must have this incarnation's registration, because only then does it have
@@ -263,8 +281,11 @@ impl Node {
         }
     }
 
-    /// Applies a chunk of the image's changes to the local partitions.
-    pub(super) fn assign_partitions(&mut self, cx: &mut Cx) {
+    /// Applies a chunk of the image's changes to the local partitions. True if there was one.
+    pub(super) fn assign_partitions(&mut self, cx: &mut Cx) -> bool {
+        if !self.replicas.has_work() {
+            return false;
+        }
         let released = self.replicas.resume(
             cx,
             &self.config,
@@ -272,16 +293,21 @@ impl Node {
             &self.image,
             &mut self.partitions,
         );
-        self.coordinators.note();
+        self.on_replicas_changed(cx);
         for (log, released) in released {
             self.on_partition_changed(cx, log, released);
         }
+        true
     }
 
     /// Appends the next chunk of the controller's registrations, fencings and elections. True if there was one.
     pub(super) fn resume_controller_jobs(&mut self, cx: &mut Cx) -> bool {
         if !self.controller.is_active() {
             return false;
+        }
+        if !self.controller.is_settled() {
+            // The last job may end without records, and the requests that wait for a free controller must notice that.
+            cx.wake(Trigger::Controller);
         }
         match self
             .controller
@@ -291,9 +317,11 @@ impl Node {
                 writer!(self).append(cx, &records);
             }
             Ok(None) => {
-                self.api
+                let responses = self
+                    .api
                     .commits
-                    .finish_registrations(cx, &mut self.conns, &mut writer!(self));
+                    .finish_registrations(cx, &mut writer!(self));
+                self.hold(cx, responses);
                 return false;
             }
             Err(message) => self.halt(cx, Halt::Fatal(message)),
@@ -303,20 +331,29 @@ impl Node {
 
     /// Appends the next chunk of a large topic creation, or of the changes after a directory failure. True if there was one.
     pub(super) fn resume_large_changes(&mut self, cx: &mut Cx) -> bool {
+        let was_busy = self.controller.is_busy();
         if let Some(records) = self.controller.resume_creating() {
             let last = writer!(self).append(cx, &records);
             if !self.controller.is_creating() {
                 cx.out.mark(Mark::LargeCreation);
-                self.api
-                    .commits
-                    .on_creation_appended(cx, &mut self.conns, last);
+                let response = self.api.commits.on_creation_appended(last);
+                self.hold(cx, response);
             }
         } else if let Some(records) = self.controller.resume_directory_failure() {
             writer!(self).append(cx, &records);
-        } else {
+        } else if !self.controller.forget_removed() {
+            if was_busy != self.controller.is_busy() {
+                cx.wake(Trigger::Controller);
+            }
             return false;
         }
+        cx.wake(Trigger::Controller);
         true
+    }
+
+    pub(super) fn expire_broker_sessions(&mut self, cx: &mut Cx) {
+        self.controller.expire_sessions(cx.now.mono);
+        cx.wake(Trigger::Controller);
     }
 }
 

@@ -1,26 +1,28 @@
 //! The path of every request: look up its row in the API table, decode it, admit it, authorize it, run its handler, complete it.
 
-use trialog_base::io::{CloseWhy, Cx};
+use trialog_base::io::{CloseWhy, Cx, Wake};
 use trialog_wire::{
     AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
 };
 
 use super::Node;
 use super::api_table::{self, Route};
+use super::scheduler::Timer;
 use crate::api::authorization::{Gate, Permission};
 use crate::api::cluster::api_versions;
 use crate::api::connection::{Response, Serving};
 use crate::api::context::{Incoming, RequestContext};
-use crate::api::controller::commits::Decision;
-use crate::api::controller::{Purpose, envelope};
-use crate::api::groups::split::Split;
+use crate::api::controller::commits::{Decision, Uncommitted};
+use crate::api::controller::{Purpose, envelope, forward};
+use crate::api::coordinator_request::{self, CoordinatorApi, Split};
+use crate::api::groups;
 use crate::instrumentation::{Mark, Mutant};
 
 /// The most requests that start in one round of a step.
 const REQUESTS_PER_ROUND: usize = 64;
 
 impl Node {
-    /// Starts a bounded number of requests. True if there were any.
+    /// Starts a bounded number of requests. True if there may be more.
     pub(super) fn start_requests(&mut self, cx: &mut Cx) -> bool {
         let mut started = 0;
         while self.conns.serving != Serving::Nothing && started < REQUESTS_PER_ROUND {
@@ -33,14 +35,14 @@ impl Node {
             self.dispatch(cx, incoming);
             started += 1;
         }
-        started > 0
+        started == REQUESTS_PER_ROUND
     }
 
     /// A request that the listener does not serve closes its connection. ApiVersions instead gets the supported versions, in version 0,
     /// so that a newer client can retry (KIP-511).
     pub(super) fn dispatch(&mut self, cx: &mut Cx, incoming: Incoming) {
         let ctx = &incoming.ctx;
-        self.is_produce_only &= ctx.api == ApiKey::Produce;
+
         if !self.has_loaded_acls
             && let Some(authorizer) = self.config.authorizer()
             && !authorizer.starts_early(ctx.listener_name(&self.config))
@@ -108,9 +110,8 @@ impl Node {
         } else if let Some(response) = rejection {
             self.conns.complete(cx, ctx, response);
         } else if route.forwards() && !is_controller && !stays_here {
-            self.api
-                .forwards
-                .forward(cx, &mut self.conns, &mut self.forwarding, incoming);
+            let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
+            forward::send(cx, env, delayed, &mut self.forwarding, incoming);
         } else if route.writes() && self.controller.is_busy() {
             self.blocked_writes.push_back(incoming);
         } else {
@@ -185,21 +186,37 @@ impl Node {
         ctx: RequestContext,
         decision: Decision<M>,
     ) {
-        self.api
+        let response = self
+            .api
             .commits
-            .submit(cx, &mut self.conns, &mut writer!(self), ctx, decision);
+            .submit(cx, &mut writer!(self), ctx, decision);
+        self.hold(cx, response);
     }
 
-    /// Finishes a row whose handler returns requests for the group coordinator.
-    pub(super) fn coordinate(&mut self, cx: &mut Cx, ctx: RequestContext, split: Split) {
-        self.api.groups.handle(
-            cx,
-            &mut self.conns,
-            &mut logs!(self),
-            &mut self.coordinators.groups,
-            ctx,
-            split,
-        );
+    /// Sends the controller's responses once their records are committed.
+    pub(super) fn hold(&mut self, cx: &mut Cx, responses: impl IntoIterator<Item = Uncommitted>) {
+        for response in responses {
+            response.hold(cx, &mut handler_env!(self), &mut self.delayed);
+        }
+    }
+
+    /// Finishes a row whose handler returns requests for a coordinator.
+    pub(super) fn coordinate<A: CoordinatorApi>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: RequestContext,
+        split: Split<A>,
+    ) {
+        coordinator_request::submit(cx, &mut handler_env!(self), &mut self.delayed, ctx, split);
+    }
+
+    pub(super) fn take_group_responses(&mut self, cx: &mut Cx) {
+        while let Some((waiter, response)) = self.coordinators.groups.next_response() {
+            let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
+            coordinator_request::on_response::<groups::split::Shape>(
+                cx, env, delayed, waiter, response,
+            );
+        }
     }
 
     /// Sends the request inside an Envelope through the pipeline, as if its client had sent it here.
@@ -221,30 +238,40 @@ impl Node {
         envelope::reject(cx, &mut self.conns, ctx, error);
     }
 
-    /// Exchanges requests and replies between the handlers and the controller. True if anything happened.
-    pub(super) fn poll_forwarding(&mut self, cx: &mut Cx) -> bool {
+    /// Exchanges requests and replies between the handlers and the controller.
+    pub(super) fn exchange_with_controller(&mut self, cx: &mut Cx) {
         self.forwarding.locate(cx, &self.quorum, &self.controller);
         self.register_standby(cx);
         let (api, conns, client) = (&mut self.api, &mut self.conns, &mut self.forwarding);
-        api.auto_creation
-            .flush(cx.now.mono, &self.config, conns, client);
-        api.producer_ids.allocate(cx.now.mono, client, &self.image);
-        let progressed = client.poll(cx, &mut writer!(self), self.image.offset);
+        api.auto_creation.flush(cx, &self.config, conns, client);
+        api.producer_ids.allocate(cx, client, &self.image);
+        client.poll(cx, &mut writer!(self), self.image.offset);
+        let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
         while let Some((purpose, reply)) = client.next_reply() {
             match purpose {
                 Purpose::Forward(id) => {
-                    api.forwards
-                        .on_response(cx, conns, id, reply.decode::<EnvelopeRequest>())
+                    forward::on_response(cx, env, delayed, id, reply.decode::<EnvelopeRequest>())
                 }
-                Purpose::ProducerIds => api.producer_ids.on_allocated(
+                Purpose::ProducerIds => env.handlers.producer_ids.on_allocated(
                     cx,
-                    conns,
+                    env.conns,
                     reply.decode::<AllocateProducerIdsRequest>(),
                 ),
                 Purpose::Registration => self.standby.on_reply(cx, &reply),
-                Purpose::Topics(names) => api.auto_creation.on_response(&names),
+                Purpose::Topics(names) => env.handlers.auto_creation.on_response(&names),
             }
         }
-        progressed
+    }
+
+    pub(super) fn forwarding_timer(&self) -> Timer {
+        let deadlines = [
+            self.api.producer_ids.next_deadline(),
+            self.standby.next_deadline(self.now),
+        ];
+        let deadlines = deadlines
+            .into_iter()
+            .flatten()
+            .map(|at| (at, Wake::ControllerTimeout));
+        deadlines.chain(self.forwarding.peers.next_wakeup()).min()
     }
 }

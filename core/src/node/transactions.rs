@@ -3,17 +3,17 @@
 use trialog_base::config::Config;
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_txn::channels::{Channels, Sent};
 use trialog_txn::markers::MarkerSender;
 use trialog_txn::verification::Verifier;
-use trialog_wire::{
-    AddPartitionsToTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
-    WriteTxnMarkersRequest,
-};
+use trialog_wire::{AddPartitionsToTxnRequest, InitProducerIdRequest, WriteTxnMarkersRequest};
 
 use super::{Node, Phase};
 use crate::api::context::RequestContext;
-use crate::api::transactions::split::{self, Split};
+use crate::api::coordinator_request;
+use crate::api::delayed::Progress;
+use crate::api::transactions::split::{self, Shape};
 use crate::api::transactions::write_txn_markers::write_marker;
 
 /// This broker's requests for transactions, to itself or to other brokers.
@@ -21,7 +21,7 @@ use crate::api::transactions::write_txn_markers::write_marker;
 pub(super) struct Outbound {
     pub channels: Channels,
     pub markers: MarkerSender,
-    verifier: Verifier,
+    pub verifier: Verifier,
 }
 
 impl Outbound {
@@ -74,43 +74,56 @@ impl Node {
     ) {
         let ids = &mut self.api.producer_ids;
         if let Some(ctx) = ids.handle(cx, &mut self.conns, &self.config, ctx, &request) {
-            self.transact(cx, ctx, split::init_producer_id(request));
+            self.coordinate(cx, ctx, split::init_producer_id(request));
         }
     }
 
-    pub(super) fn txn_offset_commit(
-        &mut self,
-        cx: &mut Cx,
-        ctx: RequestContext,
-        request: TxnOffsetCommitRequest,
-    ) {
-        let (commits, verifier) = (&mut self.api.txn_offsets, &mut self.outbound.verifier);
-        let admitted = commits.handle(cx, &mut self.conns, &logs!(self), verifier, ctx, request);
-        if let Some((ctx, split)) = admitted {
-            self.coordinate(cx, ctx, split);
-        }
+    /// Advances the markers and verifications by a bounded amount. True if anything progressed.
+    pub(super) fn advance_transactions(&mut self, cx: &mut Cx) -> bool {
+        self.outbound.channels.abandon_dead_brokers(cx, &self.image);
+        self.outbound.take_replies(cx) | self.poll_markers(cx) | self.poll_verifier(cx)
     }
 
-    /// Finishes a row whose handler returns requests for the transaction coordinator.
-    pub(super) fn transact(&mut self, cx: &mut Cx, ctx: RequestContext, split: Split) {
-        self.api.transactions.handle(
+    fn poll_verifier(&mut self, cx: &mut Cx) -> bool {
+        let Outbound {
+            channels, verifier, ..
+        } = &mut self.outbound;
+        while let Some((waiter, what)) = self.api.produce.next_verification() {
+            verifier.start(cx, &self.config, waiter, what);
+        }
+        verifier.poll(
             cx,
-            &mut self.conns,
             &mut logs!(self),
             &mut self.coordinators.transactions,
-            &mut self.api.producer_ids,
-            ctx,
-            split,
-        );
+            channels,
+        )
     }
 
-    /// Moves every transaction on by a bounded amount. True if anything progressed.
-    pub(super) fn poll_transactions(&mut self, cx: &mut Cx) -> bool {
-        self.outbound.channels.abandon_dead_brokers(cx, &self.image);
-        self.outbound.take_replies(cx)
-            | self.poll_markers(cx)
-            | self.poll_transaction_coordinator(cx)
-            | self.resume_verified_writes(cx)
+    /// Passes producer ids to the coordinator, its responses to the requests and the verifier, and the verifier's results to the writes.
+    pub(super) fn take_transaction_responses(&mut self, cx: &mut Cx) {
+        while let Some((partition, sender, request)) = self.api.producer_ids.next_reserved() {
+            let coordinator = &mut self.coordinators.transactions;
+            coordinator.submit(
+                cx,
+                &mut logs!(self),
+                (partition, sender.waiter),
+                sender,
+                request,
+            );
+        }
+        let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
+        while let Some((waiter, response)) = env.coordinators.transactions.next_response() {
+            if let Some(response) =
+                coordinator_request::on_response::<Shape>(cx, env, delayed, waiter, response)
+            {
+                env.verifier.on_local_response(waiter, &response);
+            }
+        }
+        while let Some((waiter, rejections)) = env.verifier.next_result() {
+            // The verifier's timer has changed.
+            cx.wake(Trigger::Transaction);
+            delayed.notify(cx, env, waiter.request, Progress::Verified(&rejections));
+        }
     }
 
     fn poll_markers(&mut self, cx: &mut Cx) -> bool {
@@ -128,45 +141,5 @@ impl Node {
                     write_marker(cx, logs, &mut coordinators.groups, marker, partition)
                 },
             )
-    }
-
-    /// Passes new verifications and producer ids to the coordinator, and its responses back.
-    fn poll_transaction_coordinator(&mut self, cx: &mut Cx) -> bool {
-        let (api, logs) = (&mut self.api, &mut logs!(self));
-        let (coordinator, outbound) = (&mut self.coordinators.transactions, &mut self.outbound);
-        let verifier = &mut outbound.verifier;
-        while let Some((waiter, what)) = api.produce.next_verification() {
-            verifier.start(cx.now.mono, logs.config, waiter, what);
-        }
-        let mut progressed = verifier.poll(cx, logs, coordinator, &mut outbound.channels);
-        while let Some((waiter, id)) = api.producer_ids.next_reserved() {
-            progressed = true;
-            api.transactions
-                .on_producer_id(cx, logs, coordinator, waiter, id);
-        }
-        while let Some((waiter, response)) = coordinator.next_response() {
-            progressed = true;
-            verifier.on_local_response(waiter, &response);
-            api.transactions
-                .on_response(cx, &mut self.conns, logs, waiter, response);
-        }
-        progressed
-    }
-
-    fn resume_verified_writes(&mut self, cx: &mut Cx) -> bool {
-        let mut progressed = false;
-        while let Some((waiter, rejections)) = self.outbound.verifier.next_result() {
-            progressed = true;
-            let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
-            let (id, verifier) = (waiter.request, &mut self.outbound.verifier);
-            api.produce.on_verified(cx, conns, logs, id, &rejections);
-            let commits = &mut api.txn_offsets;
-            if let Some((ctx, split)) =
-                commits.on_verified(cx, conns, logs, verifier, id, &rejections)
-            {
-                self.coordinate(cx, ctx, split);
-            }
-        }
-        progressed
     }
 }

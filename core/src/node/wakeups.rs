@@ -1,15 +1,16 @@
-//! Routes progress of logs, metadata and time to the handlers whose requests wait for it.
-//!
-//! A partition knows its waiters only by request id. Each handler ignores the ids that it does not own.
+//! Routes the progress of logs, metadata and time to the delayed operations, coordinators and fetch sessions that watch it.
 
-use trialog_base::io::Cx;
-use trialog_partition::{Partition, Waiter, Wakeups};
+use trialog_base::io::{Cx, Wake};
+use trialog_base::trigger::Trigger;
+use trialog_partition::{Waiter, Wakeups, Watch};
 use trialog_wire::FetchRequest;
 use trialog_wire::ids::{ConnId, LogId, Offset, RequestId};
 
 use super::Node;
+use super::scheduler::Timer;
 use crate::api::connection::Serving;
 use crate::api::context::RequestContext;
+use crate::api::delayed::{Key, Progress};
 use crate::instrumentation::Mutant;
 
 /// The most partitions that one call of [`Node::review_follower_waits`] checks.
@@ -18,19 +19,21 @@ const REVIEWS_AT_ONCE: usize = 256;
 impl Node {
     /// Runs a Fetch of partitions. A follower's fetch offsets may commit records, which completes other requests.
     pub(super) fn fetch(&mut self, cx: &mut Cx, ctx: RequestContext, request: &FetchRequest) {
-        let Some(mut fetch) =
-            self.api
-                .fetch
-                .start(cx, &mut self.conns, &mut logs!(self), ctx, request)
+        let (conns, logs) = (&mut self.conns, &mut logs!(self));
+        let Some(mut fetch) = self
+            .api
+            .fetch
+            .start(cx, conns, logs, &self.delayed, ctx, request)
         else {
             return;
         };
         while let Some((log, has_committed)) = fetch.next_progress(cx, &mut logs!(self)) {
             self.on_follower_progress(cx, log, has_committed);
         }
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
         self.api
             .fetch
-            .respond_or_wait(cx, &mut self.conns, &mut logs!(self), fetch);
+            .respond_or_wait(cx, conns, logs, delayed, fetch);
     }
 
     /// Ends waits for followers that have lagged, been fenced or been removed. True if it checked any partition.
@@ -50,10 +53,11 @@ impl Node {
         if has_committed {
             self.on_high_watermark(cx, log);
         }
-        self.api.fetch.release_joining(&self.partitions, log);
-        self.api
-            .delete_records
-            .on_replica_progress(cx, &mut self.conns, &mut logs!(self), log);
+        if self.partitions.has_isr_checks() {
+            cx.wake(Trigger::Broker);
+        }
+        self.api.fetch.release_joining(cx, &self.partitions, log);
+        self.wake_deletions(cx, log);
     }
 
     /// A log is written up to `end`.
@@ -61,21 +65,19 @@ impl Node {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
-        let waiting = partition.on_written(end);
-        let fetches: Vec<RequestId> = partition.watchers(true).collect();
-        let has_sessions = partition.sessions(true).next().is_some();
-        for waiter in waiting {
-            self.wake_writer(cx, waiter, log);
+        let written = partition.on_written(end);
+        let fetches: Vec<RequestId> = partition.watchers.requests(Watch::Writes).collect();
+        let has_sessions = partition.watchers.sessions(Watch::Writes).next().is_some();
+        self.wake_all(cx, log, written);
+        for id in fetches {
+            self.wake(cx, log, Watch::Writes, Waiter::Request(id));
         }
-        let (fetch, conns, logs) = (&mut self.api.fetch, &mut self.conns, &mut logs!(self));
-        for request in fetches {
-            fetch.wake(cx, conns, logs, request, log);
-        }
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
         if has_sessions && cx.mutants.has(Mutant::SkipFollowerWakeup) {
-            fetch.mark_sessions(logs, log, true);
-            return;
+            self.api.fetch.mark_sessions(logs, log, Watch::Writes);
+        } else if has_sessions {
+            (self.api.fetch).wake_sessions(cx, conns, logs, delayed, log, Watch::Writes);
         }
-        fetch.wake_sessions(cx, conns, logs, log, true);
     }
 
     /// A log is synced up to `end`.
@@ -84,10 +86,11 @@ impl Node {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
-        if partition.on_durable(end) {
+        let (has_committed, synced) = (partition.on_durable(end), partition.take_synced());
+        if has_committed {
             self.on_high_watermark(cx, log);
         }
-        self.wake_sync_waits(cx, log);
+        self.wake_all(cx, log, synced);
     }
 
     /// The high watermark of a partition has moved.
@@ -98,33 +101,16 @@ impl Node {
         self.store
             .note_high_watermark(log, partition.high_watermark());
         let committed = partition.take_committed();
-        let fetches: Vec<RequestId> = partition.watchers(false).collect();
-        for waiter in committed {
-            self.wake_writer(cx, waiter, log);
+        let fetches: Vec<RequestId> = partition.watchers.requests(Watch::Commits).collect();
+        self.wake_all(cx, log, committed);
+        for id in fetches {
+            self.wake(cx, log, Watch::Commits, Waiter::Request(id));
         }
-        let (fetch, conns, logs) = (&mut self.api.fetch, &mut self.conns, &mut logs!(self));
-        for request in fetches {
-            fetch.wake(cx, conns, logs, request, log);
-        }
-        fetch.wake_sessions(cx, conns, logs, log, false);
-        fetch.notify_followers(cx, conns, logs, log);
-    }
-
-    /// The appends of `waiter` to `log` may be acknowledged or have failed.
-    fn wake_writer(&mut self, cx: &mut Cx, waiter: Waiter, log: LogId) {
-        let (api, conns, logs) = (&mut self.api, &mut self.conns, &logs!(self));
-        match waiter {
-            Waiter::Request(id) => {
-                api.produce.on_progress(cx, conns, logs, id, log);
-                api.markers.on_progress(cx, conns, logs, id, log);
-            }
-            Waiter::Coordinator => {
-                if let Some(partition) = self.partitions.of(log) {
-                    self.coordinators.on_committed(cx, partition);
-                }
-            }
-            Waiter::Markers => self.outbound.markers.on_progress(cx, logs, log),
-        }
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
+        (self.api.fetch).wake_sessions(cx, conns, logs, delayed, log, Watch::Commits);
+        self.api
+            .fetch
+            .notify_followers(cx, conns, logs, delayed, log);
     }
 
     /// The appends to a log from offset `from` on are lost.
@@ -134,58 +120,41 @@ impl Node {
         };
         let rule = Mutant::KeepWaiterOfLostAppend;
         let lost = cx.mutants.instead(rule, from, || from.next());
-        for waiter in partition.lost(lost) {
-            let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
+        for waiter in partition.take_lost(lost) {
             match waiter {
                 Waiter::Request(id) => {
-                    api.produce
-                        .on_appends_lost(cx, conns, logs, id, (log, from), why);
-                    api.markers.on_appends_lost(cx, conns, id, (log, from));
+                    let progress = Progress::AppendsLost(log, from, why);
+                    self.delayed
+                        .notify(cx, &mut handler_env!(self), id, progress);
                 }
-                Waiter::Coordinator => self.coordinators.on_lost(cx, logs, log, from),
+                Waiter::Coordinator(component) => {
+                    (self.coordinators).on_lost(cx, &mut logs!(self), component, log, from)
+                }
                 Waiter::Markers => self.outbound.markers.on_appends_lost(cx, log, from),
+                Waiter::Session(_) => unreachable!("a fetch session waits for no append"),
             }
         }
-        self.wake_sync_waits(cx, log);
     }
 
-    fn wake_sync_waits(&mut self, cx: &mut Cx, log: LogId) {
-        let synced = self.partitions.of_mut(log).map(Partition::take_synced);
-        for id in synced.into_iter().flatten() {
-            self.end_sync_wait(cx, id, log);
-        }
-    }
-
-    fn end_sync_wait(&mut self, cx: &mut Cx, id: RequestId, log: LogId) {
-        let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
-        api.list_offsets.on_synced(cx, conns, logs, id, log);
-        api.delete_records.on_synced(cx, conns, logs, id, log);
-    }
-
-    /// A partition has failed, been deleted, or changed its leader or ISR. `released` lists the waiters to wake.
-    pub(super) fn on_partition_changed(&mut self, cx: &mut Cx, log: LogId, mut released: Wakeups) {
-        for waiter in std::mem::take(&mut released.waiting) {
-            self.wake_writer(cx, waiter, log);
-            if let Waiter::Request(id) = waiter {
-                self.api
-                    .delete_records
-                    .resolve(cx, &mut self.conns, &mut logs!(self), id, log);
-                self.end_sync_wait(cx, id, log);
+    /// A partition has failed, been deleted, or changed its leader or ISR.
+    pub(super) fn on_partition_changed(&mut self, cx: &mut Cx, log: LogId, wakeups: Wakeups) {
+        let mut sessions = Vec::new();
+        for (watch, waiter) in wakeups.waiters {
+            match waiter {
+                Waiter::Session(id) => sessions.push(id),
+                Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers => {
+                    self.wake(cx, log, watch, waiter)
+                }
             }
         }
-        self.api
-            .fetch
-            .on_partition_changed(cx, &mut self.conns, &mut logs!(self), log, released);
-        self.on_log_opened(cx, log);
+        if let Some(partition) = wakeups.partition {
+            let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
+            (self.api.fetch)
+                .on_partition_changed(cx, conns, logs, delayed, log, partition, sessions);
+        }
+        self.delayed
+            .fire(cx, &mut handler_env!(self), Key::LogOpened(log));
         self.on_high_watermark(cx, log);
-    }
-
-    /// A new log has opened, failed or been deleted.
-    pub(super) fn on_log_opened(&mut self, cx: &mut Cx, log: LogId) {
-        self.api.commits.new_logs.on_log_opened(log);
-        self.api
-            .produce
-            .on_log_opened(cx, &mut self.conns, &mut logs!(self), log);
     }
 
     /// The new start offset of a log is durable.
@@ -194,57 +163,103 @@ impl Node {
             return;
         };
         partition.on_start_moved(start);
-        let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
-        api.fetch.on_start_moved(cx, conns, logs, log);
-        api.delete_records.on_replica_progress(cx, conns, logs, log);
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
+        self.api.fetch.on_start_moved(cx, conns, logs, delayed, log);
+        self.wake_deletions(cx, log);
+    }
+
+    fn wake_deletions(&mut self, cx: &mut Cx, log: LogId) {
+        if let Some(partition) = self.partitions.of_mut(log) {
+            let mut deleted = partition.take_deleted(&self.image, cx.mutants);
+            if deleted.len() > 1 && cx.mutants.has(Mutant::WakeOneDeletion) {
+                deleted.truncate(1);
+            }
+            self.wake_all(cx, log, deleted);
+        }
+    }
+
+    fn wake_all(&mut self, cx: &mut Cx, log: LogId, waiters: Vec<(Watch, Waiter)>) {
+        for (watch, waiter) in waiters {
+            self.wake(cx, log, watch, waiter);
+        }
+    }
+
+    /// The partition has reached the watch of `waiter`, or never will.
+    fn wake(&mut self, cx: &mut Cx, log: LogId, watch: Watch, waiter: Waiter) {
+        match waiter {
+            Waiter::Request(id) => {
+                let progress = Progress::Reached(Key::Partition(log, watch));
+                self.delayed
+                    .notify(cx, &mut handler_env!(self), id, progress);
+            }
+            Waiter::Coordinator(component) => {
+                if let Some(partition) = self.partitions.of(log) {
+                    self.coordinators.on_committed(cx, component, partition);
+                }
+            }
+            Waiter::Markers => self.outbound.markers.on_progress(cx, &logs!(self), log),
+            Waiter::Session(_) => unreachable!("the fetch handler wakes its sessions"),
+        }
     }
 
     /// An inbound connection has ended. Its reads are cancelled. Its writes continue, as if only their responses were lost.
     pub(super) fn on_disconnect(&mut self, cx: &mut Cx, conn: ConnId) {
-        let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
         let started = conns.closed(cx.now.mono, conn, cx.out);
-        api.logins.closed(cx, conns, conn);
-        api.produce.on_disconnect(cx, conns, conn, &started);
+        self.api.logins.closed(cx, conns, conn);
+        (self.api.produce).on_disconnect(cx, conns, logs, delayed, conn, &started);
         for id in started {
-            api.fetch.cancel(cx, conns, logs, id);
-            api.list_offsets.cancel(cx, conns, logs, id);
+            self.delayed.cancel(cx, &mut handler_env!(self), id);
         }
-        api.produce.append_in_order(cx, conns, logs, conn);
+        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
+        self.api
+            .produce
+            .append_in_order(cx, conns, logs, delayed, conn);
     }
 
-    /// Completes the requests that waited for the metadata log or the quorum.
-    pub(super) fn wake_metadata_waits(&mut self, cx: &mut Cx) {
+    /// Fires the keys of the quorum, of the metadata and of the replica assignment.
+    pub(super) fn fire_metadata_keys(&mut self, cx: &mut Cx) {
         writer!(self).follow_voter_change(cx);
-        let (api, conns) = (&mut self.api, &mut self.conns);
-        api.auto_creation.has_other_voters = !self.quorum.is_alone();
-        api.voter_changes.poll(cx, conns, &mut self.quorum);
-        api.commits.on_committed(cx, conns, self.image.offset);
-        api.elections.poll(cx, conns, &self.quorum);
-        api.metadata_fetch
-            .poll(cx, conns, &mut self.quorum, &mut self.store);
-        if !self.replicas.has_work() {
-            api.commits
-                .new_logs
-                .poll(cx, conns, &self.image, &self.partitions);
+        self.api.auto_creation.has_other_voters = !self.quorum.is_alone();
+        let committed = Key::Metadata(Offset(i64::MIN))..=Key::Metadata(self.image.offset);
+        let (delayed, env) = (&mut self.delayed, &mut handler_env!(self));
+        delayed.notify_all(cx, env, committed, Progress::Reached);
+        delayed.fire(cx, env, Key::Quorum);
+        if env.handlers.metadata_fetch.has_log_changed(env.quorum) {
+            delayed.fire(cx, env, Key::MetadataLog);
         }
+        if !self.replicas.has_work() {
+            delayed.fire(cx, env, Key::Assigned);
+        }
+    }
+
+    /// The local controller has resigned, so its uncommitted records may be lost.
+    pub(super) fn on_resigned(&mut self, cx: &mut Cx) {
+        let all = Key::Metadata(Offset(i64::MIN))..=Key::Metadata(Offset(i64::MAX));
+        (self.delayed).notify_all(cx, &mut handler_env!(self), all, |_| Progress::Resigned);
+        self.api.commits.on_resigned(cx, &mut self.conns);
+        self.broker.client.on_resigned();
+        self.forwarding.on_resigned();
+    }
+
+    pub(super) fn request_timer(&self) -> Timer {
+        let timers = [
+            (self.delayed.next_deadline(), Wake::DelayedOperation),
+            (self.api.logins.next_deadline(), Wake::IdleConnections),
+            (self.conns.next_check(), Wake::IdleConnections),
+            (self.conns.next_throttle_expiry(), Wake::Throttle),
+        ];
+        let timers = timers.into_iter().filter_map(|(at, why)| Some((at?, why)));
+        timers.min()
     }
 
     /// Handles the timeouts and retries of requests, and closes idle connections.
     pub(super) fn expire_requests(&mut self, cx: &mut Cx) {
-        let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
-        api.produce.expire(cx, conns, logs);
-        api.fetch.expire(cx, conns, logs);
-        api.list_offsets.expire(cx, conns, logs);
-        api.delete_records.expire(cx, conns, logs);
-        api.markers.expire(cx, conns, logs);
-        api.producer_ids.expire(cx, conns);
-        api.commits.new_logs.expire(cx, conns);
-        api.metadata_fetch
-            .expire(cx, conns, &mut self.quorum, &mut self.store);
-        conns.expire_throttles(cx.now.mono, cx.out);
-        api.logins.expire(cx, conns);
-        conns.check_idle(cx.now.mono, cx.out);
-        while let Some(request) = self.api.forwards.next_retry(cx, &mut self.conns) {
+        self.delayed.expire(cx, &mut handler_env!(self));
+        self.conns.expire_throttles(cx.now.mono, cx.out);
+        self.api.logins.expire(cx, &mut self.conns);
+        self.conns.check_idle(cx.now.mono, cx.out);
+        while let Some(request) = self.api.forwards.next_retry() {
             // Thousands may be due when this node becomes the controller, and the queue bounds how many one step decides.
             match self.controller.is_active() || self.conns.serving == Serving::Nothing {
                 true => self.blocked_writes.push_back(request),
@@ -253,16 +268,25 @@ impl Node {
         }
     }
 
-    /// Does one chunk of a large response and one of a wide Produce. True if there was either.
-    pub(super) fn resume_requests(&mut self, cx: &mut Cx) -> bool {
-        let (api, conns) = (&mut self.api, &mut self.conns);
-        let mut resumed = false;
-        if let Some(ctx) = api.listings.next_request().cloned() {
-            let view = view!(self, ctx);
-            api.listings
-                .resume(cx, conns, view, &self.file, &mut api.auto_creation);
-            resumed = true;
-        }
-        resumed | api.produce.resume(cx, conns, &mut logs!(self))
+    /// Does one chunk of a large response. True if there was one.
+    pub(super) fn resume_listing(&mut self, cx: &mut Cx) -> bool {
+        let Some(ctx) = self.api.listings.next_request().cloned() else {
+            return false;
+        };
+        let (api, view) = (&mut self.api, view!(self, ctx));
+        api.listings.resume(
+            cx,
+            &mut self.conns,
+            view,
+            &self.file,
+            &mut api.auto_creation,
+        );
+        true
+    }
+
+    /// The local replicas have changed. A coordinator may have gained or lost a partition.
+    pub(super) fn on_replicas_changed(&mut self, cx: &mut Cx) {
+        self.coordinators.mark_stale(cx);
+        cx.wake(Trigger::Partitions);
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_coordinator::{Coordinator, Timers};
 use trialog_partition::{Acks, LocalLogs, Waiter};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
@@ -307,6 +308,7 @@ impl MarkerSender {
     }
 
     fn on_result(&mut self, cx: &mut Cx, id: JobId, partition: TopicPartition, error: ErrorCode) {
+        cx.wake(Trigger::Transaction);
         let Some(Job { ending, .. }) = self.jobs.get_mut(&id) else {
             return;
         };

@@ -8,6 +8,7 @@ use trialog_base::config::Config;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_coordinator::{Coordinator, Timers, Waiter};
 use trialog_metadata::TRANSACTIONS_TOPIC;
 use trialog_partition::LocalLogs;
@@ -137,9 +138,10 @@ fn timeout(config: &Config) -> Duration {
 
 impl Verifier {
     /// `waiter` must be unique: the id of the client's request, and the number of the round.
-    pub fn start(&mut self, now: Instant, config: &Config, waiter: Waiter, what: Verification) {
+    pub fn start(&mut self, cx: &mut Cx, config: &Config, waiter: Waiter, what: Verification) {
+        cx.wake(Trigger::Transaction);
         self.pending.insert(waiter, what);
-        self.deadlines.set(waiter, now + timeout(config));
+        self.deadlines.set(waiter, cx.now.mono + timeout(config));
         self.unrouted.push_back(waiter);
     }
 

@@ -68,4 +68,7 @@ bank! {
     /// A leader at a limit on producer ids also rejects the producers that it knows.
     RejectKnownProducerAtLimit: on 1 []
         missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
+
+    /// A Produce queues its verification without waking the task that sends it, so it waits until other work wakes that task.
+    ForgetVerifierWakeup: on 1 [NodeInvariant],
 }

@@ -12,6 +12,7 @@ mod setup_timeout;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use self::login::{Action, Login};
 use bytes::Bytes;
 use trialog_sasl::{Mechanism, Outcome};
 use trialog_wire::ids::{ConnId, NodeId};
@@ -19,10 +20,6 @@ use trialog_wire::{
     ApiKey, ApiVersionsRequest, ErrorCode, Str, decode_response, response_correlation_id,
 };
 
-pub use request::{PeerRequest, PeerResponse};
-pub use setup_timeout::SetupTimeout;
-
-use self::login::{Action, Login};
 use crate::config::Channel;
 use crate::event::{ClusterEvent, Event, Level, PeerFailure};
 use crate::instrumentation::Mutant;
@@ -30,6 +27,10 @@ use crate::io::{CloseWhy, Component, ConnectError, Cx, Effect, SaslRole, Token, 
 use crate::pending::Pending;
 use crate::rng::Purpose;
 use crate::time::Instant;
+use crate::trigger::Trigger;
+
+pub use request::{PeerRequest, PeerResponse};
+pub use setup_timeout::SetupTimeout;
 
 /// The backoff after the first failed attempt. It doubles with each further failure, up to [`BACKOFF_MAX`].
 const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
@@ -83,6 +84,8 @@ pub struct Peers<W, K = NodeId> {
     client_id: Str,
     setup_timeout: SetupTimeout,
     channel: Channel,
+    /// Wakes the owner, which takes the replies and sets the timer.
+    trigger: Trigger,
     /// Set if each connection begins with a SASL login.
     mechanism: Option<Mechanism>,
     peers: BTreeMap<K, Peer<W>>,
@@ -173,6 +176,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             client_id: Str::from(client_id),
             setup_timeout,
             channel: component.channel(),
+            trigger: component.trigger(),
             mechanism: None,
             peers: BTreeMap::new(),
             conns: BTreeMap::new(),
@@ -239,6 +243,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         timeout: Duration,
         waiter: W,
     ) {
+        cx.wake(self.trigger);
         let until = cx.now.mono + timeout;
         match self.peers.get_mut(&node) {
             Some(peer) if peer.waiting.len() + peer.sent.len() < WAITING_MAX => {
@@ -272,6 +277,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
 
     /// Handles an input for one of this client's connections.
     pub fn on_input(&mut self, cx: &mut Cx, input: PeerInput) {
+        cx.wake(self.trigger);
         match input {
             PeerInput::Connected(token, conn) => self.connected(cx, token, conn),
             PeerInput::ConnectFailed(token, error) => self.connect_failed(cx, token, error),
@@ -693,6 +699,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
 
     /// Closes the connection to a node, and fails the requests in flight. Returns the unsent requests.
     fn disconnect(&mut self, cx: &mut Cx, node: K, why: Failure) -> VecDeque<Waiting<W>> {
+        cx.wake(self.trigger);
         let Some(peer) = self.peers.get_mut(&node) else {
             return VecDeque::new();
         };

@@ -40,12 +40,7 @@ impl World {
     fn with<T>(&mut self, call: impl FnOnce(&mut Peers<u32>, &mut Cx) -> T) -> T {
         let mut out = Effects::default();
         let (rng, mut mutants) = (Rng::new([1; 32]), Mutants::NONE);
-        let mut cx = Cx {
-            now: self.now,
-            out: &mut out,
-            rng: &rng,
-            mutants: &mut mutants,
-        };
+        let mut cx = Cx::new(self.now, &mut out, &rng, &mut mutants);
         let result = call(&mut self.peers, &mut cx);
         self.effects.extend(out.effects);
         result

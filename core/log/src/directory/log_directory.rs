@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use super::checkpoints::Checkpoints;
@@ -330,6 +331,7 @@ impl Directory {
     }
 
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
             self.retire_inherited_frontiers(cx, io, logs);
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError, DiskOp};
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{FileId, LogId, Offset};
 
 use crate::disk::{
@@ -149,6 +150,7 @@ impl Reserve {
     }
 
     pub fn on_allocated(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        cx.wake(Trigger::Storage);
         if let State::Allocating(file) = self.state {
             self.state = State::Held;
             io.ops.close(cx, file);
@@ -196,6 +198,7 @@ impl Reserve {
         logs: &mut Logs,
         shortage: DiskError,
     ) -> String {
+        cx.wake(Trigger::Storage);
         self.shortage = shortage;
         let (dir, cause) = (self.root.dir, self.describe_shortage(io));
         if !io.has_failed(dir) && !io.stopping {
@@ -245,6 +248,7 @@ impl Reserve {
     }
 
     pub fn on_retry_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
+        cx.wake(Trigger::Storage);
         if io.has_failed(self.root.dir) || self.rejection.is_none() {
             return;
         }
@@ -288,6 +292,7 @@ impl Reserve {
         step: usize,
         shortage: DiskError,
     ) -> bool {
+        cx.wake(Trigger::Storage);
         self.shortage = shortage;
         let Some(plan) = io.plan(id) else {
             return false;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use trialog_base::event::Event;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 
 use super::state::LogStore;
 use crate::disk::{Change, Waiter};
@@ -64,6 +65,9 @@ impl LogStore {
         let waits = &mut self.stalls.dirs[dir];
         let before = waits.stalled();
         *waits.of(change) = checks;
+        if before.is_some() != waits.stalled().is_some() {
+            cx.wake(Trigger::Storage);
+        }
         let path = || self.io.path(dir).to_owned();
         match (before, waits.stalled()) {
             (None, Some((change, intervals))) => cx.out.event(Event::DirectoryStalled {

@@ -75,12 +75,7 @@ impl World {
     /// Calls the store and collects its effects.
     pub(super) fn call<T>(&mut self, call: impl FnOnce(&mut LogStore, &mut Cx<'_>) -> T) -> T {
         let rng = Rng::new([9; 32]);
-        let mut cx = Cx {
-            now: self.now,
-            out: &mut self.out,
-            rng: &rng,
-            mutants: &mut self.mutants,
-        };
+        let mut cx = Cx::new(self.now, &mut self.out, &rng, &mut self.mutants);
         let result = call(&mut self.store, &mut cx);
         for effect in std::mem::take(&mut self.out.effects) {
             match effect {

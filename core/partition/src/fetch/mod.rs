@@ -6,10 +6,8 @@ pub mod session;
 
 use std::collections::BTreeMap;
 
-use trialog_base::situation::Situation;
-use trialog_wire::ErrorCode;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Uuid};
-use trialog_wire::{Parts, Str};
+use trialog_wire::{ErrorCode, Parts, Str};
 
 /// How a request names a topic: by id since version 13 (KIP-516), by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,17 +47,6 @@ impl DetachedKeys {
         };
         let partition = key.partition;
         FetchKey { partition, topic }
-    }
-}
-
-impl FetchKey {
-    /// Adds the topic and the partition index to `out`.
-    pub fn describe(&self, out: &mut Situation) {
-        match &self.topic {
-            TopicRef::Id(id) => out.bytes(&id.0),
-            TopicRef::Name(name) => out.bytes(name.as_bytes()),
-        }
-        out.number(i64::from(self.partition.0));
     }
 }
 

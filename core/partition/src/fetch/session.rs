@@ -12,14 +12,14 @@ mod capacity;
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::rng::{Purpose, Rng};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_metadata::Topics;
 use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
-use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
 use capacity::{BYTES_MAX, bytes_of, bytes_of_all};
+
+use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
 
 /// The session id that means no session.
 pub const NO_SESSION: i32 = 0;
@@ -541,32 +541,6 @@ impl Sessions {
             let id = i32::try_from(draw).unwrap_or(0).max(1);
             if !self.sessions.contains_key(&id) {
                 return id;
-            }
-        }
-    }
-
-    /// Adds the state of each session to `out`, the least recently used first.
-    pub fn describe(&self, out: &mut Situation) {
-        out.count(self.sessions.len());
-        for (used, id) in &self.by_use {
-            let Some(session) = self.sessions.get(id) else {
-                continue;
-            };
-            out.session(*id);
-            out.moment(*used);
-            out.moment(session.created);
-            out.number(i64::from(session.epoch));
-            out.flag(session.uses_topic_ids);
-            out.flag(session.is_follower);
-            for (rank, key) in &session.order {
-                key.describe(out);
-                out.flag(session.due.contains(rank));
-                if let Some(cached) = session.partitions.get(key) {
-                    out.number(cached.position.offset.0);
-                    out.number(i64::from(cached.position.max_bytes));
-                    out.number(cached.high_watermark.0);
-                    out.number(cached.log_start.0);
-                }
             }
         }
     }

@@ -120,7 +120,13 @@ impl Followers {
 
     /// Records the high watermark of a response to a replica that ends at `end`. If the replica had reached the previous one, the leader
     /// may have counted it as caught up at any time until now.
-    pub(super) fn note_high_watermark(&mut self, cx: &Cx, log: LogId, end: Offset, new: Offset) {
+    pub(super) fn note_high_watermark(
+        &mut self,
+        cx: &mut Cx,
+        log: LogId,
+        end: Offset,
+        new: Offset,
+    ) {
         if let Some(replica) = self.replicas.get_mut(&log) {
             if replica.sync.has_committed(end) {
                 replica.sync.awaited_until = cx.now.mono + self.throttling.lag;
@@ -173,7 +179,7 @@ impl Followers {
     }
 
     /// Shares the allowance among the replicas that have waited longest.
-    pub(super) fn grant_held(&mut self, cx: &Cx) {
+    pub(super) fn grant_held(&mut self, cx: &mut Cx) {
         let now = cx.now.mono;
         while !self.throttling.held.is_empty()
             && let allowance @ 1.. = self.throttling.throttle.allowance(now)

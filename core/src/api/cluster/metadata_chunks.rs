@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
 use trialog_metadata::Topic;
 use trialog_wire::ids::Uuid;
 use trialog_wire::metadata_request::MetadataRequestTopic;
@@ -111,14 +110,6 @@ impl Topics {
             missing: Vec::new(),
             has_reported_denial: false,
         })
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        out.number(6);
-        match &self.next {
-            Next::After(name) => out.bytes(name.as_bytes()),
-            Next::Named(left) => out.count(left.len()),
-        }
     }
 
     /// Adds the next chunk. Returns the response once it is complete.

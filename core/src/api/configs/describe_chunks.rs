@@ -5,7 +5,6 @@
 
 use trialog_base::config::Config;
 use trialog_base::io::CloseWhy;
-use trialog_base::situation::Situation;
 use trialog_metadata::Image;
 use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse, EncodeError, Str};
 
@@ -73,13 +72,6 @@ impl Configs {
             .filter_map(|resource| resource.configuration_keys.as_ref());
         let keys: usize = keys.map(Vec::len).sum();
         (size_of_val(resources.as_slice()) + keys * size_of::<Str>()) as u64
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        out.number(7);
-        out.flag(self.error.is_some());
-        out.flag(self.exceeds_budget);
-        out.count(self.described);
     }
 
     /// Adds the next chunk. Returns the response once it is complete. A large one must fit in `free_bytes`.

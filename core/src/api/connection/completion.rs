@@ -2,6 +2,7 @@
 
 use trialog_base::event::{CompletedRequest, Event, Level};
 use trialog_base::io::{CloseWhy, Cx, Effect};
+use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{ConnId, RequestId};
 use trialog_wire::{
     ApiKey, DecodeError, EncodeError, EnvelopeResponse, ErrorCode, ErrorCounts, Message, Parts,
@@ -149,6 +150,7 @@ impl Connections {
             }
         }
         self.ready.insert(conn);
+        cx.wake(Trigger::Requests);
         self.update_pause(conn, cx.out);
         self.resume_starved(cx.out);
     }

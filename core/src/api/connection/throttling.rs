@@ -10,7 +10,6 @@ use trialog_base::config::Config;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effects};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_metadata::{Delta, Image};
 use trialog_quota::{ClientQuotas, MutationBudget, Quota};
@@ -96,14 +95,6 @@ impl Throttles {
         match self.find(kind, ctx) {
             Some(quota) => self.quotas.charge(cx.now.mono, &quota, units),
             None => Duration::ZERO,
-        }
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        self.quotas.describe(out);
-        for (conn, pause) in &self.pauses {
-            out.connection(*conn);
-            out.moment(pause.end);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
-use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_metadata::Image;
 use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
@@ -74,12 +74,13 @@ impl AutoCreation {
             }
         }
         self.unsent.push((create, client.cloned()));
+        cx.wake(Trigger::Forward);
     }
 
     /// Passes the queued creations to the controller client, except those above their client's `controller_mutation_rate`.
     pub fn flush(
         &mut self,
-        now: Instant,
+        cx: &mut Cx,
         config: &Config,
         conns: &mut Connections,
         client: &mut ControllerClient<Purpose>,
@@ -90,7 +91,7 @@ impl AutoCreation {
                     .unwrap_or(config.int("num.partitions").unsigned_abs());
                 let is_allowed = sender
                     .as_ref()
-                    .is_none_or(|sender| conns.charge_creation(now, sender, partitions));
+                    .is_none_or(|sender| conns.charge_creation(cx.now.mono, sender, partitions));
                 if !is_allowed {
                     self.pending.remove(&topic.name);
                 }
@@ -105,8 +106,8 @@ impl AutoCreation {
                 config.authorizer().is_some() && client.active() != Some(client.node())
             });
             match sender.and_then(|sender| in_envelope(&sender, &request)) {
-                Some(envelope) => client.send(purpose, envelope, TIMEOUT),
-                None => client.send(purpose, request, TIMEOUT),
+                Some(envelope) => client.send(cx, purpose, envelope, TIMEOUT),
+                None => client.send(cx, purpose, request, TIMEOUT),
             }
         }
     }

@@ -1,23 +1,24 @@
 //! Holds the active controller's responses until the records behind them are committed and in the image.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{CloseWhy, Cx};
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
-use trialog_controller::{Outcome, VersionedRecord};
-use trialog_wire::ids::{NodeId, Offset, RequestId};
+use trialog_base::trigger::Trigger;
+use trialog_controller::Outcome;
+use trialog_wire::ids::{NodeId, Offset};
 use trialog_wire::{
     BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
     CreateTopicsResponse, ErrorCode, Message, Str,
 };
 
-use super::new_logs::{HeldResponse, NewLogs};
+use super::new_logs::{HeldResponse, send_when_open};
 use super::rejection::explain_features;
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::env::Env;
 use crate::controller_client::MetadataWriter;
 use crate::instrumentation::Mutant;
 
@@ -104,31 +105,71 @@ impl Decision<BrokerHeartbeatResponse> {
     }
 }
 
-/// The responses that wait for the metadata log.
+/// A response whose records are appended.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Uncommitted {
+    held: HeldResponse,
+    /// The offset that the image must reach, if any.
+    last: Option<Offset>,
+}
+
+impl Uncommitted {
+    /// Sends the response once its records are committed.
+    pub fn hold(self, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        if self.last.is_none() || cx.mutants.has(Mutant::AnswerUncommittedMetadata) {
+            return self.held.send(cx, env.conns);
+        }
+        delayed.insert(
+            cx,
+            env.logs.partitions,
+            self.held.ctx.id,
+            Box::new(self),
+            None,
+        );
+    }
+}
+
+impl DelayedOperation for Uncommitted {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        self.last.map(Key::Metadata).into_iter().for_each(visit);
+    }
+
+    fn try_complete(&mut self, _: &mut Cx, _: &mut Env, progress: Progress) -> bool {
+        // The decision may or may not survive, so the connection is closed.
+        if matches!(progress, Progress::Resigned) {
+            self.held.response = Response::Close(CloseWhy::NewController);
+            self.held.topics.clear();
+        }
+        true
+    }
+
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        send_when_open(cx, env, delayed, self.held);
+    }
+}
+
+/// The responses whose records the controller has not finished writing.
 #[derive(Clone, Debug, Default)]
 pub struct Commits {
-    /// By the offset that the image must reach.
-    uncommitted: BTreeMap<(Offset, RequestId), HeldResponse>,
     /// The large creation whose records the controller is still writing.
     creation: Option<HeldResponse>,
     /// Broker registrations whose records the controller is still writing.
     registrations: Vec<(RequestContext, NodeId)>,
     /// No rejected registration is logged before this time.
     log_rejection_at: Instant,
-    /// Committed creations that wait for their logs.
-    pub new_logs: NewLogs,
 }
 
 impl Commits {
-    /// Appends the records of a decision, and responds once they are committed.
+    /// Appends the records of a decision. Returns its response, unless the controller has more records to write for it.
     pub fn submit<M: Message + 'static>(
         &mut self,
         cx: &mut Cx,
-        conns: &mut Connections,
         writer: &mut MetadataWriter,
         ctx: RequestContext,
         decision: Decision<M>,
-    ) {
+    ) -> Option<Uncommitted> {
+        cx.wake(Trigger::Controller);
         let Decision {
             outcome,
             barrier,
@@ -140,43 +181,16 @@ impl Commits {
             response,
             topics,
         };
-        self.append(cx, conns, writer, held, barrier, &outcome.records);
-    }
-
-    fn append(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        writer: &mut MetadataWriter,
-        held: HeldResponse,
-        barrier: Barrier,
-        records: &[VersionedRecord],
-    ) {
         let last = match barrier {
             Barrier::None => None,
             Barrier::Leadership if writer.controller.is_creating() => {
                 self.creation = Some(held);
-                return;
+                return None;
             }
-            Barrier::Leadership if records.is_empty() => writer.confirm_leadership(cx),
-            Barrier::Leadership | Barrier::Commit => writer.append(cx, records),
+            Barrier::Leadership if outcome.records.is_empty() => writer.confirm_leadership(cx),
+            Barrier::Leadership | Barrier::Commit => writer.append(cx, &outcome.records),
         };
-        self.hold(cx, conns, held, last);
-    }
-
-    fn hold(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        held: HeldResponse,
-        last: Option<Offset>,
-    ) {
-        match last.filter(|_| !cx.mutants.has(Mutant::AnswerUncommittedMetadata)) {
-            Some(last) => {
-                self.uncommitted.insert((last, held.ctx.id), held);
-            }
-            None => held.send(cx, conns),
-        }
+        Some(Uncommitted { held, last })
     }
 
     /// Handles BrokerRegistration. The broker epoch is known only after the controller has written the registration.
@@ -187,7 +201,8 @@ impl Commits {
         writer: &mut MetadataWriter,
         ctx: RequestContext,
         request: &BrokerRegistrationRequest,
-    ) {
+    ) -> Vec<Uncommitted> {
+        cx.wake(Trigger::Controller);
         if let Some(rejection) = writer.start_registration(cx, request) {
             if rejection.error_code == ErrorCode::UNSUPPORTED_VERSION
                 && self.log_rejection_at <= cx.now.mono
@@ -199,69 +214,40 @@ impl Commits {
                     message,
                 });
             }
-            return conns.respond(cx, &ctx, &rejection);
+            conns.respond(cx, &ctx, &rejection);
+            return Vec::new();
         }
         self.registrations.push((ctx, NodeId(request.broker_id)));
-        self.finish_registrations(cx, conns, writer);
+        self.finish_registrations(cx, writer)
     }
 
-    /// Submits the responses to registrations once the controller has no records left to write.
+    /// Returns the responses to registrations once the controller has no records left to write.
     pub fn finish_registrations(
         &mut self,
         cx: &mut Cx,
-        conns: &mut Connections,
         writer: &mut MetadataWriter,
-    ) {
+    ) -> Vec<Uncommitted> {
+        let mut responses = Vec::new();
         if writer.controller.is_settled() {
             for (ctx, broker) in std::mem::take(&mut self.registrations) {
                 let decision = Decision::broker(writer.finish_registration(broker));
-                self.submit(cx, conns, writer, ctx, decision);
+                responses.extend(self.submit(cx, writer, ctx, decision));
             }
         }
+        responses
     }
 
     /// The last record of a large creation was appended at `last`.
-    pub fn on_creation_appended(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        last: Option<Offset>,
-    ) {
-        if let Some(held) = self.creation.take() {
-            self.hold(cx, conns, held, last);
-        }
-    }
-
-    /// The image includes the metadata log up to `offset`.
-    pub fn on_committed(&mut self, cx: &mut Cx, conns: &mut Connections, offset: Offset) {
-        while let Some(entry) = self
-            .uncommitted
-            .first_entry()
-            .filter(|entry| entry.key().0 <= offset)
-        {
-            let held = entry.remove();
-            match held.topics.is_empty() {
-                true => held.send(cx, conns),
-                false => self.new_logs.wait(cx.now.mono, held),
-            }
-        }
+    pub fn on_creation_appended(&mut self, last: Option<Offset>) -> Option<Uncommitted> {
+        self.creation.take().map(|held| Uncommitted { held, last })
     }
 
     /// This node is no longer the active controller. Its uncommitted decisions may or may not survive, so their connections are closed.
     pub fn on_resigned(&mut self, cx: &mut Cx, conns: &mut Connections) {
-        let held = std::mem::take(&mut self.uncommitted)
-            .into_values()
-            .chain(self.creation.take());
+        let held = self.creation.take().into_iter();
         let registrations = self.registrations.drain(..).map(|(ctx, _)| ctx);
         for ctx in held.map(|held| held.ctx).chain(registrations) {
             conns.complete(cx, &ctx, Response::Close(CloseWhy::NewController));
-        }
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        for (offset, id) in self.uncommitted.keys() {
-            out.number(offset.0);
-            out.request(*id);
         }
     }
 }

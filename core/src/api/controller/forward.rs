@@ -3,18 +3,19 @@
 //! As in Kafka, a request is retried if the controller fails or changes. If the first attempt took effect, the client gets the error for
 //! a duplicate.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::io::{CloseWhy, Cx};
-use trialog_base::time::Instant;
 use trialog_wire::ids::RequestId;
 use trialog_wire::{EnvelopeResponse, ErrorCode, ErrorCounts, Parts};
 
 use super::{Purpose, envelope};
-use crate::api::connection::{Connections, Response};
+use crate::api::connection::Response;
 use crate::api::context::Incoming;
-use crate::api::delayed::Delayed;
+use crate::api::delayed::{DelayedOperation, DelayedOperations};
+use crate::api::env::Env;
 use crate::controller_client::ControllerClient;
 
 /// Retries end this long after the request arrived. Its client has given up by then.
@@ -26,76 +27,91 @@ const DENIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// With this many forwarded requests pending, further ones close their connections.
 const PENDING_MAX: usize = 10_000;
 
-/// The forwarded requests. One with a deadline waits for its retry, and the others for a response.
+/// The number of forwarded requests, and those whose retry is due.
 #[derive(Clone, Debug, Default)]
-pub struct Forwards(Delayed<Incoming>);
+pub struct Forwards {
+    pending: usize,
+    retries: VecDeque<Incoming>,
+}
+
+/// A forwarded request. With a deadline it waits for its retry, and without one for the controller's response.
+#[derive(Clone, Debug)]
+struct Forwarded(Incoming);
 
 impl Forwards {
-    pub fn forward(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        client: &mut ControllerClient<Purpose>,
-        request: Incoming,
-    ) {
-        let ctx = &request.ctx;
-        if conns.is_gone(ctx) || self.0.len() >= PENDING_MAX {
-            return conns.complete(cx, ctx, Response::Close(CloseWhy::NewController));
-        }
-        let id = ctx.id;
-        client.send(
-            Purpose::Forward(id),
-            envelope::wrap(&ctx.client, request.frame.clone()),
-            ATTEMPT_TIMEOUT,
-        );
-        self.0.insert(id, request, None);
-    }
-
-    /// Takes the controller's response; `None` if the attempt failed.
-    pub fn on_response(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        id: RequestId,
-        envelope: Option<EnvelopeResponse>,
-    ) {
-        let response = match envelope.map(|envelope| (envelope.error_code, envelope.response_data))
-        {
-            None | Some((ErrorCode::NOT_CONTROLLER, _)) => {
-                return self.0.set_deadline(id, Some(cx.now.mono + RETRY_BACKOFF));
-            }
-            // The controller denies this broker, not the client. It may not have loaded its ACLs yet.
-            Some((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _)) => {
-                return self.0.set_deadline(id, Some(cx.now.mono + DENIAL_BACKOFF));
-            }
-            // The controller has counted the errors in the body.
-            Some((ErrorCode::NONE, body)) => {
-                Response::Frame(framed(body.unwrap_or_default()), ErrorCounts::default())
-            }
-            Some((error, _)) => Response::Close(CloseWhy::Malformed(format!(
-                "the controller rejected its Envelope with {error}"
-            ))),
-        };
-        if let Some(request) = self.0.remove(id) {
-            conns.complete(cx, &request.ctx, response);
-        }
-    }
-
     /// The next request whose retry is due. It goes through admission again, because this node may be the controller by now.
-    pub fn next_retry(&mut self, cx: &mut Cx, conns: &mut Connections) -> Option<Incoming> {
-        while let Some(request) = self.0.pop_expired(cx.now.mono) {
-            let ctx = &request.ctx;
-            let has_time = cx.now.mono + ATTEMPT_TIMEOUT <= ctx.received_at + TOTAL_TIMEOUT;
-            if has_time && !conns.is_gone(ctx) {
-                return Some(request);
-            }
-            conns.complete(cx, ctx, Response::Close(CloseWhy::NewController));
-        }
-        None
+    pub fn next_retry(&mut self) -> Option<Incoming> {
+        self.retries.pop_front()
     }
+}
 
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.0.next_deadline()
+pub fn send(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    client: &mut ControllerClient<Purpose>,
+    request: Incoming,
+) {
+    let ctx = &request.ctx;
+    if env.conns.is_gone(ctx) || env.handlers.forwards.pending >= PENDING_MAX {
+        return env
+            .conns
+            .complete(cx, ctx, Response::Close(CloseWhy::NewController));
+    }
+    let (id, envelope) = (ctx.id, envelope::wrap(&ctx.client, request.frame.clone()));
+    client.send(cx, Purpose::Forward(id), envelope, ATTEMPT_TIMEOUT);
+    env.handlers.forwards.pending += 1;
+    delayed.insert(
+        cx,
+        env.logs.partitions,
+        id,
+        Box::new(Forwarded(request)),
+        None,
+    );
+}
+
+/// Takes the controller's response; `None` if the attempt failed.
+pub fn on_response(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    id: RequestId,
+    envelope: Option<EnvelopeResponse>,
+) {
+    let response = match envelope.map(|envelope| (envelope.error_code, envelope.response_data)) {
+        None | Some((ErrorCode::NOT_CONTROLLER, _)) => {
+            return delayed.set_deadline(cx, id, Some(cx.now.mono + RETRY_BACKOFF));
+        }
+        // The controller denies this broker, not the client. It may not have loaded its ACLs yet.
+        Some((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _)) => {
+            return delayed.set_deadline(cx, id, Some(cx.now.mono + DENIAL_BACKOFF));
+        }
+        // The controller has counted the errors in the body.
+        Some((ErrorCode::NONE, body)) => {
+            Response::Frame(framed(body.unwrap_or_default()), ErrorCounts::default())
+        }
+        Some((error, _)) => Response::Close(CloseWhy::Malformed(format!(
+            "the controller rejected its Envelope with {error}"
+        ))),
+    };
+    if let Some(request) = delayed.take::<Forwarded>(cx, env.logs.partitions, id) {
+        env.handlers.forwards.pending -= 1;
+        env.conns.complete(cx, &request.0.ctx, response);
+    }
+}
+
+impl DelayedOperation for Forwarded {
+    /// The backoff has passed.
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
+        let (forwards, ctx) = (&mut env.handlers.forwards, &self.0.ctx);
+        forwards.pending -= 1;
+        let has_time = cx.now.mono + ATTEMPT_TIMEOUT <= ctx.received_at + TOTAL_TIMEOUT;
+        match has_time && !env.conns.is_gone(ctx) {
+            true => forwards.retries.push_back(self.0),
+            false => env
+                .conns
+                .complete(cx, ctx, Response::Close(CloseWhy::NewController)),
+        }
     }
 }
 

@@ -2,18 +2,17 @@
 //!
 //! A creation waits for one log at a time, and never for the log of another topic.
 
-use std::collections::BTreeSet;
-
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_partition::Partitions;
 use trialog_wire::Str;
-use trialog_wire::ids::{LogId, PartitionIndex, RequestId};
+use trialog_wire::ids::{LogId, PartitionIndex};
 
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
-use crate::api::delayed::{Delayed, NEW_LOG_TIMEOUT};
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, NEW_LOG_TIMEOUT};
+use crate::api::env::Env;
 
 /// An encoded response that may not be sent yet.
 #[derive(Clone, Debug)]
@@ -30,79 +29,61 @@ impl HeldResponse {
     }
 }
 
-/// The creations that wait for logs.
-#[derive(Clone, Debug, Default)]
-pub struct NewLogs {
-    requests: Delayed<LogsWait>,
-    /// Those that must look for the next log to wait for.
-    due: Vec<RequestId>,
-    by_log: BTreeSet<(LogId, RequestId)>,
-}
-
 #[derive(Clone, Debug)]
 struct LogsWait {
     held: HeldResponse,
     /// The partitions of the last topic below this one have their logs.
     partition: i32,
+    /// `None` while it waits until the broker has applied the committed metadata to its partitions.
     awaited: Option<LogId>,
+    deadline: Instant,
 }
 
-impl NewLogs {
-    pub(super) fn wait(&mut self, now: Instant, held: HeldResponse) {
-        let id = held.ctx.id;
-        let wait = LogsWait {
-            held,
-            partition: 0,
-            awaited: None,
-        };
-        self.requests.insert(id, wait, Some(now + NEW_LOG_TIMEOUT));
-        self.due.push(id);
+/// Sends a committed response once the logs of its topics are open.
+pub(super) fn send_when_open(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    held: HeldResponse,
+) {
+    if held.topics.is_empty() {
+        return held.send(cx, env.conns);
+    }
+    let wait = Box::new(LogsWait {
+        held,
+        partition: 0,
+        awaited: None,
+        deadline: cx.now.mono + NEW_LOG_TIMEOUT,
+    });
+    wait.wait(cx, env, delayed);
+}
+
+impl DelayedOperation for LogsWait {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        visit(self.awaited.map_or(Key::Assigned, Key::LogOpened));
     }
 
-    /// A log is open, has failed or is gone.
-    pub fn on_log_opened(&mut self, log: LogId) {
-        let of_log = (log, RequestId(0))..=(log, RequestId(u64::MAX));
-        let waiting = self.by_log.extract_if(of_log, |_| true);
-        self.due.extend(waiting.map(|(_, id)| id));
-    }
-
-    /// Responds to the creations whose logs are open. The broker must have applied all committed metadata to `partitions`.
-    pub fn poll(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        image: &Image,
-        partitions: &Partitions,
-    ) {
-        for id in std::mem::take(&mut self.due) {
-            let Some(wait) = self.requests.get_mut(id) else {
-                continue;
-            };
-            wait.awaited = wait.next_opening(image, partitions);
-            if let Some(log) = wait.awaited {
-                self.by_log.insert((log, id));
-            } else if let Some(wait) = self.requests.remove(id) {
-                wait.held.send(cx, conns);
+    fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        if self.awaited.take().is_none() {
+            self.awaited = self.next_opening(env.logs.image, env.logs.partitions);
+            if self.awaited.is_none() {
+                return self.held.send(cx, env.conns);
             }
         }
+        self.wait(cx, env, delayed);
     }
 
-    /// Responds to the creations whose logs take too long.
-    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections) {
-        while let Some(wait) = self.requests.pop_expired(cx.now.mono) {
-            if let Some(log) = wait.awaited {
-                self.by_log.remove(&(log, wait.held.ctx.id));
-            }
-            wait.held.send(cx, conns);
-        }
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.requests.next_deadline()
+    fn expire(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
+        self.held.send(cx, env.conns);
     }
 }
 
 impl LogsWait {
+    fn wait(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        let (id, deadline) = (self.held.ctx.id, Some(self.deadline));
+        delayed.insert(cx, env.logs.partitions, id, self, deadline);
+    }
+
     /// Advances to the next log that is not open yet.
     fn next_opening(&mut self, image: &Image, partitions: &Partitions) -> Option<LogId> {
         while let Some(name) = self.held.topics.last() {

@@ -29,9 +29,8 @@ pub(super) fn respond(
     logs: &LocalLogs,
     ctx: &RequestContext,
     shape: Shape,
-    parts: Vec<Option<Response>>,
+    mut parts: impl Iterator<Item = Response>,
 ) {
-    let mut parts = parts.into_iter().flatten();
     let mut gate = Gate::new(ctx, logs.config, logs.image);
     let access = gate.access;
     let operations_on = |group: &Str, are_requested: bool| match are_requested {

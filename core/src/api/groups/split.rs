@@ -13,18 +13,17 @@ use trialog_wire::{
     SyncGroupRequest, TxnOffsetCommitRequest,
 };
 
+use crate::api::coordinator_request;
+
 /// The first version in which OffsetFetch has a list of groups.
 const BATCHED_FETCH_SINCE: i16 = 8;
 /// The first version in which OffsetFetch has a top-level error code.
 const FETCH_ERROR_SINCE: i16 = 2;
 
 /// The parts of a request, and how to merge their responses.
-pub struct Split {
-    pub(super) targets: Targets,
-    pub(super) shape: Shape,
-}
+pub type Split = coordinator_request::Split<Shape>;
 
-pub(super) enum Targets {
+pub enum Targets {
     /// A request for each group id.
     Groups(Vec<(Str, Request)>),
     /// The same request for every offsets partition that this broker leads.
@@ -33,7 +32,7 @@ pub(super) enum Targets {
 
 /// The form of the response.
 #[derive(Clone, Debug)]
-pub(super) enum Shape {
+pub enum Shape {
     /// The response of the only part.
     Single,
     DescribeGroups {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use trialog_base::io::Cx;
-use trialog_base::time::Instant;
 use trialog_log::LogStore;
 use trialog_quorum::{AppendedChange, Quorum, Rejection, ReplicaKey, Voter, endpoints_of};
 use trialog_wire::ids::{LeaderEpoch, NodeId};
@@ -15,96 +14,127 @@ use trialog_wire::{
 
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::env::Env;
 
 /// How long a response waits for the commit. A broker that forwards the request waits longer.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pending additions and removals.
-#[derive(Clone, Debug, Default)]
-pub struct VoterChanges {
-    /// The addition whose new voter is being checked, and its `ack_when_committed`.
-    adding: Option<(RequestContext, bool)>,
-    /// The appended changes with their deadlines, oldest first.
-    uncommitted: Vec<(RequestContext, AppendedChange, Instant)>,
+pub fn add(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    ctx: RequestContext,
+    request: &AddRaftVoterRequest,
+) {
+    let voter = Voter {
+        key: ReplicaKey::new(request.voter_id, request.voter_directory_id),
+        endpoints: endpoints_of!(request.listeners),
+        versions: (0, 0),
+    };
+    let checked = check_cluster_id(env.logs.store, request.cluster_id.as_ref());
+    match checked.and_then(|()| env.quorum.add_voter(cx, voter)) {
+        Ok(()) => {
+            let (id, awaits_commit) = (ctx.id, request.ack_when_committed);
+            let addition = Addition {
+                ctx,
+                awaits_commit,
+                result: None,
+            };
+            delayed.insert(cx, env.logs.partitions, id, Box::new(addition), None);
+        }
+        Err(rejection) => respond(cx, env.conns, &ctx, Some(rejection)),
+    }
 }
 
-impl VoterChanges {
-    pub fn add(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        quorum: &mut Quorum,
-        store: &LogStore,
-        ctx: RequestContext,
-        request: &AddRaftVoterRequest,
-    ) {
-        let voter = Voter {
-            key: ReplicaKey::new(request.voter_id, request.voter_directory_id),
-            endpoints: endpoints_of!(request.listeners),
-            versions: (0, 0),
-        };
-        let checked = check_cluster_id(store, request.cluster_id.as_ref());
-        match checked.and_then(|()| quorum.add_voter(cx, voter)) {
-            Ok(()) => self.adding = Some((ctx, request.ack_when_committed)),
-            Err(rejection) => respond(cx, conns, &ctx, Some(rejection)),
-        }
+pub fn remove(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    ctx: RequestContext,
+    request: &RemoveRaftVoterRequest,
+) {
+    let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
+    let checked = check_cluster_id(env.logs.store, request.cluster_id.as_ref());
+    match checked.and_then(|()| env.quorum.remove_voter(cx, env.logs.store, key)) {
+        Ok(change) => UncommittedChange { ctx, change }.start(cx, env, delayed),
+        Err(rejection) => respond(cx, env.conns, &ctx, Some(rejection)),
+    }
+}
+
+/// An addition whose new voter the leader is checking. The quorum times it out.
+#[derive(Clone, Debug)]
+struct Addition {
+    ctx: RequestContext,
+    awaits_commit: bool,
+    result: Option<Result<AppendedChange, Rejection>>,
+}
+
+impl DelayedOperation for Addition {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        visit(Key::Quorum);
     }
 
-    pub fn remove(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        quorum: &mut Quorum,
-        store: &mut LogStore,
-        ctx: RequestContext,
-        request: &RemoveRaftVoterRequest,
-    ) {
-        let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
-        let checked = check_cluster_id(store, request.cluster_id.as_ref());
-        match checked.and_then(|()| quorum.remove_voter(cx, store, key)) {
-            Ok(change) => self
-                .uncommitted
-                .push((ctx, change, cx.now.mono + COMMIT_TIMEOUT)),
-            Err(rejection) => respond(cx, conns, &ctx, Some(rejection)),
-        }
+    fn try_complete(&mut self, _: &mut Cx, env: &mut Env, _: Progress) -> bool {
+        self.result = env.quorum.take_addition();
+        self.result.is_some()
     }
 
-    /// Completes the requests whose change was rejected, is committed or has an unknown outcome.
-    pub fn poll(&mut self, cx: &mut Cx, conns: &mut Connections, quorum: &mut Quorum) {
-        let now = cx.now.mono;
-        if let Some(result) = quorum.take_addition()
-            && let Some((ctx, awaits_commit)) = self.adding.take()
-        {
-            match result {
-                Ok(change) if awaits_commit => {
-                    self.uncommitted.push((ctx, change, now + COMMIT_TIMEOUT))
-                }
-                result => respond(cx, conns, &ctx, result.err()),
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        let ctx = self.ctx;
+        match self.result.expect("an addition completes with its result") {
+            Ok(change) if self.awaits_commit => {
+                UncommittedChange { ctx, change }.start(cx, env, delayed)
             }
+            result => respond(cx, env.conns, &ctx, result.err()),
         }
-        self.uncommitted.retain(|(ctx, change, deadline)| {
-            let is_same_epoch = quorum.epoch() == change.epoch;
-            let unknown = |code, cause| {
-                let message =
-                    format!("{cause} before the change was committed. It may still take effect.");
-                Some(Rejection { code, message })
-            };
-            let rejection = if is_same_epoch && quorum.high_watermark() > change.offset {
-                None
-            } else if !is_same_epoch || !quorum.is_leading() {
-                unknown(ErrorCode::NOT_LEADER_OR_FOLLOWER, "The leader changed")
-            } else if *deadline <= now {
-                unknown(ErrorCode::REQUEST_TIMED_OUT, "The request timed out")
-            } else {
-                return true;
-            };
-            respond(cx, conns, ctx, rejection);
-            false
-        });
+    }
+}
+
+/// An appended addition or removal.
+#[derive(Clone, Debug)]
+struct UncommittedChange {
+    ctx: RequestContext,
+    change: AppendedChange,
+}
+
+impl UncommittedChange {
+    fn start(self, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        let (id, deadline, change) = (self.ctx.id, cx.now.mono + COMMIT_TIMEOUT, Box::new(self));
+        match change.is_decided(env.quorum) {
+            true => change.complete(cx, env, delayed),
+            false => delayed.insert(cx, env.logs.partitions, id, change, Some(deadline)),
+        }
     }
 
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.uncommitted.first().map(|(.., deadline)| *deadline)
+    fn is_committed(&self, quorum: &Quorum) -> bool {
+        quorum.epoch() == self.change.epoch && quorum.high_watermark() > self.change.offset
+    }
+
+    fn is_decided(&self, quorum: &Quorum) -> bool {
+        self.is_committed(quorum) || quorum.epoch() != self.change.epoch || !quorum.is_leading()
+    }
+}
+
+impl DelayedOperation for UncommittedChange {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        visit(Key::Quorum);
+    }
+
+    fn try_complete(&mut self, _: &mut Cx, env: &mut Env, _: Progress) -> bool {
+        self.is_decided(env.quorum)
+    }
+
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
+        let (code, cause) = match self.is_decided(env.quorum) {
+            true => (ErrorCode::NOT_LEADER_OR_FOLLOWER, "The leader changed"),
+            false => (ErrorCode::REQUEST_TIMED_OUT, "The request timed out"),
+        };
+        let rejection = (!self.is_committed(env.quorum)).then(|| Rejection {
+            code,
+            message: format!("{cause} before the change was committed. It may still take effect."),
+        });
+        respond(cx, env.conns, &self.ctx, rejection);
     }
 }
 

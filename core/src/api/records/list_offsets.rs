@@ -5,22 +5,21 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
-use trialog_base::time::Instant;
 use trialog_base::work::TimestampTarget;
-use trialog_log::{FoundTimestamp, LookupOutcome, ReadError, ReadId, TimestampQuery};
+use trialog_log::{FoundTimestamp, LookupOutcome, ReadId, TimestampQuery};
 use trialog_partition::LocalLogs;
 use trialog_partition::read::Isolation;
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, RequestId};
+use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex};
 use trialog_wire::list_offsets_request::ListOffsetsPartition;
 use trialog_wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use trialog_wire::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, Str};
 
 use super::READ_COMMITTED;
-use super::sync_wait::{Deferred, SyncWaits};
-use crate::api::connection::{Connections, Response};
+use super::sync_wait::{AfterSync, Deferred};
+use crate::api::connection::Response;
 use crate::api::context::RequestContext;
-use crate::api::delayed::Delayed;
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::env::Env;
 use crate::instrumentation::Mutant;
 
 /// The offset after the last record that the client may read.
@@ -53,15 +52,6 @@ const NOT_AVAILABLE_SINCE: i16 = 5;
 const CONSUMER: i32 = -1;
 /// `replica_id` of a tool that compares replicas. Any replica serves it, up to its log end.
 const DEBUGGING_CONSUMER: i32 = -2;
-
-/// The pending ListOffsets requests.
-#[derive(Clone, Debug, Default)]
-pub struct OffsetLookups {
-    deferred: SyncWaits<ListOffsetsRequest>,
-    reading: Delayed<ListOffsetsWait>,
-    /// The request of each disk lookup.
-    reads: BTreeMap<ReadId, RequestId>,
-}
 
 /// A request that waits for the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,73 +87,42 @@ enum Found {
     Later(ReadId, Fallback),
 }
 
-impl OffsetLookups {
-    pub fn handle(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        ctx: RequestContext,
-        request: ListOffsetsRequest,
-    ) {
-        if !super::is_isolation_level(request.isolation_level) {
-            let response = all_failed(request, ErrorCode::UNKNOWN_SERVER_ERROR);
-            return conns.respond(cx, &ctx, &response);
-        }
-        let mut targets = Vec::new();
-        for topic in request
-            .topics
-            .iter()
-            .filter(|_| request.replica_id == CONSUMER)
-        {
-            for partition in &topic.partitions {
-                if matches!(partition.timestamp, LATEST | MAX_TIMESTAMP | 0..) {
-                    let log = logs.log_of(&topic.name, PartitionIndex(partition.partition_index));
-                    // A request with the wrong epoch is rejected without waiting for the disk.
-                    targets.extend(log.ok().filter(|log| {
-                        let replica = logs.partitions.of(*log);
-                        replica.is_some_and(|replica| replica.usable(epoch_of(partition)).is_ok())
-                    }));
-                }
+pub fn handle(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    ctx: RequestContext,
+    request: ListOffsetsRequest,
+) {
+    let logs = &env.logs;
+    if !super::is_isolation_level(request.isolation_level) {
+        let response = all_failed(request, ErrorCode::UNKNOWN_SERVER_ERROR);
+        return env.conns.respond(cx, &ctx, &response);
+    }
+    let mut targets = Vec::new();
+    for topic in request
+        .topics
+        .iter()
+        .filter(|_| request.replica_id == CONSUMER)
+    {
+        for partition in &topic.partitions {
+            if matches!(partition.timestamp, LATEST | MAX_TIMESTAMP | 0..) {
+                let log = logs.log_of(&topic.name, PartitionIndex(partition.partition_index));
+                // A request with the wrong epoch is rejected without waiting for the disk.
+                targets.extend(log.ok().filter(|log| {
+                    let replica = logs.partitions.of(*log);
+                    replica.is_some_and(|replica| replica.usable(epoch_of(partition)).is_ok())
+                }));
             }
         }
-        let wait = Deferred::new(cx.now.mono, ctx, request.timeout_ms, request);
-        if let Some(ready) =
-            self.deferred
-                .defer(cx, logs, wait, targets, Mutant::ListOffsetsBeforeSync)
-        {
-            self.run(cx, conns, logs, ready);
-        }
     }
+    let wait = Deferred::new(cx.now.mono, ctx, request.timeout_ms, request);
+    wait.start(cx, env, delayed, targets, Mutant::ListOffsetsBeforeSync);
+}
 
-    /// Request `id` stops waiting for the sync of `log`.
-    pub fn on_synced(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        id: RequestId,
-        log: LogId,
-    ) {
-        if let Some(ready) = self.deferred.on_synced(id, log) {
-            self.run(cx, conns, logs, ready);
-        }
-    }
-
-    /// Runs the requests whose wait for a sync has timed out.
-    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
-        while let Some(expired) = self.deferred.pop_expired(cx.now.mono, logs.partitions) {
-            self.run(cx, conns, logs, expired);
-        }
-    }
-
-    fn run(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        ready: Deferred<ListOffsetsRequest>,
-    ) {
+impl AfterSync for ListOffsetsRequest {
+    fn run(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations, ready: Deferred<Self>) {
+        let logs = &mut env.logs;
         let Deferred {
             ctx,
             request,
@@ -199,7 +158,7 @@ impl OffsetLookups {
                 let has_timed_out = !timed_out.is_empty()
                     && logs
                         .log_of(&topic.name, index)
-                        .is_ok_and(|log| timed_out.contains(&log));
+                        .is_ok_and(|log| timed_out.contains_key(&log));
                 let found = match mentioned {
                     None => continue,
                     Some(1) if has_timed_out => Err(ErrorCode::REQUEST_TIMED_OUT),
@@ -230,86 +189,41 @@ impl OffsetLookups {
             }
         }
         if wait.lookups.is_empty() {
-            return conns.respond(cx, &wait.ctx, &wait.response);
+            return env.conns.respond(cx, &wait.ctx, &wait.response);
         }
-        for read in wait.lookups.keys() {
-            self.reads.insert(*read, id);
-        }
-        self.reading.insert(id, wait, None);
-    }
-
-    /// Cancels the disk lookups of request `id`, because its client has disconnected.
-    pub fn cancel(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        id: RequestId,
-    ) {
-        let Some(wait) = self.reading.remove(id) else {
-            return;
-        };
-        for read in wait.lookups.into_keys() {
-            self.reads.remove(&read);
-            logs.store.cancel_read(cx, read);
-        }
-        conns.complete(cx, &wait.ctx, Response::None);
-    }
-
-    /// Takes the result of a disk lookup.
-    pub fn on_lookup(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        read: ReadId,
-        outcome: Result<Option<FoundTimestamp>, ReadError>,
-    ) {
-        let Some(id) = self.reads.remove(&read) else {
-            return;
-        };
-        let Some(wait) = self.reading.get_mut(id) else {
-            return;
-        };
-        let Some(lookup) = wait.lookups.remove(&read) else {
-            return;
-        };
-        let topic = &mut wait.response.topics[lookup.topic];
-        let partition = &mut topic.partitions[lookup.partition];
-        let index = PartitionIndex(partition.partition_index);
-        *partition = match outcome {
-            Ok(record) => lookup.fallback.or(wait.ctx.version, index, record),
-            Err(error) => nothing_found(index, ErrorCode(error.code())),
-        };
-        if wait.lookups.is_empty()
-            && let Some(wait) = self.reading.remove(id)
-        {
-            conns.respond(cx, &wait.ctx, &wait.response);
-        }
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.deferred.next_deadline()
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        self.deferred.describe(out);
-        self.reading.describe(out, ListOffsetsWait::describe);
+        delayed.insert(cx, logs.partitions, id, Box::new(wait), None);
     }
 }
 
-impl ListOffsetsWait {
-    fn describe(&self, out: &mut Situation) {
-        for topic in &self.response.topics {
-            out.bytes(topic.name.as_bytes());
-            for partition in &topic.partitions {
-                out.number(i64::from(partition.partition_index));
-                out.number(partition.offset);
-            }
+impl DelayedOperation for ListOffsetsWait {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        self.lookups.keys().for_each(|read| visit(Key::Read(*read)));
+    }
+
+    fn try_complete(&mut self, _: &mut Cx, _: &mut Env, progress: Progress) -> bool {
+        if let Progress::Lookup(read, outcome) = progress
+            && let Some(lookup) = self.lookups.remove(&read)
+        {
+            let partition = &mut self.response.topics[lookup.topic].partitions[lookup.partition];
+            let index = PartitionIndex(partition.partition_index);
+            *partition = match outcome {
+                Ok(record) => lookup.fallback.or(self.ctx.version, index, record),
+                Err(error) => nothing_found(index, ErrorCode(error.code())),
+            };
         }
-        for lookup in self.lookups.values() {
-            out.count(lookup.topic);
-            out.count(lookup.partition);
-        }
+        self.lookups.is_empty()
+    }
+
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
+        env.conns.respond(cx, &self.ctx, &self.response);
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+
+    fn cancel(self: Box<Self>, cx: &mut Cx, env: &mut Env) {
+        env.conns.complete(cx, &self.ctx, Response::None);
     }
 }
 

@@ -9,9 +9,11 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_coordinator::Waiter;
 use trialog_metadata::Image;
-use trialog_wire::ids::ProducerId;
+use trialog_txn::{Producer, Request, Sender};
+use trialog_wire::ids::PartitionIndex;
 use trialog_wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, ErrorCode, InitProducerIdRequest,
     InitProducerIdResponse,
@@ -32,12 +34,14 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// This broker's block of producer ids, and the requests that wait for the next one.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerIds {
+    /// The epoch of a new transactional id. It is 0, except in simulations of exhausted epochs.
+    pub first_epoch: i16,
     /// The unused ids. Their allocation is committed, so no other broker or incarnation can have them.
     block: Range<i64>,
     /// Claims with their deadlines, oldest first.
     waiting: VecDeque<(Instant, Claim)>,
     /// The results of [`ProducerIds::reserve`].
-    reserved: VecDeque<(Waiter, Option<ProducerId>)>,
+    reserved: VecDeque<(PartitionIndex, Sender, Request)>,
     is_allocating: bool,
     retry_at: Instant,
 }
@@ -47,7 +51,8 @@ pub struct ProducerIds {
 enum Claim {
     /// A request and its validation result. Only a mutant lets an invalid one wait.
     Client(RequestContext, Result<(), ErrorCode>),
-    Coordinator(Waiter),
+    /// A part of a request to the transaction coordinator.
+    Coordinator(PartitionIndex, Waiter, Request),
 }
 
 impl ProducerIds {
@@ -69,24 +74,33 @@ impl ProducerIds {
         {
             self.waiting
                 .push_back((cx.now.mono + WAIT_TIMEOUT, Claim::Client(ctx, valid)));
+            cx.wake(Trigger::Forward);
         } else {
             conns.respond(cx, &ctx, &self.response(valid));
         }
         None
     }
 
-    /// Takes an id for the transaction coordinator, which may leave it unused. The result comes from [`ProducerIds::next_reserved`].
-    pub fn reserve(&mut self, now: Instant, waiter: Waiter) {
-        match self.block.next() {
-            Some(id) => self.reserved.push_back((waiter, Some(ProducerId(id)))),
-            None => self
-                .waiting
-                .push_back((now + WAIT_TIMEOUT, Claim::Coordinator(waiter))),
+    /// Takes an id for a request to the transaction coordinator, which may leave it unused. [`ProducerIds::next_reserved`] returns the request.
+    pub fn reserve(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        partition: PartitionIndex,
+        waiter: Waiter,
+        request: Request,
+    ) {
+        let claim = Claim::Coordinator(partition, waiter, request);
+        if self.block.is_empty() {
+            self.waiting.push_back((cx.now.mono + WAIT_TIMEOUT, claim));
+            cx.wake(Trigger::Forward);
+        } else {
+            self.settle(cx, conns, claim);
         }
     }
 
-    /// The next reservation, without an id if none was allocated in time.
-    pub fn next_reserved(&mut self) -> Option<(Waiter, Option<ProducerId>)> {
+    /// The next request for the coordinator. Its sender has no spare id if none was allocated in time.
+    pub fn next_reserved(&mut self) -> Option<(PartitionIndex, Sender, Request)> {
         self.reserved.pop_front()
     }
 
@@ -94,9 +108,14 @@ impl ProducerIds {
     fn settle(&mut self, cx: &mut Cx, conns: &mut Connections, claim: Claim) {
         match claim {
             Claim::Client(ctx, valid) => conns.respond(cx, &ctx, &self.response(valid)),
-            Claim::Coordinator(waiter) => {
-                let id = self.block.next().map(ProducerId);
-                self.reserved.push_back((waiter, id));
+            Claim::Coordinator(partition, waiter, request) => {
+                let spare = self
+                    .block
+                    .next()
+                    .map(|id| Producer::new(id, self.first_epoch));
+                self.reserved
+                    .push_back((partition, Sender { waiter, spare }, request));
+                cx.wake(Trigger::Transaction);
             }
         }
     }
@@ -121,13 +140,8 @@ impl ProducerIds {
     }
 
     /// Requests a block if producers wait for one.
-    pub fn allocate(
-        &mut self,
-        now: Instant,
-        client: &mut ControllerClient<Purpose>,
-        image: &Image,
-    ) {
-        if self.waiting.is_empty() || self.is_allocating || self.retry_at > now {
+    pub fn allocate(&mut self, cx: &mut Cx, client: &mut ControllerClient<Purpose>, image: &Image) {
+        if self.waiting.is_empty() || self.is_allocating || self.retry_at > cx.now.mono {
             return;
         }
         self.is_allocating = true;
@@ -136,7 +150,7 @@ impl ProducerIds {
             broker_epoch: image.broker_epoch(client.node()),
             ..Default::default()
         };
-        client.send(Purpose::ProducerIds, request, ALLOCATION_TIMEOUT);
+        client.send(cx, Purpose::ProducerIds, request, ALLOCATION_TIMEOUT);
     }
 
     /// Takes the controller's response; `None` if the request failed.
@@ -174,9 +188,6 @@ impl ProducerIds {
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
-        if !self.reserved.is_empty() {
-            return Some(Instant(0));
-        }
         let &(deadline, ..) = self.waiting.front()?;
         Some(if self.is_allocating {
             deadline

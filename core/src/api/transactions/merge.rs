@@ -25,9 +25,8 @@ pub(super) fn respond(
     logs: &LocalLogs,
     ctx: &RequestContext,
     shape: Shape,
-    parts: Vec<Option<Response>>,
+    parts: impl Iterator<Item = Response>,
 ) {
-    let parts = parts.into_iter().flatten();
     let mut parts = parts.map(|part| part.map_err(|error| known_to_client(ctx, error)));
     let gate = Gate::new(ctx, logs.config, logs.image);
     match shape {

@@ -18,6 +18,7 @@ use trialog_wire::{
 };
 
 use crate::api::controller::auto_creation::AutoCreation;
+use crate::api::coordinator_request;
 
 /// From this version on, only brokers send AddPartitionsToTxn, and it has a list of transactions.
 pub const BATCHED_ADD_SINCE: i16 = 4;
@@ -27,12 +28,9 @@ const END_BUMPS_EPOCH_SINCE: i16 = 5;
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// The parts of a request, and how to merge their responses.
-pub struct Split {
-    pub(super) parts: Vec<Part>,
-    pub(super) shape: Shape,
-}
+pub type Split = coordinator_request::Split<Shape>;
 
-pub(super) enum Part {
+pub enum Part {
     /// For the coordinator of its transactional id, or for all partitions that this broker leads if it has none.
     Pending(Request),
     /// Decided without the coordinator.
@@ -41,7 +39,7 @@ pub(super) enum Part {
 
 /// The form of the response.
 #[derive(Clone, Debug)]
-pub(super) enum Shape {
+pub enum Shape {
     InitProducerId,
     /// The transactional id and the partitions of each part.
     AddPartitions(Vec<(Str, BTreeSet<TopicPartition>)>),
@@ -58,7 +56,10 @@ pub(super) enum Shape {
 impl Split {
     fn single(shape: Shape, part: Part) -> Split {
         let parts = vec![part];
-        Split { parts, shape }
+        Split {
+            targets: parts,
+            shape,
+        }
     }
 }
 
@@ -133,7 +134,10 @@ pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &
         });
     }
     let shape = Shape::AddPartitions(named);
-    Split { parts, shape }
+    Split {
+        targets: parts,
+        shape,
+    }
 }
 
 /// A partition takes four bytes of a request, and over a hundred while that is pending. The partitions that exist bound one transaction,
@@ -210,7 +214,7 @@ pub fn describe(request: DescribeTransactionsRequest) -> Split {
     ids.retain(|id| seen.insert(id.clone()));
     let parts = ids.iter().map(|id| to_part(Request::Describe(id.clone())));
     Split {
-        parts: parts.collect(),
+        targets: parts.collect(),
         shape: Shape::Describe(ids),
     }
 }

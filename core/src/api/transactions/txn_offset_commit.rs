@@ -2,34 +2,29 @@
 //!
 //! This module has the transaction coordinator verify the write, as for a Produce. The group coordinator then checks and writes the offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use trialog_base::io::Cx;
 use trialog_coordinator::{Waiter, partition_for};
-use trialog_metadata::{Image, OFFSETS_TOPIC};
-use trialog_partition::LocalLogs;
+use trialog_metadata::OFFSETS_TOPIC;
 use trialog_txn::Producer;
-use trialog_txn::verification::{
-    self, Admission, Guard, Protocol, ROUNDS_MAX, Rejections, Verification, Verifier,
-};
-use trialog_wire::ids::RequestId;
+use trialog_txn::verification::{self, Admission, Guard, Protocol, ROUNDS_MAX, Verification};
 use trialog_wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use trialog_wire::{ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::split::is_valid_id;
-use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
-use crate::api::groups::split::{self, Split};
+use crate::api::coordinator_request;
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Progress};
+use crate::api::env::Env;
+use crate::api::groups::split::{self};
 
 /// The first version that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 6;
 
-/// The requests whose verification is in progress.
-#[derive(Clone, Debug, Default)]
-pub struct OffsetVerifications(BTreeMap<RequestId, PendingCommit>);
-
+/// A request whose verification is in progress. The verifier times it out.
 #[derive(Clone, Debug)]
 struct PendingCommit {
     ctx: RequestContext,
@@ -37,118 +32,107 @@ struct PendingCommit {
     /// The guard of the latest verification.
     guard: Option<Guard>,
     rounds: u32,
+    /// The error of the latest verification, if it failed.
+    rejection: Option<ErrorCode>,
 }
 
-/// A request that the group coordinator must get in this step.
-pub type Admitted = Option<(RequestContext, Split)>;
+pub fn handle(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    ctx: RequestContext,
+    request: TxnOffsetCommitRequest,
+) {
+    let commit = PendingCommit {
+        ctx,
+        request,
+        guard: None,
+        rounds: 0,
+        rejection: None,
+    };
+    if commit.request.group_id.is_empty() {
+        return commit.reject(cx, env, ErrorCode::INVALID_GROUP_ID);
+    }
+    if !is_valid_id(&commit.request.transactional_id) || commit.request.producer_id < 0 {
+        return commit.reject(cx, env, ErrorCode::INVALID_REQUEST);
+    }
+    admit(cx, env, delayed, Box::new(commit));
+}
 
-impl OffsetVerifications {
-    pub fn handle(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        verifier: &mut Verifier,
-        ctx: RequestContext,
-        request: TxnOffsetCommitRequest,
-    ) -> Admitted {
-        let commit = PendingCommit {
-            ctx,
-            request,
-            guard: None,
-            rounds: 0,
+/// Passes the request to the group coordinator, or starts a verification.
+fn admit(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    mut commit: Box<PendingCommit>,
+) {
+    let logs = &env.logs;
+    let request = &commit.request;
+    let Some(topic) = logs.image.topics.by_name(OFFSETS_TOPIC) else {
+        return commit.reject(cx, env, ErrorCode::NOT_COORDINATOR);
+    };
+    let index = partition_for(&request.group_id, topic.partitions.len());
+    let Ok(log) = logs.log_by_id(topic.id, index) else {
+        return commit.reject(cx, env, ErrorCode::NOT_COORDINATOR);
+    };
+    let producer = Producer::new(request.producer_id, request.producer_epoch);
+    let protocol = match commit.ctx.version {
+        ..=3 => Protocol::Legacy,
+        4 => Protocol::Verify,
+        _ => Protocol::Add,
+    };
+    match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
+        Admission::Append => {
+            let split = split::txn_offset_commit(commit.request);
+            coordinator_request::submit(cx, env, delayed, commit.ctx, split);
+        }
+        Admission::Fenced => commit.reject(cx, env, ErrorCode::INVALID_PRODUCER_EPOCH),
+        Admission::Verify(_) if commit.rounds == ROUNDS_MAX => {
+            commit.reject(cx, env, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        }
+        Admission::Verify(guard) => {
+            let waiter = Waiter {
+                request: commit.ctx.id,
+                part: commit.rounds,
+            };
+            let what = Verification {
+                transactional_id: request.transactional_id.clone(),
+                producer,
+                partitions: BTreeSet::from([(topic.name.clone(), index.0)]),
+                protocol,
+            };
+            env.verifier.start(cx, logs.config, waiter, what);
+            (commit.guard, commit.rounds) = (Some(guard), commit.rounds + 1);
+            delayed.insert(cx, env.logs.partitions, waiter.request, commit, None);
+        }
+    }
+}
+
+impl DelayedOperation for PendingCommit {
+    fn try_complete(&mut self, _: &mut Cx, _: &mut Env, progress: Progress) -> bool {
+        let Progress::Verified(rejections) = progress else {
+            return false;
         };
-        if commit.request.group_id.is_empty() {
-            return commit.reject(cx, conns, logs.image, ErrorCode::INVALID_GROUP_ID);
-        }
-        if !is_valid_id(&commit.request.transactional_id) || commit.request.producer_id < 0 {
-            return commit.reject(cx, conns, logs.image, ErrorCode::INVALID_REQUEST);
-        }
-        self.admit(cx, conns, logs, verifier, commit)
+        self.rejection = rejections.values().next().copied();
+        true
     }
 
-    /// Takes the result of a verification. Ignores one that is for another handler.
-    pub fn on_verified(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        verifier: &mut Verifier,
-        id: RequestId,
-        rejections: &Rejections,
-    ) -> Admitted {
-        let commit = self.0.remove(&id)?;
-        let error = match rejections.values().next() {
-            None => return self.admit(cx, conns, logs, verifier, commit),
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        match self.rejection {
+            None => admit(cx, env, delayed, self),
             // Clients retry this code without looking for another group coordinator.
-            Some(&ErrorCode::NETWORK_EXCEPTION) => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            Some(error) => *error,
-        };
-        commit.reject(cx, conns, logs.image, error)
-    }
-
-    fn admit(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        verifier: &mut Verifier,
-        mut commit: PendingCommit,
-    ) -> Admitted {
-        let request = &commit.request;
-        let Some(topic) = logs.image.topics.by_name(OFFSETS_TOPIC) else {
-            return commit.reject(cx, conns, logs.image, ErrorCode::NOT_COORDINATOR);
-        };
-        let index = partition_for(&request.group_id, topic.partitions.len());
-        let Ok(log) = logs.log_by_id(topic.id, index) else {
-            return commit.reject(cx, conns, logs.image, ErrorCode::NOT_COORDINATOR);
-        };
-        let producer = Producer::new(request.producer_id, request.producer_epoch);
-        let protocol = match commit.ctx.version {
-            ..=3 => Protocol::Legacy,
-            4 => Protocol::Verify,
-            _ => Protocol::Add,
-        };
-        match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
-            Admission::Append => Some((commit.ctx, split::txn_offset_commit(commit.request))),
-            Admission::Fenced => {
-                commit.reject(cx, conns, logs.image, ErrorCode::INVALID_PRODUCER_EPOCH)
+            Some(ErrorCode::NETWORK_EXCEPTION) => {
+                self.reject(cx, env, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
             }
-            Admission::Verify(_) if commit.rounds == ROUNDS_MAX => commit.reject(
-                cx,
-                conns,
-                logs.image,
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            ),
-            Admission::Verify(guard) => {
-                let waiter = Waiter {
-                    request: commit.ctx.id,
-                    part: commit.rounds,
-                };
-                let what = Verification {
-                    transactional_id: request.transactional_id.clone(),
-                    producer,
-                    partitions: BTreeSet::from([(topic.name.clone(), index.0)]),
-                    protocol,
-                };
-                verifier.start(cx.now.mono, logs.config, waiter, what);
-                (commit.guard, commit.rounds) = (Some(guard), commit.rounds + 1);
-                self.0.insert(waiter.request, commit);
-                None
-            }
+            Some(error) => self.reject(cx, env, error),
         }
     }
 }
 
 impl PendingCommit {
     /// As in Kafka, an unknown topic or partition gets its own error.
-    fn reject(
-        self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        image: &Image,
-        error: ErrorCode,
-    ) -> Admitted {
+    fn reject(self, cx: &mut Cx, env: &mut Env, error: ErrorCode) {
+        let image = env.logs.image;
         let error_code = split::txn_offset_commit_error(self.ctx.version, error);
         let topics = self.request.topics.into_iter().map(|topic| {
             let (known, unknown) = match self.ctx.version {
@@ -184,7 +168,6 @@ impl PendingCommit {
             topics: topics.collect(),
             ..Default::default()
         };
-        conns.respond(cx, &self.ctx, &response);
-        None
+        env.conns.respond(cx, &self.ctx, &response);
     }
 }

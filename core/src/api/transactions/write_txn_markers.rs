@@ -8,183 +8,136 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
-use trialog_base::time::{Instant, WallMs};
+use trialog_base::time::WallMs;
 use trialog_base::work::ValidBatch;
 use trialog_coordinator::Coordinator;
 use trialog_group::Groups;
 use trialog_log::Origin;
 use trialog_partition::append::{AppendRejection, append};
-use trialog_partition::{Acks, LocalLogs, Waiter};
+use trialog_partition::{Acks, LocalLogs, Watch};
 use trialog_txn::TopicPartition;
 use trialog_wire::batch::{
     ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, NO_SEQUENCE, RecordToWrite,
     encode_batch,
 };
-use trialog_wire::ids::{LogId, Offset, PartitionIndex, ProducerId, RequestId};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, ProducerId};
 use trialog_wire::write_txn_markers_request::WritableTxnMarker;
 use trialog_wire::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use trialog_wire::{ErrorCode, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
-use crate::api::delayed::Delayed;
-
-/// The pending WriteTxnMarkers requests.
-#[derive(Clone, Debug, Default)]
-pub struct MarkerWrites(Delayed<MarkersWait>);
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::env::Env;
 
 /// A request whose markers are not all committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct MarkersWait {
     ctx: RequestContext,
     response: WriteTxnMarkersResponse,
-    /// The uncommitted markers by log and end offset, with their marker, topic and partition index in the response.
-    open: BTreeMap<(LogId, Offset), (usize, usize, usize)>,
+    /// The uncommitted markers by log and end offset, with their watch and their marker, topic and partition index in the response.
+    open: BTreeMap<(LogId, Offset), (Watch, (usize, usize, usize))>,
 }
 
-impl MarkerWrites {
-    pub fn handle(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        groups: &mut Coordinator<Groups>,
-        ctx: RequestContext,
-        request: WriteTxnMarkersRequest,
-    ) {
-        let id = ctx.id;
-        let mut wait = MarkersWait {
-            ctx,
-            response: WriteTxnMarkersResponse::default(),
-            open: BTreeMap::new(),
+pub fn handle(
+    cx: &mut Cx,
+    env: &mut Env,
+    delayed: &mut DelayedOperations,
+    ctx: RequestContext,
+    request: WriteTxnMarkersRequest,
+) {
+    let (logs, groups) = (&mut env.logs, &mut env.coordinators.groups);
+    let id = ctx.id;
+    let mut wait = MarkersWait {
+        ctx,
+        response: WriteTxnMarkersResponse::default(),
+        open: BTreeMap::new(),
+    };
+    for marker in request.markers {
+        let mut result = WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            ..Default::default()
         };
-        for marker in request.markers {
-            let mut result = WritableTxnMarkerResult {
-                producer_id: marker.producer_id,
-                ..Default::default()
-            };
-            for (topic, partitions) in named(&marker) {
-                let mut results = Vec::with_capacity(partitions.len());
-                for index in partitions {
-                    let written =
-                        write_marker(cx, logs, groups, &marker, &(topic.clone(), index.0));
-                    let error_code = match written {
-                        Ok((log, end)) if await_marker(cx, logs, log, end, id) => {
-                            let markers = wait.response.markers.len();
-                            let position = (markers, result.topics.len(), results.len());
-                            wait.open.insert((log, end), position);
-                            ErrorCode::REQUEST_TIMED_OUT
-                        }
-                        Ok((log, _)) => logs.check_isr_after_append(log, Acks::All),
-                        Err(error) => error,
-                    };
-                    results.push(WritableTxnMarkerPartitionResult {
-                        partition_index: index.0,
-                        error_code,
-                        ..Default::default()
-                    });
-                }
-                result.topics.push(WritableTxnMarkerTopicResult {
-                    name: topic,
-                    partitions: results,
+        for (topic, partitions) in named(&marker) {
+            let mut results = Vec::with_capacity(partitions.len());
+            for index in partitions {
+                let written = write_marker(cx, logs, groups, &marker, &(topic.clone(), index.0));
+                let error_code = match written {
+                    Ok((log, end))
+                        if let Some(partition) = logs.partitions.of(log)
+                            && let Some(watch) =
+                                partition.watch_for_acks(Acks::All, end, cx.mutants) =>
+                    {
+                        let markers = wait.response.markers.len();
+                        let position = (markers, result.topics.len(), results.len());
+                        wait.open.insert((log, end), (watch, position));
+                        ErrorCode::REQUEST_TIMED_OUT
+                    }
+                    Ok((log, _)) => logs.check_isr_after_append(log, Acks::All),
+                    Err(error) => error,
+                };
+                results.push(WritableTxnMarkerPartitionResult {
+                    partition_index: index.0,
+                    error_code,
                     ..Default::default()
                 });
             }
-            wait.response.markers.push(result);
+            result.topics.push(WritableTxnMarkerTopicResult {
+                name: topic,
+                partitions: results,
+                ..Default::default()
+            });
         }
-        if wait.open.is_empty() {
-            return conns.respond(cx, &wait.ctx, &wait.response);
+        wait.response.markers.push(result);
+    }
+    if wait.open.is_empty() {
+        return env.conns.respond(cx, &wait.ctx, &wait.response);
+    }
+    let timeout_ms = u64::try_from(logs.config.int("request.timeout.ms")).unwrap_or(0);
+    let deadline = cx.now.mono + Duration::from_millis(timeout_ms);
+    delayed.insert(cx, logs.partitions, id, Box::new(wait), Some(deadline));
+}
+
+impl DelayedOperation for MarkersWait {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        for ((log, _), (watch, _)) in &self.open {
+            visit(Key::Partition(*log, *watch));
         }
-        let timeout_ms = u64::try_from(logs.config.int("request.timeout.ms")).unwrap_or(0);
-        self.0.insert(
-            id,
-            wait,
-            Some(cx.now.mono + Duration::from_millis(timeout_ms)),
-        );
     }
 
-    /// Checks whether the markers of request `id` in `log` are now committed or have failed.
-    pub fn on_progress(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        id: RequestId,
-        log: LogId,
-    ) {
-        self.resolve(cx, conns, id, log, |cx, end| {
-            logs.append_result(cx, log, Acks::All, end)
-        });
-    }
-
-    /// Fails the markers of request `id` in `log` that were lost from offset `from` on.
-    pub fn on_appends_lost(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        id: RequestId,
-        (log, from): (LogId, Offset),
-    ) {
-        self.resolve(cx, conns, id, log, |_, end| {
-            (end > from).then_some(ErrorCode::KAFKA_STORAGE_ERROR)
-        });
-    }
-
-    /// Records the markers for which `result` returns a code, and responds when none is left.
-    fn resolve(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        id: RequestId,
-        log: LogId,
-        result: impl Fn(&mut Cx, Offset) -> Option<ErrorCode>,
-    ) {
-        let complete = self.0.remove_if(id, |wait| {
-            let ends = wait.open.range((log, Offset(0))..=(log, Offset(i64::MAX)));
-            let ends: Vec<Offset> = ends.map(|((_, end), _)| *end).collect();
-            for end in ends {
-                if let Some(error) = result(cx, end)
-                    && let Some((marker, topic, partition)) = wait.open.remove(&(log, end))
-                {
-                    let topic = &mut wait.response.markers[marker].topics[topic];
-                    topic.partitions[partition].error_code = error;
-                }
+    fn try_complete(&mut self, cx: &mut Cx, env: &mut Env, progress: Progress) -> bool {
+        match progress {
+            Progress::Reached(Key::Partition(log, _)) => {
+                self.resolve(log, |end| env.logs.append_result(cx, log, Acks::All, end))
             }
-            wait.open.is_empty()
-        });
-        if let Some(wait) = complete {
-            conns.respond(cx, &wait.ctx, &wait.response);
+            Progress::AppendsLost(log, from, _) => self.resolve(log, |end| {
+                (end > from).then_some(ErrorCode::KAFKA_STORAGE_ERROR)
+            }),
+            _ => {}
         }
+        self.open.is_empty()
     }
 
-    /// Ends the waits that have timed out. Uncommitted markers get REQUEST_TIMED_OUT.
-    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
-        while let Some(wait) = self.0.pop_expired(cx.now.mono) {
-            for (log, end) in wait.open.keys() {
-                if let Some(partition) = logs.partitions.of_mut(*log) {
-                    partition.forget_acks(*end, Waiter::Request(wait.ctx.id));
-                }
+    /// After a timeout, the uncommitted markers keep REQUEST_TIMED_OUT.
+    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
+        env.conns.respond(cx, &self.ctx, &self.response);
+    }
+}
+
+impl MarkersWait {
+    /// Records the markers in `log` for whose end offset `result` returns a code.
+    fn resolve(&mut self, log: LogId, mut result: impl FnMut(Offset) -> Option<ErrorCode>) {
+        let markers = self.open.range((log, Offset(0))..=(log, Offset(i64::MAX)));
+        let ends: Vec<Offset> = markers.map(|((_, end), _)| *end).collect();
+        for end in ends {
+            if let Some(error) = result(end)
+                && let Some((_, (marker, topic, partition))) = self.open.remove(&(log, end))
+            {
+                let topic = &mut self.response.markers[marker].topics[topic];
+                topic.partitions[partition].error_code = error;
             }
-            conns.respond(cx, &wait.ctx, &wait.response);
         }
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.0.next_deadline()
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        self.0.describe(out, |wait, out| {
-            for ((_, end), (marker, topic, partition)) in &wait.open {
-                out.number(end.0);
-                out.count(*marker);
-                out.count(*topic);
-                out.count(*partition);
-            }
-        });
     }
 }
 
@@ -218,19 +171,6 @@ pub fn write_marker(
     let (producer, commit) = (ProducerId(marker.producer_id), marker.transaction_result);
     groups.transaction_ended(cx, logs, (log, end), producer, commit);
     Ok((log, end))
-}
-
-/// Registers `request` to wait until `end` is committed. False if it is already.
-fn await_marker(
-    cx: &mut Cx,
-    logs: &mut LocalLogs,
-    log: LogId,
-    end: Offset,
-    request: RequestId,
-) -> bool {
-    logs.partitions.of_mut(log).is_some_and(|partition| {
-        partition.await_acks(Acks::All, end, Waiter::Request(request), cx.mutants)
-    })
 }
 
 /// The partitions that a marker goes to, each once.

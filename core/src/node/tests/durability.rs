@@ -304,35 +304,9 @@ fn two_runs_of_the_same_scenario_are_the_same() {
         world.restart();
         let conn = world.connect();
         world.call(conn, 13, &produce(1, topic, 1, &["c"]));
-        (world.node.digest(), world.marks)
+        (format!("{:?}", world.node), world.marks)
     };
-    assert_eq!(scenario(), scenario());
-}
-
-#[test]
-fn the_digest_knows_what_waits_and_not_what_it_is_called() {
-    let scenario = |before: usize, wait_ms: u64, values: &'static [&'static str]| {
-        let mut world = World::ready();
-        // Connections and requests that are over leave names that were used, and nothing else.
-        for _ in 0..before {
-            let conn = world.connect();
-            world.call(conn, 12, &MetadataRequest::default());
-            world.hang_up(conn);
-        }
-        let conn = world.connect();
-        let topic = create_topic(&mut world, conn, "t", 1);
-        world.hold_syncs = true;
-        world.send(conn, 13, &produce(-1, topic, 0, values));
-        world.settle();
-        world.pass(Duration::from_millis(wait_ms));
-        // Times count from the last step.
-        world.connect();
-        world.node.digest()
-    };
-    let one = &["a"];
-    assert_eq!(scenario(0, 5, one), scenario(3, 5, one));
-    assert_ne!(scenario(0, 5, one), scenario(0, 6, one), "time has passed");
-    assert_ne!(scenario(0, 5, one), scenario(0, 5, &["a", "b"]));
+    assert!(scenario() == scenario(), "the runs differ");
 }
 
 #[test]

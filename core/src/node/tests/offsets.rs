@@ -195,13 +195,10 @@ fn lose(world: &mut World) {
     let node = &mut world.node;
     let end = node.store.view(log).expect("a log").end;
     let (groups, mut around) = (&mut node.coordinators.groups, logs!(node));
-    let mut cx = Cx {
-        now: world.now,
-        out: &mut Effects::default(),
-        rng: &Rng::new([1; 32]),
-        mutants: &mut Mutants::default(),
-    };
+    let (mut out, rng, mut mutants) = (Effects::default(), Rng::new([1; 32]), Mutants::NONE);
+    let mut cx = Cx::new(world.now, &mut out, &rng, &mut mutants);
     groups.on_lost(&mut cx, &mut around, log, end);
+    node.run_tasks(&mut cx);
     world.step(Input::Wakeup);
 }
 

@@ -19,7 +19,7 @@ use trialog_wire::ids::{ConnId, DirId, ListenerId};
 use trialog_wire::{FetchRequest, FrameDecoder, Request, decode_response, request_frame};
 
 use super::disk::Disk;
-use crate::node::Node;
+use crate::node::{Comparison, Node};
 
 /// The one log directory.
 /// A sync that nothing waits for may start this much later.
@@ -242,7 +242,10 @@ impl World {
             } else if let Some(effect) = next.and_then(|at| self.waiting.remove(at)) {
                 self.happen(effect);
             } else {
-                return;
+                return self
+                    .node
+                    .check_wakeups(self.now, Comparison::Outputs)
+                    .unwrap();
             }
         }
         panic!("the node never comes to rest");

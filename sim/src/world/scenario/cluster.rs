@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
+use trialog_core::partition::Watch;
 
 use super::{World, caller};
 use crate::client::caller::{Call, values};
@@ -294,7 +295,7 @@ impl World {
             let id = node.image().topics.id(topic)?;
             node.partitions().find(id, PartitionIndex(index))
         });
-        let sessions = replicas.flat_map(|replica| replica.sessions(true));
+        let sessions = replicas.flat_map(|replica| replica.watchers.sessions(Watch::Writes));
         format!("{} followers have a session", sessions.count())
     }
 }

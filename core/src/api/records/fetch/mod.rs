@@ -3,6 +3,7 @@
 //! A fetch with too little data waits, and is woken only by its own partitions. It uses what is left of the response budget, and at least
 //! one batch, so it never waits for memory while it holds some. A fetch of many partitions waits only if the request budget covers it.
 
+mod operation;
 mod permission;
 mod reader;
 mod request;
@@ -15,35 +16,33 @@ use std::collections::BTreeMap;
 
 use trialog_base::acl::{AclCache, Operation};
 use trialog_base::config::Config;
-use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
+use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
-use trialog_log::{ReadError, ReadId, Records};
-use trialog_partition::LocalLogs;
+use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::FetchResult;
 use trialog_partition::fetch::session::{FetchContext, NO_SESSION, Sessions};
 use trialog_partition::selector::{Location, preferred_read_replica};
+use trialog_partition::{LocalLogs, Waiter, Watch};
+use trialog_wire::FetchRequest;
 use trialog_wire::ids::RequestId;
-use trialog_wire::{ErrorCode, FetchRequest};
+
+use permission::ReadPermission;
+use reader::Reader;
+use slot::Slot;
+use throttling::LeaderThrottle;
 
 use crate::api::authorization::{DENIED_ENTRIES_MAX, TooManyErrors};
 use crate::api::connection::{Connections, FetchAllowance};
 use crate::api::context::RequestContext;
-use crate::api::delayed::Delayed;
+use crate::api::delayed::DelayedOperations;
 use crate::instrumentation::{Mark, Mutant};
-use permission::ReadPermission;
-use reader::Reader;
-pub use request::PendingFetch;
-use slot::Slot;
-use throttling::LeaderThrottle;
 
-/// The fetch sessions and the pending fetches.
+pub use request::PendingFetch;
+
+/// The fetch sessions and the leader's replication throttle.
 #[derive(Clone, Debug)]
 pub struct Fetches {
     sessions: Sessions,
-    requests: Delayed<PendingFetch>,
-    /// The request and slot of each disk read.
-    reads: BTreeMap<ReadId, (RequestId, usize)>,
     /// The fetch that waits in each session.
     session_waits: BTreeMap<i32, RequestId>,
     throttling: LeaderThrottle,
@@ -57,8 +56,6 @@ impl Fetches {
         let slots = config.int("max.incremental.fetch.session.cache.slots");
         Fetches {
             sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
-            requests: Delayed::default(),
-            reads: BTreeMap::new(),
             session_waits: BTreeMap::new(),
             throttling: LeaderThrottle::new(config),
             acl_cache: AclCache::default(),
@@ -73,9 +70,11 @@ impl Fetches {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &DelayedOperations,
         mut ctx: RequestContext,
         request: &FetchRequest,
     ) -> Option<PendingFetch> {
+        cx.wake(Trigger::Fetches);
         let reader = Reader::of(ctx.version, request);
         // Replicas are exempt from quotas and take precedence for sessions, so a replica id alone must not count.
         let is_node = || {
@@ -90,7 +89,7 @@ impl Fetches {
         if let Some(earlier) = self
             .session_waits
             .get(&session.id)
-            .and_then(|id| self.requests.get(*id))
+            .and_then(|id| delayed.get::<PendingFetch>(*id))
         {
             self.sessions.restore_due(earlier.session, earlier.keys());
         }
@@ -150,7 +149,8 @@ impl Fetches {
                 Ok(log) => {
                     let partition = logs.partitions.of_mut(log);
                     if let (Some(id), Some(partition)) = (session.session(), partition) {
-                        partition.subscribe(id, reader.is_follower());
+                        let watch = Watch::of_reader(reader.is_follower());
+                        partition.watchers.insert(watch, Waiter::Session(id));
                     }
                     fetch.slots.push(Slot::new(key, position, Ok(log)));
                 }
@@ -197,6 +197,7 @@ impl Fetches {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         fetch: PendingFetch,
     ) {
         // Consumers see only synced records, also when they read from a follower.
@@ -206,16 +207,16 @@ impl Fetches {
             }
         }
         if fetch.may_wait
-            && fetch.reading == 0
+            && fetch.reads.is_empty()
             && !fetch.is_satisfied()
             && !self.owes_high_watermark(&fetch)
             && !self.throttling.holds_in_vain(cx, logs, &fetch)
             && !conns.is_gone(&fetch.ctx)
             && fetch.waiting_bytes() <= conns.free_request_bytes()
         {
-            self.await_data(conns, logs, fetch);
+            self.await_data(cx, conns, logs, delayed, fetch);
         } else {
-            self.respond_after_reads(cx, conns, logs, fetch);
+            self.respond_after_reads(cx, conns, logs, delayed, fetch);
         }
     }
 
@@ -277,8 +278,7 @@ impl Fetches {
                 None => slot.reading = slot.read(cx, logs, log, reader, left, at_least_one),
             }
             if let Some(read) = slot.reading {
-                fetch.reading += 1;
-                self.reads.insert(read, (fetch.ctx.id, index));
+                fetch.reads.insert(read, index);
             }
             let unspent = left.saturating_sub_unsigned(slot.bytes).max(0);
             left = cx
@@ -288,42 +288,17 @@ impl Fetches {
         }
     }
 
-    /// Takes the result of a disk read.
-    pub fn on_read(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        read: ReadId,
-        outcome: Result<Records, ReadError>,
-    ) {
-        let Some((id, index)) = self.reads.remove(&read) else {
-            return;
-        };
-        let complete = self.requests.remove_if(id, |fetch| {
-            let slot = &mut fetch.slots[index];
-            slot.reading = None;
-            fetch.reading -= 1;
-            match outcome {
-                Ok(records) => slot.set_records(logs, fetch.reader, records),
-                Err(error) => slot.fail(ErrorCode(error.code())),
-            }
-            fetch.reading == 0
-        });
-        if let Some(fetch) = complete {
-            self.respond_after_reads(cx, conns, logs, fetch);
-        }
-    }
-
     fn respond_after_reads(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         mut fetch: PendingFetch,
     ) {
-        if fetch.reading > 0 {
-            return self.requests.insert(fetch.ctx.id, fetch, None);
+        cx.wake(Trigger::Fetches);
+        if !fetch.reads.is_empty() {
+            return delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), None);
         }
         self.throttling.settle(cx, logs, &mut fetch);
         self.throttling.forget_request(&fetch);
@@ -366,14 +341,9 @@ impl Fetches {
         self.sessions.make_all_due();
     }
 
-    pub fn next_deadline(&self) -> Option<Instant> {
-        let deadlines = [self.requests.next_deadline(), self.throttling.next_wakeup()];
-        deadlines.into_iter().flatten().min()
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        self.requests.describe(out, PendingFetch::describe);
-        self.sessions.describe(out);
+    /// When [`Fetches::resume_held`] is due.
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        Some((self.throttling.next_wakeup()?, Wake::DelayedOperation))
     }
 
     pub fn check(&self) {

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
+use trialog_log::ReadId;
 use trialog_partition::LocalLogs;
-use trialog_partition::fetch::session::{
-    FetchContext, NO_SESSION, PARTITIONS_PER_FETCH, SessionRequest,
-};
+use trialog_partition::fetch::session::{FetchContext, PARTITIONS_PER_FETCH, SessionRequest};
 use trialog_partition::fetch::{FetchKey, FetchPosition, TopicRef};
 use trialog_partition::in_sync::FollowerState;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
@@ -39,10 +37,10 @@ pub struct PendingFetch {
     pub(super) deadline: Instant,
     pub(super) may_wait: bool,
     pub(super) slots: Vec<Slot>,
-    /// The number of disk reads in flight.
-    pub(super) reading: usize,
+    /// The slot of each disk read in flight.
+    pub(super) reads: BTreeMap<ReadId, usize>,
     /// Set during the long poll.
-    pub(super) watch: Option<Watch>,
+    pub(super) long_poll: Option<LongPoll>,
     /// The follower's progress has moved a high watermark.
     pub(super) has_committed: bool,
     /// The slots before this index have reported the follower's progress.
@@ -51,7 +49,7 @@ pub struct PendingFetch {
 
 /// Finds the slot of a changed partition without scanning thousands.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct LongPoll {
     pub by_log: BTreeMap<LogId, usize>,
     /// Filled only in a session.
     pub by_key: BTreeMap<FetchKey, usize>,
@@ -80,8 +78,8 @@ impl PendingFetch {
             deadline: now + millis(request.max_wait_ms),
             may_wait: request.max_wait_ms > 0,
             slots: Vec::new(),
-            reading: 0,
-            watch: None,
+            reads: BTreeMap::new(),
+            long_poll: None,
             has_committed: false,
             reported: 0,
         }
@@ -145,24 +143,6 @@ impl PendingFetch {
             partitions as u64 * WAITING_PARTITION_BYTES
         } else {
             0
-        }
-    }
-
-    pub(super) fn describe(&self, out: &mut Situation) {
-        out.session(self.session.session().unwrap_or(NO_SESSION));
-        out.number(i64::try_from(self.min_bytes).unwrap_or(i64::MAX));
-        out.number(self.max_bytes);
-        out.flag(self.reader.reads_committed_only());
-        out.flag(self.watch.is_some());
-        for slot in &self.slots {
-            let result = &slot.result;
-            result.key.describe(out);
-            out.number(result.position.offset.0);
-            out.number(i64::from(result.position.max_bytes));
-            out.number(i64::from(result.error.0));
-            out.number(result.high_watermark.0);
-            out.count(result.records.len());
-            out.flag(slot.reading.is_some());
         }
     }
 }

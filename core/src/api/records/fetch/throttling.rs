@@ -5,6 +5,7 @@ use trialog_base::config::Config;
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image};
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
@@ -16,6 +17,7 @@ use super::reader::Reader;
 use super::request::PendingFetch;
 use super::slot::Slot;
 use crate::api::connection::Connections;
+use crate::api::delayed::DelayedOperations;
 use crate::instrumentation::Mutant;
 
 /// The waiter to wake when a held partition may continue.
@@ -74,6 +76,7 @@ impl LeaderThrottle {
             && !cx.mutants.has(Mutant::ForgetHeldPartition)
         {
             self.held.push((log, fetcher, follower));
+            cx.wake(Trigger::Fetches);
         }
     }
 
@@ -170,7 +173,7 @@ impl Fetches {
     }
 
     /// Releases the held followers of `log` for which the high watermark has begun to wait.
-    pub fn release_joining(&mut self, partitions: &Partitions, log: LogId) {
+    pub fn release_joining(&mut self, cx: &mut Cx, partitions: &Partitions, log: LogId) {
         let LeaderThrottle { held, released, .. } = &mut self.throttling;
         if held.is_empty() {
             return;
@@ -179,6 +182,7 @@ impl Fetches {
             return;
         };
         let (first, last) = (Fetcher::Session(0), Fetcher::Request(RequestId(u64::MAX)));
+        cx.wake(Trigger::Fetches);
         let from = released.len();
         let of_log = held.range((log, first, NodeId(0))..=(log, last, NodeId(i32::MAX)));
         released.extend(of_log.filter(|(_, _, follower)| partition.is_joining(*follower)));
@@ -186,18 +190,21 @@ impl Fetches {
     }
 
     /// Wakes a chunk of the held partitions, as long as the throttle has credit.
-    pub(super) fn resume_held(
+    pub fn resume_held(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
     ) {
         for _ in 0..PARTITIONS_PER_FETCH {
             let throttling = &mut self.throttling;
             let is_due = throttling.next_wakeup().is_some_and(|at| at <= cx.now.mono);
             let next = || throttling.released.pop().or_else(|| throttling.held.pop());
             match is_due.then(next).flatten() {
-                Some((log, Fetcher::Request(id), _)) => self.wake(cx, conns, logs, id, log),
+                Some((log, Fetcher::Request(id), _)) => {
+                    self.wake(cx, conns, logs, delayed, id, log)
+                }
                 Some((log, Fetcher::Session(id), _)) => {
                     if let Some(partition) = logs.partitions.of(log)
                         && let Some(key) = self.sessions.mark_due(
@@ -207,7 +214,7 @@ impl Fetches {
                             partition.index,
                         )
                     {
-                        self.wake_in_session(cx, conns, logs, id, log, key);
+                        self.wake_in_session(cx, conns, logs, delayed, id, log, key);
                     }
                 }
                 None => return,

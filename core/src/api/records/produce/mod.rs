@@ -4,47 +4,47 @@
 //! failure closes its connection. It stays pending until it is written, so that its client cannot outrun the disk.
 
 mod append;
+mod operation;
 mod producer_limits;
 mod request;
 mod response;
 mod transactional;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use trialog_base::io::{Component, Cx, Token};
 use trialog_base::pending::Pending;
-use trialog_base::situation::Situation;
-use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
 use trialog_base::work::JobResult;
 use trialog_log::Sizes;
-use trialog_partition::{Acks, LocalLogs, Waiter};
-use trialog_txn::verification::{Rejections, Verification};
-use trialog_wire::ids::{ConnId, LogId, Offset, RequestId};
-use trialog_wire::{ErrorCode, ProduceRequest};
+use trialog_partition::{Acks, LocalLogs};
+use trialog_txn::verification::Verification;
+use trialog_wire::ProduceRequest;
+use trialog_wire::ids::{ConnId, RequestId};
+
+use append::State;
+use producer_limits::ProducerLimits;
+use request::{PendingProduce, Validation};
 
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
-use crate::api::delayed::Delayed;
+use crate::api::delayed::{DelayedOperations, Key};
 use crate::instrumentation::Mutant;
-use append::{Outcome, State};
-use producer_limits::ProducerLimits;
-use request::{PendingProduce, Validation};
+
 pub use request::{TOPIC_IDS_SINCE, has_transactions};
 
-/// The pending Produce requests.
+/// The Produce requests that are not fully appended. Each is a delayed operation from its start, because its first partitions may be
+/// acknowledged or lost before its last one is appended.
 #[derive(Clone, Debug)]
 pub struct Produces {
     /// The most partitions of one request that a step appends to.
     pub appends_per_step: usize,
     limits: ProducerLimits,
-    requests: Delayed<PendingProduce>,
     validations: Pending<Validation>,
     /// For each connection, its requests that are not fully appended, oldest first.
     queues: BTreeMap<ConnId, VecDeque<RequestId>>,
     /// Connections whose first request is partly appended, in round-robin order.
     resumable: VecDeque<ConnId>,
-    /// Connections whose first request waits for a log to be created.
-    opening: BTreeSet<(LogId, ConnId)>,
     /// Verifications for the node to start. Each holds up its connection, so that batches keep their order.
     verifications: VecDeque<(trialog_coordinator::Waiter, Verification)>,
 }
@@ -54,11 +54,9 @@ impl Default for Produces {
         Produces {
             appends_per_step: Sizes::default().appends,
             limits: ProducerLimits::default(),
-            requests: Delayed::default(),
             validations: Pending::new(Component::Api),
             queues: BTreeMap::new(),
             resumable: VecDeque::new(),
-            opening: BTreeSet::new(),
             verifications: VecDeque::new(),
         }
     }
@@ -70,14 +68,15 @@ impl Produces {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         ctx: RequestContext,
         request: ProduceRequest,
     ) {
         let (id, conn) = (ctx.id, ctx.conn);
         let produce = PendingProduce::start(cx, logs, &mut self.validations, ctx, request);
-        self.requests.insert(id, produce, None);
+        delayed.insert(cx, logs.partitions, id, Box::new(produce), None);
         self.queues.entry(conn).or_default().push_back(id);
-        self.append_in_order(cx, conns, logs, conn);
+        self.append_in_order(cx, conns, logs, delayed, conn);
     }
 
     /// Takes the result of one partition's validation job.
@@ -86,6 +85,7 @@ impl Produces {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         token: Token,
         result: JobResult,
     ) {
@@ -96,7 +96,7 @@ impl Produces {
             cx.out.mark(trialog_log::Mark::StaleCompletion);
             return;
         };
-        let Some(produce) = self.requests.get_mut(validation.request) else {
+        let Some(produce) = delayed.get_mut::<PendingProduce>(validation.request) else {
             return;
         };
         let conn = produce.ctx.conn;
@@ -107,7 +107,7 @@ impl Produces {
             produce.unchecked -= 1;
         }
         if produce.unchecked == 0 {
-            self.append_in_order(cx, conns, logs, conn);
+            self.append_in_order(cx, conns, logs, delayed, conn);
         }
     }
 
@@ -117,6 +117,7 @@ impl Produces {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         conn: ConnId,
     ) {
         if self.resumable.contains(&conn) {
@@ -127,15 +128,15 @@ impl Produces {
                 self.queues.remove(&conn);
                 return;
             };
-            let produce = self
-                .requests
-                .get_mut(id)
+            let produce = delayed
+                .get_mut::<PendingProduce>(id)
                 .expect("queued requests are pending");
             if produce.unchecked > 0 || produce.is_verifying() {
                 return;
             }
             if let Some(log) = produce.awaited_log.take() {
-                self.opening.remove(&(log, conn));
+                delayed.unwatch(logs.partitions, Key::LogOpened(log), id);
+                continue;
             }
             // The log of a new topic usually opens in a moment. A producer that disconnected without its response will retry anyway.
             if produce.appended == 0
@@ -144,60 +145,51 @@ impl Produces {
                 && (produce.acks == Acks::None || !conns.is_gone(&produce.ctx))
             {
                 produce.awaited_log = Some(log);
-                self.opening.insert((log, conn));
                 let deadline = produce.logs_deadline;
-                return self.requests.set_deadline(id, Some(deadline));
+                delayed.watch(logs.partitions, Key::LogOpened(log), id);
+                return delayed.set_deadline(cx, id, Some(deadline));
             }
             if let Some(verification) =
                 produce.append_chunk(cx, logs, &mut self.limits, self.appends_per_step)
             {
                 self.verifications.push_back(verification);
-                return self.requests.set_deadline(id, None);
+                if !cx.mutants.has(Mutant::ForgetVerifierWakeup) {
+                    cx.wake(Trigger::Transaction);
+                }
+                return delayed.set_deadline(cx, id, None);
             }
             if !produce.is_appended() {
-                self.requests.set_deadline(id, None);
+                delayed.set_deadline(cx, id, None);
+                cx.wake(Trigger::LargeRequests);
                 return self.resumable.push_back(conn);
             }
             queue.pop_front();
             // As in Kafka, only `acks=all` times out. The batch is appended, so a retry would duplicate it.
             let deadline = (produce.acks == Acks::All).then_some(produce.deadline);
-            match self.requests.remove_if(id, |produce| produce.is_complete()) {
-                Some(produce) => response::send(cx, conns, logs, produce),
-                None => self.requests.set_deadline(id, deadline),
+            if !produce.is_complete() {
+                delayed.set_deadline(cx, id, deadline);
+            } else if let Some(produce) = delayed.take(cx, logs.partitions, id) {
+                response::send(cx, conns, logs, *produce);
             }
         }
-    }
-
-    pub fn has_verifications(&self) -> bool {
-        !self.verifications.is_empty()
     }
 
     pub fn next_verification(&mut self) -> Option<(trialog_coordinator::Waiter, Verification)> {
         self.verifications.pop_front()
     }
 
-    /// Takes the result of a verification. Ignores one that is for another handler.
-    pub fn on_verified(
+    /// Appends the next chunk of a request with very many partitions. False if there is none.
+    pub fn resume(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
-        id: RequestId,
-        rejections: &Rejections,
-    ) {
-        if let Some(produce) = self.requests.get_mut(id) {
-            produce.on_verified(logs, rejections);
-            let conn = produce.ctx.conn;
-            self.append_in_order(cx, conns, logs, conn);
-        }
-    }
-
-    /// Appends the next chunk of a request with very many partitions. False if there is none.
-    pub fn resume(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) -> bool {
+        delayed: &mut DelayedOperations,
+    ) -> bool {
         let Some(conn) = self.resumable.pop_front() else {
             return false;
         };
-        self.append_in_order(cx, conns, logs, conn);
+        self.append_in_order(cx, conns, logs, delayed, conn);
         true
     }
 
@@ -207,12 +199,14 @@ impl Produces {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
+        logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
         conn: ConnId,
         started: &[RequestId],
     ) {
         let expects_response = |id: &&RequestId| {
-            self.requests
-                .get(**id)
+            delayed
+                .get::<PendingProduce>(**id)
                 .is_none_or(|produce| produce.acks != Acks::None)
         };
         let Some(last_served) = started.iter().find(expects_response) else {
@@ -226,19 +220,17 @@ impl Produces {
             return;
         };
         // A partly appended request is finished.
-        let first = queue.front().and_then(|id| self.requests.get(*id));
+        let first = queue
+            .front()
+            .and_then(|id| delayed.get::<PendingProduce>(*id));
         let is_partly_appended = first.is_some_and(|produce| produce.appended > 0);
         let kept = queue
             .partition_point(|id| id <= last_served)
             .max(usize::from(is_partly_appended));
         let kept = cx.mutants.instead(Mutant::DropRequestInWork, kept, || 0);
-        for produce in queue
-            .drain(kept..)
-            .filter_map(|id| self.requests.remove(id))
-        {
-            if let Some(log) = produce.awaited_log {
-                self.opening.remove(&(log, conn));
-            }
+        for id in queue.drain(kept..) {
+            let produce = delayed.take::<PendingProduce>(cx, logs.partitions, id);
+            let produce = produce.expect("queued requests are pending");
             for slot in produce.slots {
                 if let State::Checking(token) = slot.state {
                     self.validations.cancel(token);
@@ -246,100 +238,5 @@ impl Produces {
             }
             conns.complete(cx, &produce.ctx, Response::None);
         }
-    }
-
-    /// Resumes the appends that waited for `log`, which has opened, failed or been deleted.
-    pub fn on_log_opened(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &mut LocalLogs,
-        log: LogId,
-    ) {
-        let waiting = self
-            .opening
-            .range((log, ConnId(0))..=(log, ConnId(u64::MAX)));
-        for (_, conn) in waiting.copied().collect::<Vec<_>>() {
-            self.opening.remove(&(log, conn));
-            self.append_in_order(cx, conns, logs, conn);
-        }
-    }
-
-    /// Checks whether the append of request `id` to `log` is now acknowledged or has failed.
-    pub fn on_progress(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        id: RequestId,
-        log: LogId,
-    ) {
-        let complete = self.requests.remove_if(id, |produce| {
-            let acks = produce.acks;
-            produce.resolve(log, |end, appended| {
-                let error = logs.append_result(cx, log, acks, end)?;
-                Some(Outcome {
-                    error,
-                    ..appended.clone()
-                })
-            })
-        });
-        if let Some(produce) = complete {
-            response::send(cx, conns, logs, produce);
-        }
-    }
-
-    /// Fails the append of request `id` to `log` if it was among those lost from offset `from` on.
-    pub fn on_appends_lost(
-        &mut self,
-        cx: &mut Cx,
-        conns: &mut Connections,
-        logs: &LocalLogs,
-        id: RequestId,
-        (log, from): (LogId, Offset),
-        why: &str,
-    ) {
-        let lost = |end, _: &Outcome| {
-            (end > from).then(|| Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, why))
-        };
-        if let Some(produce) = self
-            .requests
-            .remove_if(id, |produce| produce.resolve(log, lost))
-        {
-            response::send(cx, conns, logs, produce);
-        }
-    }
-
-    /// Ends the waits that have timed out. Unacknowledged partitions get REQUEST_TIMED_OUT.
-    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
-        while let Some(mut produce) = self.requests.pop_expired(cx.now.mono) {
-            let (id, conn) = (produce.ctx.id, produce.ctx.conn);
-            if produce.awaited_log.is_some() {
-                // Only its wait for a new log is over.
-                self.requests.insert(id, produce, None);
-                self.append_in_order(cx, conns, logs, conn);
-                continue;
-            }
-            for slot in &mut produce.slots {
-                if let State::Appended { end, result } = &slot.state {
-                    let partition = slot.log.and_then(|log| logs.partitions.of_mut(log));
-                    if let Some(partition) = partition {
-                        partition.forget_acks(*end, Waiter::Request(id));
-                    }
-                    let mut result = result.clone();
-                    result.error = ErrorCode::REQUEST_TIMED_OUT;
-                    slot.state = State::Done(result);
-                }
-            }
-            response::send(cx, conns, logs, produce);
-        }
-    }
-
-    pub fn next_deadline(&self) -> Option<Instant> {
-        self.requests.next_deadline()
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        self.requests.describe(out, PendingProduce::describe);
     }
 }

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_base::io::{Cx, Effect};
 use trialog_base::pending::Pending;
-use trialog_base::situation::Situation;
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, RecordsFault, RecordsFaultKind};
 use trialog_controller::is_internal_topic;
-use trialog_partition::{Acks, LocalLogs, Waiter};
+use trialog_partition::{Acks, LocalLogs, Waiter, Watch};
 use trialog_txn::verification::{Guard, Verification};
 use trialog_wire::batch::{BatchHeader, Compression};
 use trialog_wire::ids::{LogId, Offset, PartitionIndex, RequestId, Uuid};
@@ -48,10 +47,8 @@ pub(super) struct PendingProduce {
     pub unchecked: usize,
     /// The slots before this index are appended or rejected.
     pub appended: usize,
-    /// The index of each slot that had to wait for its acks.
-    awaiting: BTreeMap<LogId, usize>,
-    /// The number of slots that still wait for their acks.
-    unacknowledged: usize,
+    /// The index and the watch of each slot that waits for its acks.
+    pub awaiting: BTreeMap<LogId, (usize, Watch)>,
 }
 
 /// A topic as the request named it, which the response repeats.
@@ -104,7 +101,6 @@ impl PendingProduce {
             unchecked: 0,
             appended: 0,
             awaiting: BTreeMap::new(),
-            unacknowledged: 0,
         };
         let unnamed_transaction = request.transactional_id.is_none() && has_transactions(&request);
         let mut repeated = repeated(&request);
@@ -202,7 +198,7 @@ impl PendingProduce {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.unacknowledged == 0 && self.is_appended()
+        self.awaiting.is_empty() && self.is_appended()
     }
 
     /// Ends the wait of the slot for `log` if `outcome` returns one, given the append's end offset and result. True if that completes
@@ -212,12 +208,15 @@ impl PendingProduce {
         log: LogId,
         outcome: impl FnOnce(Offset, &Outcome) -> Option<Outcome>,
     ) -> bool {
-        if let Some(slot) = self.awaiting.get(&log).map(|index| &mut self.slots[*index])
+        if let Some(slot) = self
+            .awaiting
+            .get(&log)
+            .map(|(index, _)| &mut self.slots[*index])
             && let State::Appended { end, result } = &slot.state
             && let Some(outcome) = outcome(*end, result)
         {
             slot.state = State::Done(outcome);
-            self.unacknowledged -= 1;
+            self.awaiting.remove(&log);
         }
         self.is_complete()
     }
@@ -257,39 +256,17 @@ impl PendingProduce {
             slot.state = append_batch(cx, logs, log, checked, self.acks);
             if let State::Appended { end, .. } = slot.state
                 && let Some(partition) = logs.partitions.of_mut(log)
-                && partition.await_acks(self.acks, end, Waiter::Request(self.ctx.id), cx.mutants)
+                && let Some(watch) = partition.watch_for_acks(self.acks, end, cx.mutants)
             {
-                self.unacknowledged += 1;
-                self.awaiting.insert(log, at);
+                partition
+                    .watchers
+                    .insert(watch, Waiter::Request(self.ctx.id));
+                self.awaiting.insert(log, (at, watch));
             } else if let State::Appended { result, .. } = &slot.state {
                 slot.state = State::Done(result.clone());
             }
         }
         None
-    }
-
-    pub fn describe(&self, out: &mut Situation) {
-        out.moment(self.deadline);
-        out.number(self.acks as i64);
-        for slot in &self.slots {
-            let topic = &self.topics[slot.topic];
-            out.bytes(topic.name.as_bytes());
-            out.bytes(&topic.id.0);
-            out.number(i64::from(slot.index.0));
-            match &slot.state {
-                State::Checking(_) => out.number(0),
-                State::Checked(checked) => out.number(1 + i64::from(checked.is_ok())),
-                State::Appended { end, .. } => {
-                    out.number(3);
-                    out.number(end.0);
-                }
-                State::Done(outcome) => {
-                    out.number(4);
-                    out.number(i64::from(outcome.error.0));
-                    out.number(outcome.base_offset.0);
-                }
-            }
-        }
     }
 }
 

@@ -1,0 +1,191 @@
+//! The delayed operations, coordinators and fetch sessions that wait for one partition.
+
+use std::collections::BTreeSet;
+
+use trialog_base::io::Component;
+use trialog_wire::Str;
+use trialog_wire::ids::{Offset, PartitionIndex, RequestId, Uuid};
+
+/// The progress of a partition that a waiter needs. A watch with an offset ends when the partition reaches it. The others stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Watch {
+    /// The log is written up to this offset, so it survives a process crash.
+    Written(Offset),
+    /// The high watermark reaches this offset.
+    Committed(Offset),
+    /// The log start offset of every live replica is durable at this offset.
+    Deleted(Offset),
+    /// This node has synced its log up to this offset.
+    Synced(Offset),
+    /// Every write. Followers read up to the written offset.
+    Writes,
+    /// Every move of the high watermark. Consumers read up to it.
+    Commits,
+}
+
+/// The owner of a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Waiter {
+    /// The delayed operation of a request.
+    Request(RequestId),
+    /// The coordinator whose state the partition holds.
+    Coordinator(Component),
+    /// The transaction coordinator of this broker, for its markers.
+    Markers,
+    /// A fetch session.
+    Session(i32),
+}
+
+/// The waiters to wake after a partition has failed, been removed, or changed its leader epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wakeups {
+    /// Each waiter with its watch.
+    pub waiters: Vec<(Watch, Waiter)>,
+    /// The topic name, topic id and index of the partition; `None` if only its high watermark has moved.
+    pub partition: Option<(Str, Uuid, PartitionIndex)>,
+}
+
+/// The watches of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Watchers(BTreeSet<(Watch, Waiter)>);
+
+const FIRST: Waiter = Waiter::Request(RequestId(0));
+const LAST: Waiter = Waiter::Session(i32::MAX);
+const MIN: Offset = Offset(i64::MIN);
+const MAX: Offset = Offset(i64::MAX);
+
+impl Watch {
+    /// The watch of a fetch or a fetch session.
+    #[must_use]
+    pub fn of_reader(is_follower: bool) -> Watch {
+        match is_follower {
+            true => Watch::Writes,
+            false => Watch::Commits,
+        }
+    }
+}
+
+impl Watchers {
+    /// Adds a watch.
+    pub fn insert(&mut self, watch: Watch, waiter: Waiter) {
+        self.0.insert((watch, waiter));
+    }
+
+    /// Removes a watch, if it is there.
+    pub fn remove(&mut self, watch: Watch, waiter: Waiter) {
+        self.0.remove(&(watch, waiter));
+    }
+
+    /// Removes the watch of a fetch session.
+    pub fn remove_session(&mut self, id: i32) {
+        self.remove(Watch::Writes, Waiter::Session(id));
+        self.remove(Watch::Commits, Waiter::Session(id));
+    }
+
+    /// The requests that have this watch.
+    pub fn requests(&self, watch: Watch) -> impl Iterator<Item = RequestId> {
+        self.of(watch).map_while(|waiter| match waiter {
+            Waiter::Request(id) => Some(id),
+            Waiter::Coordinator(_) | Waiter::Markers | Waiter::Session(_) => None,
+        })
+    }
+
+    /// The fetch sessions that have this watch.
+    pub fn sessions(&self, watch: Watch) -> impl Iterator<Item = i32> {
+        self.of(watch).filter_map(|waiter| match waiter {
+            Waiter::Session(id) => Some(id),
+            Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers => None,
+        })
+    }
+
+    /// Whether a consumer has a fetch session or a waiting fetch here.
+    #[must_use]
+    pub fn has_consumers(&self) -> bool {
+        self.0
+            .last()
+            .is_some_and(|(watch, _)| *watch == Watch::Commits)
+    }
+
+    pub(super) fn has_deletions(&self) -> bool {
+        let deletions = (Watch::Deleted(MIN), FIRST)..=(Watch::Deleted(MAX), LAST);
+        self.0.range(deletions).next().is_some()
+    }
+
+    /// Removes the watches of one kind up to the offset `reached`, and returns them in order of offset.
+    pub(super) fn take_reached(
+        &mut self,
+        kind: impl Fn(Offset) -> Watch,
+        reached: Offset,
+    ) -> Vec<(Watch, Waiter)> {
+        self.take(kind(MIN), kind(reached))
+    }
+
+    /// Removes the watches of the appends that are lost from offset `from` on, and returns each waiter once.
+    pub(super) fn take_lost(&mut self, from: Offset) -> BTreeSet<Waiter> {
+        let lost = [Watch::Written, Watch::Committed, Watch::Synced].into_iter();
+        let lost = lost.flat_map(|kind| self.take(kind(from.next()), kind(MAX)));
+        lost.map(|(_, waiter)| waiter).collect()
+    }
+
+    /// Removes and returns every watch that has an offset.
+    pub(super) fn take_writers(&mut self) -> Vec<(Watch, Waiter)> {
+        self.take(Watch::Written(MIN), Watch::Synced(MAX))
+    }
+
+    /// The watches of fetches and fetch sessions.
+    pub(super) fn readers(&self) -> Vec<(Watch, Waiter)> {
+        self.0.range((Watch::Writes, FIRST)..).copied().collect()
+    }
+
+    fn of(&self, watch: Watch) -> impl Iterator<Item = Waiter> {
+        let watches = self.0.range((watch, FIRST)..=(watch, LAST));
+        watches.map(|(_, waiter)| *waiter)
+    }
+
+    fn take(&mut self, first: Watch, last: Watch) -> Vec<(Watch, Waiter)> {
+        if self.0.first().is_none_or(|(lowest, _)| *lowest > last) {
+            return Vec::new();
+        }
+        let watches = (first, FIRST)..=(last, LAST);
+        self.0.extract_if(watches, |_| true).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(id: u64) -> Waiter {
+        Waiter::Request(RequestId(id))
+    }
+
+    #[test]
+    fn an_offset_releases_only_the_watches_of_its_kind_up_to_it() {
+        let mut watchers = Watchers::default();
+        watchers.insert(Watch::Written(Offset(1)), request(1));
+        watchers.insert(Watch::Committed(Offset(5)), request(2));
+        watchers.insert(Watch::Committed(Offset(3)), Waiter::Markers);
+        watchers.insert(Watch::Committed(Offset(6)), request(3));
+        watchers.insert(Watch::Synced(Offset(1)), request(4));
+        let expected = [
+            (Watch::Committed(Offset(3)), Waiter::Markers),
+            (Watch::Committed(Offset(5)), request(2)),
+        ];
+        assert_eq!(watchers.take_reached(Watch::Committed, Offset(5)), expected);
+        assert_eq!(watchers.take_writers().len(), 3);
+    }
+
+    #[test]
+    fn readers_stay_when_the_writers_are_released() {
+        let mut watchers = Watchers::default();
+        watchers.insert(Watch::Deleted(Offset(9)), request(1));
+        watchers.insert(Watch::Writes, Waiter::Session(7));
+        assert!(watchers.has_deletions() && !watchers.has_consumers());
+        watchers.insert(Watch::Commits, request(2));
+        assert!(watchers.take_lost(Offset(0)).is_empty());
+        assert_eq!(watchers.take_writers().len(), 1);
+        assert!(watchers.has_consumers() && !watchers.has_deletions());
+        assert!(watchers.requests(Watch::Commits).eq([RequestId(2)]));
+        assert!(watchers.sessions(Watch::Writes).eq([7]));
+    }
+}

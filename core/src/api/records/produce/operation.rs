@@ -1,0 +1,74 @@
+//! A Produce request as a delayed operation. It waits for a new log or a verification while it is queued, and then for its acks.
+
+use trialog_base::io::Cx;
+use trialog_wire::ErrorCode;
+
+use super::append::{Outcome, State};
+use super::request::PendingProduce;
+use super::response;
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::env::Env;
+
+impl DelayedOperation for PendingProduce {
+    fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
+        if let Some(log) = self.awaited_log {
+            visit(Key::LogOpened(log));
+        }
+        for (log, (_, watch)) in &self.awaiting {
+            visit(Key::Partition(*log, *watch));
+        }
+    }
+
+    fn try_complete(&mut self, cx: &mut Cx, env: &mut Env, progress: Progress) -> bool {
+        match progress {
+            Progress::Reached(Key::Partition(log, _)) => {
+                let acks = self.acks;
+                self.resolve(log, |end, appended| {
+                    let error = env.logs.append_result(cx, log, acks, end)?;
+                    Some(Outcome {
+                        error,
+                        ..appended.clone()
+                    })
+                })
+            }
+            Progress::AppendsLost(log, from, why) => self.resolve(log, |end, _| {
+                (end > from).then(|| Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, why))
+            }),
+            Progress::Reached(Key::LogOpened(_)) => true,
+            Progress::Verified(rejections) => {
+                self.on_verified(&mut env.logs, rejections);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        if self.is_appended() {
+            return response::send(cx, env.conns, &env.logs, *self);
+        }
+        // It is still the first in its connection's queue, and may now be appended.
+        let (id, conn) = (self.ctx.id, self.ctx.conn);
+        self.awaited_log = None;
+        delayed.insert(cx, env.logs.partitions, id, self, None);
+        env.handlers
+            .produce
+            .append_in_order(cx, env.conns, &mut env.logs, delayed, conn);
+    }
+
+    /// Unacknowledged partitions get REQUEST_TIMED_OUT. Before the append, only the wait for a new log has a deadline.
+    fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        if self.is_appended() {
+            for slot in &mut self.slots {
+                if let State::Appended { result, .. } = &slot.state {
+                    let error = ErrorCode::REQUEST_TIMED_OUT;
+                    slot.state = State::Done(Outcome {
+                        error,
+                        ..result.clone()
+                    });
+                }
+            }
+        }
+        self.complete(cx, env, delayed);
+    }
+}

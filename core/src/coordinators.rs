@@ -1,0 +1,95 @@
+//! The coordinators of this broker, and the routing of the events that every coordinator needs.
+//!
+//! Each has a [`Component`] of its own, which marks its reads, jobs and appends. The match over those is exhaustive, so a new coordinator
+//! does not compile until it is routed.
+
+use trialog_base::io::{Component, Cx, Token};
+use trialog_base::work::JobResult;
+use trialog_coordinator::Coordinator;
+use trialog_group::Groups;
+use trialog_log::{LogStore, ReadError, ReadId, Records};
+use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_partition::{LocalLogs, Partition};
+use trialog_txn::Transactions;
+use trialog_wire::ids::{LogId, Offset};
+
+#[derive(Clone, Debug)]
+pub struct Coordinators {
+    pub groups: Coordinator<Groups>,
+    pub transactions: Coordinator<Transactions>,
+}
+
+/// Calls a method on each coordinator, and returns the results in an array.
+macro_rules! each {
+    ($all:ident.$($call:tt)+) => {{
+        let Coordinators { groups, transactions } = $all;
+        [groups.$($call)+, transactions.$($call)+]
+    }};
+}
+
+/// Calls a method on the coordinator of a component.
+macro_rules! one {
+    ($all:ident[$component:expr].$($call:tt)+) => {
+        match $component {
+            Component::Group => $all.groups.$($call)+,
+            Component::Transaction => $all.transactions.$($call)+,
+            other @ (Component::Log
+            | Component::Quorum
+            | Component::Api
+            | Component::Broker
+            | Component::Forward
+            | Component::Follow) => unreachable!("{other:?} is not a coordinator"),
+        }
+    };
+}
+
+impl Coordinators {
+    pub fn new() -> Coordinators {
+        Coordinators {
+            groups: Coordinator::new(OFFSETS_TOPIC, Component::Group),
+            transactions: Coordinator::new(TRANSACTIONS_TOPIC, Component::Transaction),
+        }
+    }
+
+    /// A partition may have another leader, or its log may have opened or failed.
+    pub fn mark_stale(&mut self, cx: &mut Cx) {
+        each!(self.mark_stale(cx));
+    }
+
+    /// Does one chunk of loading for each coordinator. True if there was any.
+    pub fn load_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> bool {
+        each!(self.reconcile(cx, logs)).contains(&true)
+            || each!(self.resume_loading(cx, logs)).contains(&true)
+    }
+
+    pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {
+        one!(self[read.component].on_read(cx, read, outcome));
+    }
+
+    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, result: JobResult) {
+        one!(self[token.component].on_worked(cx, token, result));
+    }
+
+    pub fn on_committed(&mut self, cx: &mut Cx, component: Component, partition: &Partition) {
+        one!(self[component].on_committed(cx, partition));
+    }
+
+    pub fn on_lost(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        component: Component,
+        log: LogId,
+        from: Offset,
+    ) {
+        one!(self[component].on_lost(cx, logs, log, from));
+    }
+
+    pub fn stop(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
+        each!(self.stop(cx, logs));
+    }
+
+    pub fn check(&self, store: &LogStore) {
+        each!(self.check(store));
+    }
+}

@@ -1,0 +1,50 @@
+//! The tasks of replication: the followers' fetchers, and the leaders' reports to the controller.
+
+use trialog_base::io::Cx;
+use trialog_base::trigger::Trigger;
+
+use super::Node;
+
+use crate::instrumentation::Mutant;
+
+impl Node {
+    /// Runs the replica fetchers.
+    pub(super) fn replicate(&mut self, cx: &mut Cx) {
+        for log in self.partitions.take_reassigned() {
+            self.broker.directories.review(log);
+            cx.wake(Trigger::Broker);
+            let replica = self.partitions.of_mut(log);
+            if let Some(replica) =
+                replica.filter(|replica| replica.follows().is_some() && !replica.is_truncating())
+                && self
+                    .store
+                    .view(log)
+                    .is_some_and(|view| view.end > replica.high_watermark())
+                && cx.mutants.has(Mutant::CutToHighWatermark)
+            {
+                let to = replica.high_watermark();
+                replica.on_truncation();
+                self.store.truncate(cx, log, to);
+            }
+            self.followers.review(cx, &self.partitions, log);
+        }
+        let (store, partitions) = (&mut self.store, &mut self.partitions);
+        let moved = self
+            .followers
+            .resume(cx, store, partitions, &self.config, &self.image);
+
+        for log in moved {
+            self.on_high_watermark(cx, log);
+        }
+        for log in self.followers.catch_up.take_reached() {
+            self.broker.directories.on_caught_up(log);
+            cx.wake(Trigger::Broker);
+        }
+    }
+
+    /// Checks ISRs, and reports their changes and the replicas' directories. True if there may be more to check.
+    pub(super) fn report_replicas(&mut self, cx: &mut Cx) -> bool {
+        self.broker.report_replicas(cx, &mut logs!(self));
+        self.review_follower_waits(cx)
+    }
+}
