@@ -304,6 +304,10 @@ impl Controller {
         };
         let mut image = Image::default();
         for record in bootstrap {
+            // The records are wrapped in a transaction below, and transactions do not nest.
+            if matches!(record, MetadataRecord::BeginTransaction(_)) {
+                return Err("bootstrap.checkpoint has a metadata transaction: format the log directories again".to_owned());
+            }
             image
                 .apply(record.clone(), &mut Default::default())
                 .map_err(|error| format!("bootstrap.checkpoint: {error}"))?;

@@ -78,6 +78,11 @@ fn a_start_waits_for_the_logs_and_rejects_unsupported_levels() {
         .startup(&me(1), &no_level, Offset(0), true, &mut Mutants::default())
         .expect_err("no metadata.version");
     assert!(error.contains("format"), "{error}");
+    let nested = [trialog_wire::BeginTransactionRecord::default().into()];
+    let error = Controller::new(&config)
+        .startup(&me(1), &nested, Offset(0), true, &mut Mutants::default())
+        .expect_err("a transaction");
+    assert!(error.contains("has a metadata transaction"), "{error}");
     let mut controller = Controller::new(&config);
     let latest = controller.startup(&me(1), &[], Offset(0), true, &mut Mutants::default());
     assert_eq!(
