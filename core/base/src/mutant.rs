@@ -8,6 +8,16 @@ mod declare;
 
 pub use declare::{MutantId, Rule};
 
+/// An `assert!` that holds in every deployed node, but that a mutant may violate. The first argument is the node's [`Mutants`].
+///
+/// While a mutant is enabled it does not panic, so that the simulator's checkers must find the bug.
+#[macro_export]
+macro_rules! invariant {
+    ($mutants:expr, $holds:expr, $($message:tt)+) => {
+        assert!($holds || $mutants.is_any_enabled(), $($message)+)
+    };
+}
+
 /// The active mutant of this node, if any, and how often it changed a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Mutants {
@@ -79,6 +89,12 @@ impl Mutants {
         }
     }
 
+    /// Is a mutant enabled? Never in a deployed node or in a probe. Does not count in [`Mutants::mattered`].
+    #[must_use]
+    pub fn is_any_enabled(&self) -> bool {
+        self.broken.is_some()
+    }
+
     /// Has a probe reached a decision that `mutant` would have changed?
     #[must_use]
     pub fn has_reached(&self, mutant: impl Rule) -> bool {
@@ -114,6 +130,17 @@ mod tests {
         assert_eq!(mutants.instead(Mutant::AckBeforeSync, 1, || 2), 2);
         assert!(mutants.has(Mutant::AckBeforeSync));
         assert_eq!(mutants.mattered(), 2);
+    }
+
+    #[test]
+    fn only_an_enabled_mutant_suspends_an_invariant() {
+        let panics = |mutants: Mutants| {
+            let check = || crate::invariant!(mutants, mutants.mattered() > 0, "violated");
+            std::panic::catch_unwind(check).is_err()
+        };
+        assert!(panics(Mutants::NONE));
+        assert!(panics(Mutants::PROBE));
+        assert!(!panics(Mutants::only(Mutant::VoteTwice)));
     }
 
     #[test]

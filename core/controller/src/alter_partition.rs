@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::invariant;
 use trialog_base::mutant::Mutants;
 use trialog_metadata::Partition;
 use trialog_wire::alter_partition_request::{BrokerState, PartitionData};
@@ -91,6 +92,13 @@ impl Controller {
             }
             (change.topic_id, change.partition_id) = (topic, index);
             records.extend(self.write(vec![change.into()]));
+            let changed = self.image.topics.partition(topic, index);
+            invariant!(
+                mutants,
+                changed.is_some_and(|now| now.partition_epoch != proposal.partition_epoch),
+                "partition {index} of topic {topic} keeps the partition epoch {} after an ISR change",
+                proposal.partition_epoch
+            );
         }
         match self.image.topics.partition(topic, index) {
             // The change completed a reassignment that removed the leader.

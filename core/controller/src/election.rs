@@ -101,6 +101,13 @@ impl Steps for Partition {
         let any = any.filter(|_| rules.election == Election::Unclean);
         let mut last_resorts = last_known.into_iter().chain(any);
         let leader = clean_leader.or_else(|| last_resorts.find(|id| able(*id)));
+        let is_clean = leader.is_none_or(|id| self.isr.contains(&id) || self.elr.contains(&id));
+        assert!(
+            is_clean || rules.election == Election::Unclean || leader == last_known,
+            "a clean election picks {leader:?}, outside the ISR {:?} and the ELR {:?}",
+            self.isr,
+            self.elr
+        );
         if clean_leader.is_none() && leader.is_some() {
             self.leader_recovery_state = RECOVERING;
             self.elr.clear();
@@ -110,6 +117,17 @@ impl Steps for Partition {
             self.isr = vec![leader];
         }
         self.leader = leader.map_or(NodeId::NONE, NodeId);
+        assert!(
+            is_clean || (self.leader_recovery_state == RECOVERING && self.elr.is_empty()),
+            "the unclean election of {leader:?} leaves the recovery state {} and the ELR {:?}",
+            self.leader_recovery_state,
+            self.elr
+        );
+        assert!(
+            leader.is_none_or(|id| self.isr.contains(&id)),
+            "the leader {leader:?} is outside the ISR {:?}",
+            self.isr
+        );
         // The ISR can now commit without the ELR, whose members may then lack committed records.
         let min_isr = rules.min_isr.min(self.replicas.len());
         if self.isr.len() >= min_isr || !rules.elr && leader.is_some() {

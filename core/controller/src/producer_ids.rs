@@ -35,8 +35,16 @@ impl Controller {
             next_producer_id: block.first + i64::from(block.len),
             ..Default::default()
         };
+        let next = record.next_producer_id;
+        let records = self.write(vec![record.into()]);
+        // Inside a metadata transaction the record would not apply yet, and the next block would overlap this one.
+        assert!(
+            self.image.next_producer_id == next,
+            "the producer ids below {next} are allocated, but the next block starts at {}",
+            self.image.next_producer_id
+        );
         Outcome {
-            records: self.write(vec![record.into()]),
+            records,
             response: block,
         }
     }

@@ -19,6 +19,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
+use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
@@ -301,6 +302,12 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         if !records.is_empty() {
+            invariant!(
+                cx.mutants,
+                shard.load.is_none(),
+                "{}-{index}: writing before the state is loaded",
+                self.topic
+            );
             let batch = Ok::<_, Never>(batch(&records, producer, cx.now.wall.0));
             let (store, partitions) = (&mut *world.store, &*world.partitions);
             // All transactional batches have sequence 0, so the log must not take one for a retry.
@@ -310,6 +317,13 @@ impl<M: Machine> Coordinator<M> {
             };
             match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
                 Ok(appended) => {
+                    invariant!(
+                        cx.mutants,
+                        !appended.duplicate && appended.base >= shard.end,
+                        "{}-{index}: the state includes the offsets below {}, but its next write is {appended:?}",
+                        self.topic,
+                        shard.end
+                    );
                     let end = appended.last.next();
                     shard.end = end;
                     if let Some(committed) = &mut shard.committed {
@@ -354,6 +368,13 @@ impl<M: Machine> Coordinator<M> {
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
             let timeout_ms = world.config.int("offsets.commit.timeout.ms");
             let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
+            invariant!(
+                cx.mutants,
+                shard.held.back().is_none_or(|held| held.end <= shard.end),
+                "{}-{index}: an earlier response waits for a write beyond offset {}",
+                self.topic,
+                shard.end
+            );
             shard.held.push_back(Held {
                 end: shard.end,
                 deadline,
@@ -428,6 +449,13 @@ impl<M: Machine> Coordinator<M> {
             committed.appended(end, Write::Marker { producer, commit });
         }
         if shard.load.is_none() {
+            invariant!(
+                cx.mutants,
+                end > shard.end,
+                "{}-{index}: applying a marker that ends at offset {end} to the state at offset {}",
+                self.topic,
+                shard.end
+            );
             shard.machine.end_transaction(producer, commit);
             shard.end = end;
         }

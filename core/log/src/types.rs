@@ -71,7 +71,7 @@ pub struct Appended {
 /// Why a batch was not appended. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AppendError {
-    /// The log or its directory is offline: `KAFKA_STORAGE_ERROR`.
+    /// The log or its directory is offline, or the batch's offsets are out of range: `KAFKA_STORAGE_ERROR`.
     Offline(String),
     /// The disk is full; the log can still be read: `KAFKA_STORAGE_ERROR`.
     Full(String),

@@ -1,5 +1,6 @@
 //! The leader's only append path. Client batches, coordinator records and transaction markers all follow the same rules.
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::work::ValidBatch;
 use trialog_log::{Append, AppendError, Appended, LogStore, Origin};
@@ -56,7 +57,17 @@ pub fn append<E>(
         origin,
     };
     let is_awaited = acks == Acks::All || partition.watchers.has_consumers();
-    store
+    let appended = store
         .append_with(cx, log, append, is_awaited)
-        .map_err(AppendRejection::Log)
+        .map_err(AppendRejection::Log)?;
+    invariant!(
+        cx.mutants,
+        appended.duplicate || appended.base >= partition.high_watermark(),
+        "{}-{}: appending at offset {}, below the high watermark {}",
+        partition.topic,
+        partition.index,
+        appended.base,
+        partition.high_watermark()
+    );
+    Ok(appended)
 }

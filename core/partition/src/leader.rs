@@ -254,6 +254,13 @@ impl Partition {
             others.map_or(Offset(0), |others| others.min(self.durable_start))
         };
         let of_all = min_start(&self.assignment.replicas);
+        assert!(
+            of_all <= self.durable_start,
+            "{}-{}: the low watermark {of_all} is above the durable log start offset {}",
+            self.topic,
+            self.index,
+            self.durable_start
+        );
         let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || min_start(&[]));
         self.low_watermark = self.low_watermark.max(low_watermark);
         low_watermark
@@ -343,6 +350,13 @@ impl Partition {
             self.leader_high_watermark.min(self.durable)
         };
         let moves = to > self.high_watermark;
+        assert!(
+            !moves || to <= self.durable,
+            "{}-{}: the high watermark moves to {to}, above the synced offset {}",
+            self.topic,
+            self.index,
+            self.durable
+        );
         self.high_watermark = self.high_watermark.max(to);
         moves
     }

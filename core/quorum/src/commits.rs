@@ -4,6 +4,7 @@
 //! per step. This module does not decide the high watermark.
 
 use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::invariant;
 use trialog_base::io::{Component, Cx};
 use trialog_log::{Read, ReadError, ReadOutcome, Records};
 use trialog_wire::ids::Offset;
@@ -86,6 +87,23 @@ impl Quorum {
 
     /// `is_local`: this node appended the batch in the epoch that it now leads.
     fn apply_batch(&mut self, cx: &mut Cx, batch: Batch, is_local: bool) {
+        invariant!(
+            cx.mutants,
+            batch.base == self.applied && batch.last < self.high_watermark,
+            "applying the offsets {} to {}, but the next is {} and the high watermark is {}",
+            batch.base,
+            batch.last,
+            self.applied,
+            self.high_watermark
+        );
+        invariant!(
+            cx.mutants,
+            !is_local || batch.epoch == self.state.epoch,
+            "acknowledging offset {} of epoch {} in epoch {}",
+            batch.last,
+            batch.epoch,
+            self.state.epoch
+        );
         self.applied = batch.last.next();
         self.snapshots.last_timestamp = batch.timestamp;
         let Batch {

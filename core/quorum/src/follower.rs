@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::{Failure, Reply};
 use trialog_base::time::Instant;
@@ -77,6 +78,22 @@ impl Quorum {
         epoch: LeaderEpoch,
         leader: NodeId,
     ) {
+        invariant!(
+            cx.mutants,
+            epoch >= self.state.epoch,
+            "following node {leader} in epoch {epoch}, after epoch {}",
+            self.state.epoch
+        );
+        invariant!(
+            cx.mutants,
+            leader != self.config.node_id,
+            "node {leader} follows itself in epoch {epoch}"
+        );
+        invariant!(
+            cx.mutants,
+            epoch > self.state.epoch || !matches!(self.role, Role::Leader(_)),
+            "following node {leader} in epoch {epoch}, which this node leads"
+        );
         if epoch > self.state.epoch {
             self.state.set_vote(None);
         }
@@ -156,6 +173,12 @@ impl Quorum {
             following.fetching = Fetching::InFlight;
             following.verified_until = cx.now.mono + timeout;
         }
+        invariant!(
+            cx.mutants,
+            from <= self.synced,
+            "reporting offset {from} to the leader, but the metadata log is synced to {}",
+            self.synced
+        );
         let waiter = SentRequest::Fetch { epoch, from };
         self.send(cx, leader, request.into(), timeout, waiter);
     }
@@ -478,6 +501,12 @@ impl Quorum {
         if let Role::Follower(following) = &mut self.role {
             following.fetching = Fetching::Truncating;
         }
+        invariant!(
+            cx.mutants,
+            common_end >= self.high_watermark,
+            "truncating the metadata log to offset {common_end}, below the high watermark {}",
+            self.high_watermark
+        );
         self.truncating = true;
         store.truncate(cx, log, common_end);
     }

@@ -4,6 +4,7 @@
 //! committed record. A leader resigns when a majority stops fetching, because it would not learn of a successor.
 
 use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -41,6 +42,19 @@ impl Quorum {
     /// Becomes the leader with these votes. The epoch opens once `quorum-state` is synced.
     pub(super) fn lead<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, votes: Vec<NodeId>) {
         let me = self.config.node_id;
+        invariant!(
+            cx.mutants,
+            votes.len() >= self.voters().majority(),
+            "leading epoch {} with the votes {votes:?} of {} voters",
+            self.state.epoch,
+            self.voters().len()
+        );
+        invariant!(
+            cx.mutants,
+            !self.truncating,
+            "leading epoch {} while the metadata log is being truncated",
+            self.state.epoch
+        );
         self.state.leader = me;
         self.state.set_vote(None);
         self.lacks_state = false;
@@ -83,6 +97,19 @@ impl Quorum {
         if std::mem::replace(&mut leading.opened, true) {
             return;
         }
+        invariant!(
+            cx.mutants,
+            self.saving.is_empty() && !self.unsaved,
+            "opening epoch {} before quorum-state is synced",
+            self.state.epoch
+        );
+        invariant!(
+            cx.mutants,
+            self.in_flight.is_empty(),
+            "opening epoch {} with {} uncommitted batches of an earlier one",
+            self.state.epoch,
+            self.in_flight.len()
+        );
         leading.first = self.next;
         let voter = |id: NodeId| GrantingVoter {
             voter_id: id.0,
@@ -180,7 +207,26 @@ impl Quorum {
                 .in_flight
                 .iter()
                 .take_while(|batch| batch.last < common);
-            if let Some(Batch { last, .. }) = committed.last() {
+            if let Some(Batch { last, epoch, .. }) = committed.last() {
+                invariant!(
+                    cx.mutants,
+                    *epoch == self.state.epoch,
+                    "committing offset {last} of epoch {epoch} in epoch {}",
+                    self.state.epoch
+                );
+                invariant!(
+                    cx.mutants,
+                    *last < self.next,
+                    "committing offset {last}, but the metadata log ends at {}",
+                    self.next
+                );
+                invariant!(
+                    cx.mutants,
+                    self.voters_with(*last, &leading.replicas) >= self.voters().majority(),
+                    "committing offset {last}, which only {} of {} voters have synced",
+                    self.voters_with(*last, &leading.replicas),
+                    self.voters().len()
+                );
                 self.high_watermark = self.high_watermark.max(last.next());
             } else if common > self.high_watermark && cx.mutants.has(Mutant::CommitEarlierEpoch) {
                 self.high_watermark = common;
@@ -219,6 +265,16 @@ impl Quorum {
         ends.get(voters.majority() - 1)
             .copied()
             .unwrap_or(Offset(0))
+    }
+
+    /// The number of voters that have synced the record at `offset`.
+    fn voters_with(&self, offset: Offset, replicas: &Replicas) -> usize {
+        let me = self.replica_key();
+        let ends = self.voters().keys().map(|voter| match voter.matches(me) {
+            true => self.synced,
+            false => replicas.get(voter).end,
+        });
+        ends.filter(|end| *end > offset).count()
     }
 
     /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.

@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
+use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
 use trialog_base::peer::{PeerRequest, Peers};
 use trialog_base::time::Instant;
@@ -603,6 +604,13 @@ impl Quorum {
         let Some(log) = self.log.filter(|_| self.is_leading()) else {
             return expected;
         };
+        invariant!(
+            cx.mutants,
+            self.state.leader == self.config.node_id,
+            "appending in epoch {}, which node {} leads",
+            self.state.epoch,
+            self.state.leader
+        );
         let append = Append {
             batch,
             epoch: self.state.epoch,

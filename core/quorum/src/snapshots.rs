@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -202,6 +203,12 @@ impl Quorum {
         if too_old {
             expired.push(self.snapshots.taken.remove(0));
         }
+        invariant!(
+            cx.mutants,
+            self.snapshots.has(newest),
+            "deleting the newest snapshot, which ends at offset {}",
+            newest.end
+        );
         for Taken { id, .. } in expired {
             store.remove_file(cx, log, &id.file_name());
         }
@@ -210,6 +217,12 @@ impl Quorum {
             // The older snapshot is of use only with the records that follow it.
             let oldest = self.snapshots.oldest().unwrap_or(newest);
             let end = cx.mutants.instead(rule, oldest.end, || self.high_watermark);
+            invariant!(
+                cx.mutants,
+                end <= newest.end,
+                "deleting the metadata log below offset {end}, but the newest snapshot ends at {}",
+                newest.end
+            );
             store.delete_before(cx, log, end);
         }
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::event::{ClusterEvent, Event, Level};
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::PeerRequest;
 use trialog_base::rng::Purpose;
@@ -154,6 +155,11 @@ impl Quorum {
                 .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
             self.lacks_state = false;
             self.save(cx, store);
+            invariant!(
+                cx.mutants,
+                self.is_saving(),
+                "campaigning in epoch {epoch} without saving it"
+            );
         }
         let wait = self.config.election_timeout;
         let campaign = Campaign {
@@ -292,6 +298,12 @@ impl Quorum {
         };
         if campaign.granted.len() >= needed {
             let votes = campaign.granted.iter().copied().collect();
+            invariant!(
+                cx.mutants,
+                pre || self.state.leader == NodeId::NONE,
+                "winning epoch {epoch}, which node {} leads",
+                self.state.leader
+            );
             match pre {
                 true => self.start_election(cx, store, false),
                 false => self.lead(cx, store, votes),
@@ -365,6 +377,12 @@ impl Quorum {
 
     /// Enters a later epoch whose leader is unknown.
     fn enter_epoch<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
+        invariant!(
+            cx.mutants,
+            epoch > self.state.epoch,
+            "clearing the vote of epoch {} to enter epoch {epoch}",
+            self.state.epoch
+        );
         self.state.epoch = epoch;
         self.state.leader = NodeId::NONE;
         self.state.set_vote(None);
@@ -413,9 +431,27 @@ impl Quorum {
             self.on_voter_report(cx, store, candidate, end);
             vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote);
             if vote_granted && !requested.pre_vote {
+                invariant!(
+                    cx.mutants,
+                    self.state.leader == NodeId::NONE && self.state.may_vote_for(candidate),
+                    "voting for {candidate} in epoch {epoch}, which has the vote {} and the leader {}",
+                    self.state.voted,
+                    self.state.leader
+                );
+                let local_end = (self.last_written_epoch(store), self.next);
+                invariant!(
+                    cx.mutants,
+                    end >= local_end,
+                    "voting for {candidate}, whose log ends at {end:?}, before this node's at {local_end:?}"
+                );
                 self.state.set_vote(Some(candidate));
                 self.lacks_state = false;
                 self.save(cx, store);
+                invariant!(
+                    cx.mutants,
+                    self.is_saving(),
+                    "voting for {candidate} in epoch {epoch} without saving the vote"
+                );
                 self.unattached(cx);
             }
         }
@@ -622,6 +658,12 @@ impl Quorum {
         timeout: Duration,
         waiter: SentRequest,
     ) {
+        // A FetchSnapshot reports neither a vote nor progress.
+        invariant!(
+            cx.mutants,
+            !self.is_saving() || matches!(waiter, SentRequest::Snapshot { .. }),
+            "sending {waiter:?} to node {to} before quorum-state is synced"
+        );
         if let Some((host, port)) = self.address(to) {
             let host = host.to_owned();
             self.peers.set_address(cx, to, &host, port);

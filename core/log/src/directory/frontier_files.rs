@@ -1,5 +1,6 @@
 //! Creates, rotates and retires the frontier files of a log directory.
 
+use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_wire::ids::FileId;
 
@@ -129,6 +130,13 @@ impl FrontierFiles {
         let previous = self
             .current
             .replace(self.next.take_if(|next| next.is_ready)?)?;
+        invariant!(
+            cx.mutants,
+            io.volumes[self.root.dir].syncing.is_none(),
+            "{}: retiring frontier file {} during a sync round",
+            io.path(self.root.dir),
+            previous.number
+        );
         io.ops.close(cx, previous.file);
         cx.out.mark(Mark::FrontierRotated);
         Some(previous.number)

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{LogId, Lsn};
 
@@ -51,6 +52,19 @@ impl Rounds {
             logs: Vec::new(),
         };
         let volume = &mut io.volumes[dir];
+        invariant!(
+            cx.mutants,
+            volume.failure.is_none(),
+            "{}: starting a sync round in a failed directory",
+            volume.path
+        );
+        invariant!(
+            cx.mutants,
+            volume.syncing.is_none() && self.logs.is_empty(),
+            "{}: starting sync round {} before the previous one has ended",
+            volume.path,
+            lsn.0
+        );
         if let Some(deadline) = volume.paused_until.take() {
             (io.schedule.timers).remove(&(deadline, Timer::RoundPause(dir)));
         }
@@ -62,6 +76,15 @@ impl Rounds {
             let Some((mark, mut segments)) = log.sync_target() else {
                 continue;
             };
+            let offsets = log.offsets();
+            invariant!(
+                cx.mutants,
+                mark.end <= offsets.written,
+                "{}: the frontier claims offset {}, but the log is written to {}",
+                log.identity().name(),
+                mark.end,
+                offsets.written
+            );
             if segments.len() > 1 && cx.mutants.has(Mutant::SyncNewestSegmentAlone) {
                 segments.drain(..segments.len() - 1);
             }
@@ -126,6 +149,12 @@ impl Rounds {
     /// The sync has succeeded. Returns the logs to notify before the round ends.
     pub fn complete(&mut self, cx: &mut Cx<'_>) -> Vec<(LogId, frontier::Mark)> {
         self.completed.0 += 1;
+        invariant!(
+            cx.mutants,
+            !self.logs.is_empty(),
+            "sync round {} completes, but has not started",
+            self.completed.0
+        );
         if self.logs.len() > 1 {
             cx.out.mark(Mark::GroupCommit);
         }

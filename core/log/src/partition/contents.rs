@@ -271,6 +271,13 @@ impl Contents {
         if let Some(batch) = self.tail.pop_oldest(&mut io.tails, self.identity.id)
             && let Some(index) = self.segment_at(batch.base)
         {
+            assert!(
+                batch.last < self.offsets.acknowledged,
+                "{}: evicting offset {} from memory, but the log is durable only to {}",
+                self.identity.name(),
+                batch.last,
+                self.offsets.acknowledged
+            );
             self.segments[index].note_evicted(batch.max_timestamp, batch.last);
         }
         self.allow_eviction(io);

@@ -38,6 +38,13 @@ impl Epochs {
         self.entries
             .retain(|entry| entry.0 <= epoch && entry.1 < start);
         if self.latest() != Some(epoch) {
+            assert!(
+                self.entries
+                    .last()
+                    .is_none_or(|last| last.0 < epoch && last.1 < start),
+                "epoch {epoch} at offset {start} does not follow {:?}",
+                self.entries.last()
+            );
             self.entries.push((epoch, start));
         }
         true

@@ -41,6 +41,10 @@ impl Offsets {
 
     /// Applies a completed sync. Returns false if it predates a truncation.
     pub fn apply_sync(&mut self, mark: frontier::Mark, mutants: &mut Mutants) -> bool {
+        // The counter saturates, and a file can set it to its maximum. It then no longer identifies an outdated sync.
+        if self.truncations == u32::MAX && mark.end > self.written {
+            return false;
+        }
         if mark.truncations != self.truncations && !mutants.has(Mutant::VouchForLaterAppends) {
             return false;
         }

@@ -3,6 +3,7 @@
 //! Only the oldest segment is deleted, and only below the high watermark. Its removal is durable before the next one starts: otherwise a
 //! power loss could bring back an older segment alone.
 
+use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::Offset;
@@ -85,6 +86,20 @@ pub fn decide(
 pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let segment = data.segments.remove(0);
     let (folder, base, next) = (data.folder(), segment.base, data.oldest_base());
+    invariant!(
+        cx.mutants,
+        segment.sealed && data.segments.first().is_some_and(|next| next.entry_synced),
+        "{}: deleting segment {base} before it is sealed and has a durable successor",
+        data.identity.name()
+    );
+    invariant!(
+        cx.mutants,
+        next <= data.offsets.high_watermark.min(data.offsets.synced),
+        "{}: deleting the offsets below {next}, but the high watermark is {} and the log is synced to {}",
+        data.identity.name(),
+        data.offsets.high_watermark,
+        data.offsets.synced
+    );
     data.offsets.start = data.offsets.start.max(next);
     data.aborted.truncate_start(next);
     data.epochs

@@ -1,6 +1,7 @@
 //! Ends the active segment: rolls and seals it, or closes it for a clean shutdown.
 
 use bytes::Bytes;
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -83,6 +84,13 @@ pub fn release_durable_segments(
 /// Writes the active segment's indexes and a producer snapshot, and closes all files.
 pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let (folder, end) = (data.folder(), data.offsets.end);
+    invariant!(
+        cx.mutants,
+        data.offsets.synced == end,
+        "{}: closing cleanly at offset {end}, but the log is synced to {}",
+        data.identity.name(),
+        data.offsets.synced
+    );
     let mut contents = Vec::new();
     if end > data.snapshots.last().copied().unwrap_or_default() {
         contents.push((file_name(end, PRODUCER_SNAPSHOT), data.producer_snapshot()));

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp};
 use trialog_base::work::ValidBatch;
 use trialog_wire::Parts;
@@ -106,6 +107,14 @@ impl Writer {
         if size > limit as usize {
             return Err(AppendError::TooLarge { size, limit });
         }
+        // A peer chooses the offset range of its batches, and where an empty replica starts.
+        let base = base_offset(data, header, origin);
+        let count = i64::from(header.last_offset_delta) + 1;
+        if count < 1 || base.0.checked_add(count).is_none() {
+            return Err(AppendError::Offline(format!(
+                "the log cannot hold a batch of {count} offsets at offset {base}"
+            )));
+        }
         if !has_producer(header) || origin == Origin::Leader {
             return Ok(None);
         }
@@ -160,11 +169,21 @@ impl Writer {
             starts_epoch |= self.append(cx, io, data, filler).1;
         }
         let end = data.offsets.end;
-        let base = if origin == Origin::Leader {
-            batch.header.base_offset.max(end)
-        } else {
-            end
-        };
+        invariant!(
+            cx.mutants,
+            self.disk_full.is_none(),
+            "{}: appending at offset {end} during a rollback",
+            data.identity.name()
+        );
+        let previous_end =
+            (self.in_flight.back()).map_or(data.offsets.written, |batch| batch.mark.end);
+        invariant!(
+            cx.mutants,
+            previous_end == end,
+            "{}: appending at offset {end}, but the previous write ends at {previous_end}",
+            data.identity.name()
+        );
+        let base = base_offset(data, &batch.header, origin);
         let header = BatchHeader {
             base_offset: base,
             leader_epoch: epoch,
@@ -206,6 +225,12 @@ impl Writer {
             batch.body
         });
         data.tail.push(&mut io.tails, &header, parts.clone());
+        invariant!(
+            cx.mutants,
+            last >= end,
+            "{}: a batch that ends with offset {last} does not extend the log end {end}",
+            data.identity.name()
+        );
         data.offsets.end = last.next();
         let mark = frontier::Mark {
             truncations: data.offsets.truncations,
@@ -339,6 +364,13 @@ impl Writer {
             // The rollback has already started.
             (None, _) => return,
         };
+        invariant!(
+            cx.mutants,
+            end >= data.offsets.written,
+            "{}: rolling back to offset {end}, below the written offset {}",
+            data.identity.name(),
+            data.offsets.written
+        );
         for undo in self
             .in_flight
             .drain(..)
@@ -367,6 +399,15 @@ impl Writer {
         let rollback =
             [LogPlan::RolledBack, LogPlan::RollCancelled].map(|plan| Purpose::Log(id, plan));
         !io.plans().any(|plan| rollback.contains(&plan.purpose)) && self.disk_full.take().is_some()
+    }
+}
+
+/// The offset that a batch gets. A replicated batch keeps its own, which may leave a gap.
+fn base_offset(data: &Contents, header: &BatchHeader, origin: Origin) -> Offset {
+    if origin == Origin::Leader {
+        header.base_offset.max(data.offsets.end)
+    } else {
+        data.offsets.end
     }
 }
 
@@ -434,6 +475,13 @@ fn roll_back_segments(
         .map(|batch| (batch.max_timestamp, batch.last))
         .collect();
     let active = data.active();
+    invariant!(
+        cx.mutants,
+        active.base == base && position <= active.size,
+        "rolling back to byte {position} of segment {base}, but the active segment is {} with {} bytes",
+        active.base,
+        active.size
+    );
     active.size = cx
         .mutants
         .instead(Mutant::KeepPositionOfRefused, position, || active.size);

@@ -39,6 +39,32 @@ fn a_batch_that_recovery_would_call_corrupt_is_rejected() {
     );
 }
 
+#[test]
+fn a_batch_without_a_valid_offset_range_is_rejected() {
+    let mut world = World::new(1, small());
+    world.start();
+    let id = world.create("t", small_log());
+    for (base, last_offset_delta) in [(0, -1), (i64::MAX, 0), (i64::MAX - 3, 7)] {
+        let mut sent = ValidBatch::trusted(&batch(&values(0, 1), 1000, None)).expect("whole");
+        sent.header.base_offset = Offset(base);
+        sent.header.last_offset_delta = last_offset_delta;
+        let append = Append {
+            batch: sent,
+            epoch: LeaderEpoch(0),
+            origin: Origin::Leader,
+        };
+        let rejected = world.call(|store, cx| store.append(cx, id, append));
+        assert!(
+            matches!(rejected, Err(AppendError::Offline(_))),
+            "{rejected:?}"
+        );
+    }
+    assert_eq!(
+        world.put(id, &batch(&values(0, 1), 1000, None)).base,
+        Offset(0)
+    );
+}
+
 /// A log with so many producers that their snapshot is larger than what is read; it was stopped and started.
 fn world_with_producers(file_max: u64) -> (World, LogId) {
     let config = StoreConfig {

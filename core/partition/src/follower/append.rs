@@ -1,6 +1,7 @@
 //! Appends fetched batches with the leader's offsets and epochs.
 
 use bytes::Bytes;
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::work::{Scanned, ScannedBatch, ValidBatch};
 use trialog_log::{Append, LogStore, Origin};
@@ -86,5 +87,12 @@ pub(super) fn append(
         origin: Origin::Leader,
     };
     let appended = store.append(cx, check.log, append);
-    appended.map(|_| ()).map_err(|error| error.to_string())
+    let appended = appended.map_err(|error| error.to_string())?;
+    invariant!(
+        cx.mutants,
+        appended.base == header.base_offset && !appended.duplicate,
+        "the leader's batch at offset {} is replicated as {appended:?}",
+        header.base_offset
+    );
+    Ok(())
 }

@@ -7,6 +7,7 @@
 //! 3. The other segments of the group are removed.
 //! 4. The `.swap` indexes get their final names.
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
@@ -28,6 +29,28 @@ pub(super) fn start(
     removed_marker: bool,
 ) {
     let (folder, base, end) = (data.folder(), output.offsets.start, output.offsets.end);
+    invariant!(
+        cx.mutants,
+        end <= data.offsets.high_watermark.min(data.offsets.synced),
+        "{}: compacting the offsets below {end}, but the high watermark is {} and the log is synced to {}",
+        data.identity.name(),
+        data.offsets.high_watermark,
+        data.offsets.synced
+    );
+    invariant!(
+        cx.mutants,
+        data.segments
+            .last()
+            .is_some_and(|active| end <= active.base),
+        "{}: compacting the offsets {base} to {end}, which include the active segment",
+        data.identity.name()
+    );
+    invariant!(
+        cx.mutants,
+        !output.is_busy() && output.can_append(),
+        "{}: replacing segment {base} before its replacement is written and synced",
+        data.identity.name()
+    );
     let install = |suffix| folder.rename(temporary_name(base, suffix), file_name(base, suffix));
     let unlink = |suffix| folder.unlink(file_name(base, suffix));
 
@@ -86,6 +109,14 @@ pub(super) fn finish(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
     let (group, dir) = (
         index_of(offsets.start)..index_of(offsets.end),
         data.folder().dir,
+    );
+    let base_at = |index| data.segments.get(index).map(|old: &Segment| old.base);
+    let bounds = (base_at(group.start), base_at(group.end));
+    invariant!(
+        cx.mutants,
+        bounds == (Some(offsets.start), Some(offsets.end)),
+        "{}: a compacted segment with the offsets {offsets:?} replaces the segments between {bounds:?}",
+        data.identity.name()
     );
     let mut bytes = 0;
     for old in data.segments.splice(group, [segment]) {

@@ -1,5 +1,6 @@
 //! Takes an append from accepted to written to durable.
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
@@ -9,6 +10,7 @@ use crate::disk::{Io, LogPlan, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
+use crate::partition::offsets::Offsets;
 use crate::partition::rolling;
 use crate::partition::writer::{WriteState, issue_write};
 use crate::types::{Append, AppendError, Appended, LogEvent};
@@ -110,6 +112,13 @@ impl Log {
             self.sync.note_written(mark);
         }
         let Some(written) = written else { return };
+        let (previous, end) = (self.data.offsets.written, self.data.offsets.end);
+        invariant!(
+            cx.mutants,
+            previous < written && written <= end,
+            "{}: the written offset moves from {previous} to {written}, and the log ends at {end}",
+            self.data.identity.name()
+        );
         self.data.offsets.written = written;
         if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
             io.notify(LogEvent::Written(self.data.id(), written));
@@ -169,6 +178,19 @@ impl Log {
         {
             return false;
         }
+        let Offsets {
+            synced,
+            acknowledged,
+            written,
+            end,
+            ..
+        } = self.data.offsets;
+        invariant!(
+            cx.mutants,
+            synced <= acknowledged && acknowledged <= written && written <= end,
+            "{}: synced to {synced}, acknowledged to {acknowledged}, written to {written} and appended to {end}",
+            self.data.identity.name()
+        );
         self.sync.note_synced(mark.end);
         if before.acknowledged < self.data.offsets.acknowledged && !self.is_recovering() {
             io.notify(LogEvent::Durable(self.data.id(), mark.end));

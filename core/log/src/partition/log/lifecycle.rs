@@ -1,6 +1,7 @@
 //! The transitions between a log's states: create, open, fail, close and delete.
 
 use trialog_base::event::Event;
+use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskError, Name};
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Purpose;
@@ -163,6 +164,13 @@ impl Log {
                 let current = data.recovery_point(mutants);
                 // An old segment stays synced while its index is rebuilt.
                 let point = current.max(previous.unwrap_or_default().min(offsets.synced));
+                invariant!(
+                    mutants,
+                    point <= offsets.synced,
+                    "{}: the recovery point {point} is above the synced offset {}",
+                    data.identity.name(),
+                    offsets.synced
+                );
                 let point = mutants.instead(Mutant::LowerRecoveryPoint, point, || current);
                 lags = point < offsets.synced;
                 Some(point)

@@ -1,6 +1,7 @@
 //! Starts and ends the [`Maintenance`] of a log: recovery, truncation and retention.
 
 use trialog_base::event::Level;
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
@@ -10,6 +11,7 @@ use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
 use crate::partition::cleaning::CleaningInput;
+use crate::partition::offsets::Offsets;
 use crate::partition::read::Goal;
 use crate::partition::recovery::{Recovery, RecoveryInput};
 use crate::partition::retention::{self, Decision};
@@ -50,6 +52,25 @@ impl Log {
         let Maintenance::Recovering(recovery) = &self.maintenance else {
             return;
         };
+        let Offsets {
+            start,
+            high_watermark,
+            synced,
+            end,
+            ..
+        } = self.data.offsets;
+        invariant!(
+            cx.mutants,
+            synced == end,
+            "{}: recovery ends at offset {end}, but the log is synced to {synced}",
+            self.data.identity.name()
+        );
+        invariant!(
+            cx.mutants,
+            start <= high_watermark && high_watermark <= end,
+            "{}: recovery leaves the high watermark {high_watermark} outside the log, which spans {start} to {end}",
+            self.data.identity.name()
+        );
         self.data.write_epochs(cx, io);
         if self.state == State::Opening {
             recovery.report_opened(cx, &self.data);
@@ -109,6 +130,19 @@ impl Log {
 
     pub fn start_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Target) {
         let path = self.data.identity.path(io);
+        invariant!(
+            cx.mutants,
+            self.writer.is_idle(),
+            "{path}: truncating to {target:?} while the offsets {:?} are being written or rolled back",
+            self.writer.in_flight_range()
+        );
+        invariant!(
+            cx.mutants,
+            !self.is_cleaning()
+                && !self.is_recovering()
+                && !matches!(self.maintenance, Maintenance::Held),
+            "{path}: truncating to {target:?} during a cleaning pass, a recovery or the end of a move"
+        );
         let message = match target {
             Target::To(end) => format!("{path} is truncated to offset {end}"),
             Target::All(start) => format!("{path} is truncated fully and starts at offset {start}"),

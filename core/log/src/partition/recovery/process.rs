@@ -473,7 +473,8 @@ impl Recovery {
             ));
         }
         let (start, oldest) = (data.offsets.start, data.oldest_base());
-        if start > end {
+        if start.max(oldest) > end {
+            let start = start.max(oldest);
             return Err(format!(
                 "{} ends at offset {end}, below its log start offset {start}: files were lost. Restore the directory from a backup, or move it away and restart",
                 data.identity.path(io)
