@@ -286,7 +286,7 @@ fn is_new(config: &Config) -> bool {
 
 /// Only the operator may start a new dynamic quorum, but a controller that adds itself to one needs no flag.
 fn default_voters(config: &Config) -> InitialVoters<'static> {
-    match config.flag("controller.quorum.auto.join.enable") && has_other_nodes(config) {
+    match config.controller_quorum_auto_join_enable() && has_other_nodes(config) {
         true => InitialVoters::None,
         false => InitialVoters::Static,
     }

@@ -33,7 +33,7 @@ fn is_unprotected(config: &Config, listener: &Listener) -> bool {
         && client_auth.is_some_and(|value| value.eq_ignore_ascii_case("required"));
     !listener.protocol.has_sasl()
         && !requires_certificate
-        && config.text("authorizer.class.name").is_empty()
+        && config.authorizer_class_name().is_empty()
 }
 
 /// The bound listeners as the node should publish them. As in Kafka, the host name stands in for a wildcard address.
@@ -76,7 +76,7 @@ fn mismatch(config: &Config, listener: &ListenerBoot) -> Option<String> {
             || resolve(published).iter().any(|ip| local.contains(ip))
     };
     let is_for_voters = config
-        .list("controller.listener.names")
+        .controller_listener_names()
         .first()
         .is_some_and(|first| first.eq_ignore_ascii_case(name));
     let (property, published) = if is_for_voters {

@@ -320,7 +320,7 @@ fn standalone_voters(config: &Config, directory: Uuid) -> Result<VoterSet, Strin
 
 /// A voter whose first controller listener has this address.
 fn voter(config: &Config, key: ReplicaKey, host: &str, port: u16) -> Result<Voter, String> {
-    let names = config.list("controller.listener.names");
+    let names = config.controller_listener_names();
     let listener = names.first().ok_or(NO_CONTROLLER_LISTENER)?;
     Ok(Voter {
         key,

@@ -1,6 +1,6 @@
 //! Thread counts and socket options: from the properties that the operator set, or else from the machine.
 
-use trialog_core::config::Config;
+use trialog_core::config::{BrokerKey, Config, broker_key};
 
 use crate::disk::{Backend, DiskOptions};
 use crate::socket::SocketOptions;
@@ -25,10 +25,10 @@ impl Tuning {
     #[must_use]
     pub fn new(config: &Config, cores: usize, backend: Backend) -> Tuning {
         // As in Kafka, a buffer size of -1 means the kernel's default.
-        let explicit = |name: &str| {
-            usize::try_from(config.int(name))
+        let explicit = |key: BrokerKey<i64>| {
+            usize::try_from(config.get(key))
                 .ok()
-                .filter(|_| config.set().contains_key(name))
+                .filter(|_| config.set().contains_key(key.name))
         };
         let has_spare_cores = cores > 2;
         let network_threads = if has_spare_cores {
@@ -36,9 +36,9 @@ impl Tuning {
         } else {
             0
         };
-        let io_threads = explicit("num.io.threads").unwrap_or(cores.clamp(8, 32));
+        let io_threads = explicit(broker_key::NUM_IO_THREADS).unwrap_or(cores.clamp(8, 32));
         Tuning {
-            network_threads: explicit("num.network.threads").unwrap_or(network_threads),
+            network_threads: explicit(broker_key::NUM_NETWORK_THREADS).unwrap_or(network_threads),
             job_threads: io_threads.min(cores),
             has_spare_cores,
             disk: DiskOptions {
@@ -47,10 +47,10 @@ impl Tuning {
                 write_threads: (cores / 2).clamp(1, 4).min(io_threads),
             },
             sockets: SocketOptions {
-                send_buffer: explicit("socket.send.buffer.bytes"),
-                receive_buffer: explicit("socket.receive.buffer.bytes"),
-                outgoing_receive_buffer: explicit("replica.socket.receive.buffer.bytes"),
-                backlog: explicit("socket.listen.backlog.size"),
+                send_buffer: explicit(broker_key::SOCKET_SEND_BUFFER_BYTES),
+                receive_buffer: explicit(broker_key::SOCKET_RECEIVE_BUFFER_BYTES),
+                outgoing_receive_buffer: explicit(broker_key::REPLICA_SOCKET_RECEIVE_BUFFER_BYTES),
+                backlog: explicit(broker_key::SOCKET_LISTEN_BACKLOG_SIZE),
             },
         }
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use trialog_core::config::{Config, ConfigErrors, Roles};
+use trialog_core::config::{BrokerKey, Config, ConfigErrors, Roles};
 use trialog_core::coordinator::Trace;
 use trialog_core::format::{Format, InitialController, InitialVoters};
 use trialog_core::group::Groups;
@@ -37,7 +37,7 @@ pub const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1jbHVzdA";
 /// The name of the controller listener.
 pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
 /// The property that makes controllers add themselves to the voters.
-pub const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 const STATIC_VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The listeners of a node, in the order of their ports.
@@ -395,7 +395,7 @@ impl Machine {
             powered: true,
             boots: 0,
             index: identity.index,
-            fetch_max_bytes: config.int("fetch.max.bytes"),
+            fetch_max_bytes: config.fetch_max_bytes(),
             config,
             unchecked: 0,
             wakeup_check: WakeupCheck::default(),
@@ -517,8 +517,8 @@ impl Machine {
 
     /// A property of its configuration that is a number.
     #[must_use]
-    pub fn property(&self, name: &str) -> i64 {
-        self.config.int(name)
+    pub fn property(&self, key: BrokerKey<i64>) -> i64 {
+        self.config.get(key)
     }
 
     /// The configuration of its node.

@@ -170,7 +170,7 @@ fn other_nodes(config: &Config, copy: &MetadataCopy) -> BTreeMap<String, String>
         add(voter.id, &voter.host, voter.port);
     }
     for voter in copy.voters.iter() {
-        let mut listeners = config.list("controller.listener.names").iter();
+        let mut listeners = config.controller_listener_names().iter();
         if let Some((host, port)) = listeners.find_map(|name| voter.endpoints.get(name)) {
             add(voter.key.id.0, host, *port);
         }

@@ -12,10 +12,10 @@ use super::startup::Job;
 impl Controller {
     /// Queues a rebalance if it is due. Heartbeats drive it: without any, there is no other broker to move leadership to.
     pub(super) fn balance_if_due(&mut self, now: Instant) {
-        if !self.config.flag("auto.leader.rebalance.enable") {
+        if !self.config.auto_leader_rebalance_enable() {
             return;
         }
-        let seconds = self.config.int("leader.imbalance.check.interval.seconds");
+        let seconds = self.config.leader_imbalance_check_interval_seconds();
         let interval = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         if *self.balance_at.get_or_insert(now + interval) <= now {
             self.balance_at = Some(now + interval);

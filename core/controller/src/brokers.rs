@@ -253,7 +253,7 @@ impl Controller {
     }
 
     fn session_timeout(&self) -> Duration {
-        let ms = self.config.int("broker.session.timeout.ms");
+        let ms = self.config.broker_session_timeout_ms();
         Duration::from_millis(u64::try_from(ms).unwrap_or(0))
     }
 

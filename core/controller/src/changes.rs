@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::config::log::inherited;
-use trialog_base::config::{Value, table};
+use trialog_base::config::{PropertyType, TopicKey, topic_key};
 use trialog_metadata::{Partition, Resource, features};
 use trialog_wire::PartitionChangeRecord;
 use trialog_wire::ids::{NodeId, Uuid};
@@ -14,8 +13,8 @@ use super::Controller;
 use super::election::{Election, Rules, Steps};
 
 /// Names of topic properties.
-pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+pub(super) const MIN_INSYNC_REPLICAS: &str = topic_key::MIN_INSYNC_REPLICAS.name;
+pub(super) const UNCLEAN_ELECTION: &str = topic_key::UNCLEAN_LEADER_ELECTION_ENABLE.name;
 
 /// Brokers that must leave the ISR.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -239,13 +238,11 @@ impl Controller {
     }
 
     fn rules(&self, topic: Uuid) -> Rules {
-        let min_isr = match self.topic_property(topic, MIN_INSYNC_REPLICAS) {
-            Value::Int(number) => usize::try_from(number).unwrap_or(1),
-            _ => 1,
-        };
-        let election = match self.topic_property(topic, UNCLEAN_ELECTION) {
-            Value::Boolean(true) => Election::Unclean,
-            _ => Election::Online,
+        let min_isr = self.topic_property(topic, topic_key::MIN_INSYNC_REPLICAS);
+        let min_isr = usize::try_from(min_isr).unwrap_or(1);
+        let election = match self.topic_property(topic, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE) {
+            true => Election::Unclean,
+            false => Election::Online,
         };
         Rules {
             election,
@@ -255,16 +252,15 @@ impl Controller {
     }
 
     /// The effective value of a topic's property: its override, or else the cluster's default.
-    pub(super) fn topic_property(&self, topic: Uuid, name: &str) -> Value {
-        let Some(row) = table::position(&table::TOPIC, name).map(|at| &table::TOPIC[at]) else {
-            return Value::Null;
+    pub(super) fn topic_property<T>(&self, topic: Uuid, key: TopicKey<T>) -> T
+    where
+        T: for<'a> PropertyType<Borrowed<'a> = T>,
+    {
+        let Some(topic) = self.image.topics.by_id(topic) else {
+            return self.config.topic_default(key);
         };
-        let topic = self.image.topics.by_id(topic);
-        let overridden = topic.and_then(|topic| {
-            let set = self.image.config(&Resource::topic(topic.name.clone()));
-            row.parse(set.get(name)?).ok()
-        });
-        overridden.unwrap_or_else(|| inherited(&self.config, row))
+        let overrides = self.image.config(&Resource::topic(topic.name.clone()));
+        self.config.topic_value(key, overrides)
     }
 
     /// Whether broker `id` is active and still has the replica that the metadata refers to. A replica whose log directory was lost or wiped

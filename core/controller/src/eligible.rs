@@ -22,7 +22,7 @@ impl Controller {
         let cluster = Resource::all_brokers();
         let mut records = Vec::new();
         if !set(&cluster) {
-            let minimum = self.file.int(MIN_INSYNC_REPLICAS);
+            let minimum = self.file.min_insync_replicas();
             records.push(record(cluster.name, Some(minimum.to_string())));
         }
         let resources = self.image.configs.keys();

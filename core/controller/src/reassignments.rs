@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_base::config::Value;
+use trialog_base::config::topic_key;
 use trialog_metadata::{Image, Partition, Topic};
 use trialog_wire::alter_partition_reassignments_request::ReassignablePartition;
 use trialog_wire::alter_partition_reassignments_response::{
@@ -21,7 +21,6 @@ use trialog_wire::{
     PartitionChangeRecord,
 };
 
-use super::changes::UNCLEAN_ELECTION;
 use super::election::RECOVERING;
 use super::topics::timed_out;
 use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
@@ -165,7 +164,7 @@ impl Controller {
         next.removing_replicas.clear();
         if !keeps_committed(partition, stays) {
             // Only new replicas are in sync, so an original replica would lead without the latest committed records.
-            if self.topic_property(topic.id, UNCLEAN_ELECTION) != Value::Boolean(true) {
+            if !self.topic_property(topic.id, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE) {
                 let why = format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
                     topic.name

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::log::{check_topic, inherited};
 use trialog_base::config::table::{self, Property};
-use trialog_base::config::{Config, Value};
+use trialog_base::config::{BrokerKey, Config, GroupKey, Value, broker_key, group_key};
 use trialog_metadata::Resource;
 use trialog_wire::ErrorCode;
 
@@ -28,71 +28,71 @@ const MATCHED: [&str; 6] = [
 
 /// Group properties, each with the broker properties for its minimum and maximum. They are checked in Kafka's order, and the first error is
 /// returned.
-const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
+const GROUP_BOUNDS: [(GroupKey<i64>, Option<BrokerKey<i64>>, BrokerKey<i64>); 13] = [
     (
-        "consumer.heartbeat.interval.ms",
-        Some("group.consumer.min.heartbeat.interval.ms"),
-        "group.consumer.max.heartbeat.interval.ms",
+        group_key::CONSUMER_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS),
+        broker_key::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     (
-        "consumer.session.timeout.ms",
-        Some("group.consumer.min.session.timeout.ms"),
-        "group.consumer.max.session.timeout.ms",
+        group_key::CONSUMER_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS),
+        broker_key::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
     ),
     (
-        "consumer.assignment.interval.ms",
-        Some("group.consumer.min.assignment.interval.ms"),
-        "group.consumer.max.assignment.interval.ms",
+        group_key::CONSUMER_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS),
+        broker_key::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
     (
-        "share.heartbeat.interval.ms",
-        Some("group.share.min.heartbeat.interval.ms"),
-        "group.share.max.heartbeat.interval.ms",
+        group_key::SHARE_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS),
+        broker_key::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     (
-        "share.session.timeout.ms",
-        Some("group.share.min.session.timeout.ms"),
-        "group.share.max.session.timeout.ms",
+        group_key::SHARE_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS),
+        broker_key::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
     ),
     (
-        "share.record.lock.duration.ms",
-        Some("group.share.min.record.lock.duration.ms"),
-        "group.share.max.record.lock.duration.ms",
+        group_key::SHARE_RECORD_LOCK_DURATION_MS,
+        Some(broker_key::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS),
+        broker_key::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
     ),
     (
-        "share.delivery.count.limit",
-        Some("group.share.min.delivery.count.limit"),
-        "group.share.max.delivery.count.limit",
+        group_key::SHARE_DELIVERY_COUNT_LIMIT,
+        Some(broker_key::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT),
+        broker_key::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
     ),
     (
-        "share.partition.max.record.locks",
-        Some("group.share.min.partition.max.record.locks"),
-        "group.share.max.partition.max.record.locks",
+        group_key::SHARE_PARTITION_MAX_RECORD_LOCKS,
+        Some(broker_key::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS),
+        broker_key::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
     ),
     (
-        "share.assignment.interval.ms",
-        Some("group.share.min.assignment.interval.ms"),
-        "group.share.max.assignment.interval.ms",
+        group_key::SHARE_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS),
+        broker_key::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
     (
-        "streams.heartbeat.interval.ms",
-        Some("group.streams.min.heartbeat.interval.ms"),
-        "group.streams.max.heartbeat.interval.ms",
+        group_key::STREAMS_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS),
+        broker_key::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     (
-        "streams.session.timeout.ms",
-        Some("group.streams.min.session.timeout.ms"),
-        "group.streams.max.session.timeout.ms",
+        group_key::STREAMS_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS),
+        broker_key::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
     ),
     (
-        "streams.num.standby.replicas",
+        group_key::STREAMS_NUM_STANDBY_REPLICAS,
         None,
-        "group.streams.max.standby.replicas",
+        broker_key::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
     ),
     (
-        "streams.assignment.interval.ms",
-        Some("group.streams.min.assignment.interval.ms"),
-        "group.streams.max.assignment.interval.ms",
+        group_key::STREAMS_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS),
+        broker_key::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
 ];
 
@@ -195,23 +195,34 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError>
             values.insert(row.name, number);
         }
     }
-    for (name, min, max) in GROUP_BOUNDS {
-        let Some(value) = values.get(name) else {
+    for (key, min, max) in GROUP_BOUNDS {
+        let Some(value) = values.get(key.name) else {
             continue;
         };
-        if let Some(min) = min.filter(|min| *value < config.int(min)) {
-            let why = format!("{name} must be greater than or equal to {min}");
+        if let Some(min) = min.filter(|min| *value < config.get(*min)) {
+            let why = format!("{key} must be greater than or equal to {min}");
             return Err(invalid(why));
         }
-        if *value > config.int(max) {
-            let why = format!("{name} must be less than or equal to {max}");
+        if *value > config.get(max) {
+            let why = format!("{key} must be less than or equal to {max}");
             return Err(invalid(why));
         }
     }
-    for groups in ["consumer", "share", "streams"] {
-        let session = format!("{groups}.session.timeout.ms");
-        let heartbeat = format!("{groups}.heartbeat.interval.ms");
-        if values.get(session.as_str()) <= values.get(heartbeat.as_str()) {
+    for (session, heartbeat) in [
+        (
+            group_key::CONSUMER_SESSION_TIMEOUT_MS,
+            group_key::CONSUMER_HEARTBEAT_INTERVAL_MS,
+        ),
+        (
+            group_key::SHARE_SESSION_TIMEOUT_MS,
+            group_key::SHARE_HEARTBEAT_INTERVAL_MS,
+        ),
+        (
+            group_key::STREAMS_SESSION_TIMEOUT_MS,
+            group_key::STREAMS_HEARTBEAT_INTERVAL_MS,
+        ),
+    ] {
+        if values.get(session.name) <= values.get(heartbeat.name) {
             return Err(invalid(format!(
                 "{session} must be greater than {heartbeat}"
             )));

@@ -55,7 +55,7 @@ impl Controller {
         if timed_out(request.timeout_ms) && !requested.is_empty() {
             return rejected(request, &ApiError::bare(ErrorCode::REQUEST_TIMED_OUT));
         }
-        let default_partitions = self.config.int("num.partitions");
+        let default_partitions = self.config.num_partitions();
         let total: i64 = requested
             .iter()
             .map(|topic| requested_partitions(topic, default_partitions))
@@ -120,7 +120,7 @@ impl Controller {
         version: i16,
         budget: &mut MutationBudget,
     ) -> Outcome<DeleteTopicsResponse> {
-        if !self.config.flag("delete.topic.enable") {
+        if !self.config.delete_topic_enable() {
             // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
             let code = if version < 3 {
                 ErrorCode::INVALID_REQUEST
@@ -288,17 +288,16 @@ impl Controller {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
-        let or_default = |requested: i64, property: &str| {
-            if requested == -1 {
-                self.config.int(property)
-            } else {
-                requested
-            }
+        let or_default = |requested: i64, default: i64| {
+            if requested == -1 { default } else { requested }
         };
-        let partitions = or_default(i64::from(topic.num_partitions), "num.partitions");
+        let partitions = or_default(
+            i64::from(topic.num_partitions),
+            self.config.num_partitions(),
+        );
         let factor = or_default(
             i64::from(topic.replication_factor),
-            "default.replication.factor",
+            self.config.default_replication_factor(),
         );
         // Both are at least 1 and no more than their types hold, by the request or by the property's range.
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);

@@ -366,7 +366,7 @@ impl<M: Machine> Coordinator<M> {
         if replies.is_empty() {
             // No response to hold.
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
-            let timeout_ms = world.config.int("offsets.commit.timeout.ms");
+            let timeout_ms = world.config.offsets_commit_timeout_ms();
             let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
             invariant!(
                 cx.mutants,

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use trialog_base::config::topic_key;
 use trialog_base::time::Instant;
 use trialog_machine::{IdMap, Machine, Record, Timers, Waiter};
 use trialog_metadata::{OFFSETS_TOPIC, Resource};
@@ -493,9 +494,12 @@ impl Machine for Groups {
 /// The largest record that the partition accepts, in bytes. Operators of large groups raise this limit on the topic.
 fn record_bytes_max(ctx: &CoordinatorContext) -> usize {
     let topic = Resource::topic(OFFSETS_TOPIC.into());
-    let topic_max = ctx.image.config(&topic).get("max.message.bytes");
+    let topic_max = ctx
+        .image
+        .config(&topic)
+        .get(topic_key::MAX_MESSAGE_BYTES.name);
     let topic_max = topic_max.and_then(|text| text.trim().parse().ok());
-    let max = topic_max.unwrap_or_else(|| ctx.config.int("message.max.bytes"));
+    let max = topic_max.unwrap_or_else(|| ctx.config.message_max_bytes());
     usize::try_from(max).unwrap_or(0)
 }
 

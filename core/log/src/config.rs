@@ -153,17 +153,17 @@ pub struct CleanerConfig {
 
 impl From<&trialog_base::config::Config> for CleanerConfig {
     fn from(config: &trialog_base::config::Config) -> CleanerConfig {
-        let unsigned = |name| u64::try_from(config.int(name)).unwrap_or(0);
+        let unsigned = |value: i64| u64::try_from(value).unwrap_or(0);
         let threads =
-            unsigned("log.cleaner.threads") * u64::from(config.flag("log.cleaner.enable"));
-        let load_factor = config.value("log.cleaner.io.buffer.load.factor");
-        let rate = config.value("log.cleaner.io.max.bytes.per.second");
+            unsigned(config.log_cleaner_threads()) * u64::from(config.log_cleaner_enable());
+        let load_factor = config.log_cleaner_io_buffer_load_factor();
+        let rate = config.log_cleaner_io_max_bytes_per_second();
         CleanerConfig {
             threads: threads as usize,
-            backoff_ms: unsigned("log.cleaner.backoff.ms").clamp(10, u32::MAX.into()),
-            map_bytes: unsigned("log.cleaner.dedupe.buffer.size") / threads.max(1),
+            backoff_ms: unsigned(config.log_cleaner_backoff_ms()).clamp(10, u32::MAX.into()),
+            map_bytes: unsigned(config.log_cleaner_dedupe_buffer_size()) / threads.max(1),
             load_factor_ppm: load_factor.scaled(1_000_000).min(1_000_000) as u32,
-            block_bytes: (unsigned("log.cleaner.io.buffer.size") / threads.max(1) / 2)
+            block_bytes: (unsigned(config.log_cleaner_io_buffer_size()) / threads.max(1) / 2)
                 .clamp(128, BATCH_MAX.into()) as u32,
             bytes_per_second: Some(rate.scaled(1)).filter(|rate| *rate < u64::MAX),
         }

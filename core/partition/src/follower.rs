@@ -180,8 +180,8 @@ impl Followers {
     /// Starts without replicas.
     #[must_use]
     pub fn new(config: &Config) -> Followers {
-        let int = |name: &str| i32::try_from(config.int(name)).unwrap_or(i32::MAX);
-        let ms = |name: &str| Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0));
+        let int = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
+        let ms = |value: i64| Duration::from_millis(u64::try_from(value).unwrap_or(0));
         let node = NodeId(config.node_id());
         Followers {
             guard: TruncationGuard::default(),
@@ -189,14 +189,14 @@ impl Followers {
             diverged: Vec::new(),
             node,
             listener: config.inter_broker_listener(),
-            fetchers_per_leader: int("num.replica.fetchers").unsigned_abs(),
-            wait_ms: int("replica.fetch.wait.max.ms").max(0),
+            fetchers_per_leader: int(config.num_replica_fetchers()).unsigned_abs(),
+            wait_ms: int(config.replica_fetch_wait_max_ms()).max(0),
             // With 0 the leader would never delay a fetch.
-            min_bytes: int("replica.fetch.min.bytes").max(1),
-            max_bytes: int("replica.fetch.response.max.bytes").max(1),
-            partition_bytes: int("replica.fetch.max.bytes"),
-            socket_timeout: ms("replica.socket.timeout.ms"),
-            backoff: ms("replica.fetch.backoff.ms"),
+            min_bytes: int(config.replica_fetch_min_bytes()).max(1),
+            max_bytes: int(config.replica_fetch_response_max_bytes()).max(1),
+            partition_bytes: int(config.replica_fetch_max_bytes()),
+            socket_timeout: ms(config.replica_socket_timeout_ms()),
+            backoff: ms(config.replica_fetch_backoff_ms()),
             peers: Peers::new(
                 Component::Follow,
                 format!("broker-{node}-fetcher"),

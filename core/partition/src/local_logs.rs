@@ -89,5 +89,5 @@ impl LocalLogs<'_> {
 
 /// `replica.lag.time.max.ms`.
 pub(super) fn replica_lag_max(config: &Config) -> Duration {
-    Duration::from_millis(u64::try_from(config.int("replica.lag.time.max.ms")).unwrap_or(0))
+    Duration::from_millis(u64::try_from(config.replica_lag_time_max_ms()).unwrap_or(0))
 }

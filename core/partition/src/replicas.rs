@@ -454,14 +454,14 @@ fn report_changes(cx: &mut Cx, node: NodeId, replica: &Partition, new: &Assignme
 #[must_use]
 pub fn store_config(config: &Config) -> StoreConfig {
     let defaults = StoreConfig::default();
-    let positive = |name: &str| u64::try_from(config.int(name)).unwrap_or(0);
-    let int = |name: &str| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
+    let positive = |value: i64| u64::try_from(value).unwrap_or(0);
+    let int = |value: i64| u32::try_from(value).unwrap_or(u32::MAX);
     let default_config =
         trialog_log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()));
     // Nothing may remove a record of the metadata log before a snapshot holds it.
     let metadata_config = trialog_log::LogConfig {
-        segment_bytes: int("metadata.log.segment.bytes"),
-        segment_ms: config.int("metadata.log.segment.ms"),
+        segment_bytes: int(config.metadata_log_segment_bytes()),
+        segment_ms: config.metadata_log_segment_ms(),
         retention_ms: -1,
         retention_bytes: -1,
         ..trialog_log::LogConfig::default()
@@ -474,11 +474,11 @@ pub fn store_config(config: &Config) -> StoreConfig {
         default_config,
         hot_bytes: config.cache_bytes() / 2,
         cold_bytes: config.cache_bytes() / 2,
-        producer_id_expiration_ms: config.int("producer.id.expiration.ms"),
+        producer_id_expiration_ms: config.producer_id_expiration_ms(),
         // Kafka accepts 0, meaning no pause between checkpoints.
-        checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),
-        retention_check_interval_ms: positive("log.retention.check.interval.ms"),
-        stall_check_interval_ms: (positive("broker.session.timeout.ms") / 9).max(500),
+        checkpoint_interval_ms: positive(config.log_flush_offset_checkpoint_interval_ms()).max(1),
+        retention_check_interval_ms: positive(config.log_retention_check_interval_ms()),
+        stall_check_interval_ms: (positive(config.broker_session_timeout_ms()) / 9).max(500),
         cleaner: config.into(),
         ..defaults
     }

@@ -58,9 +58,8 @@ impl QuorumConfig {
     /// The properties of a node whose listeners are `bound`.
     #[must_use]
     pub fn of(config: &Config, bound: &[ListenerBoot]) -> QuorumConfig {
-        let at_least =
-            |name: &str, min: u64| u64::try_from(config.int(name)).unwrap_or(min).max(min);
-        let time = |name: &str| Duration::from_millis(at_least(name, 1));
+        let at_least = |value: i64, min: u64| u64::try_from(value).unwrap_or(min).max(min);
+        let time = |ms: i64| Duration::from_millis(at_least(ms, 1));
         let with_binding = |mut listener: Listener| {
             let bound = bound.iter().find(|bound| bound.name == listener.name);
             if let Some(bound) = bound.filter(|_| listener.port == 0) {
@@ -70,7 +69,7 @@ impl QuorumConfig {
             (listener, host.unwrap_or_default())
         };
         let listeners = config.advertised_controller_listeners().iter().cloned();
-        let names = config.list("controller.listener.names");
+        let names = config.controller_listener_names();
         let servers = (2..).zip(config.bootstrap_servers());
         QuorumConfig {
             node_id: NodeId(config.node_id()),
@@ -79,18 +78,18 @@ impl QuorumConfig {
                 .iter()
                 .map(|voter| (NodeId(voter.id), (voter.host.clone(), voter.port)))
                 .collect(),
-            election_timeout: time("controller.quorum.election.timeout.ms"),
-            fetch_timeout: time("controller.quorum.fetch.timeout.ms"),
+            election_timeout: time(config.controller_quorum_election_timeout_ms()),
+            fetch_timeout: time(config.controller_quorum_fetch_timeout_ms()),
             setup_timeout: SetupTimeout::of(config),
             mechanism: config.channel_mechanism(Component::Quorum.channel()),
-            request_timeout: time("controller.quorum.request.timeout.ms"),
-            election_backoff_max: time("controller.quorum.election.backoff.max.ms"),
+            request_timeout: time(config.controller_quorum_request_timeout_ms()),
+            election_backoff_max: time(config.controller_quorum_election_backoff_max_ms()),
             bootstrap_servers: servers
                 .map(|(nth, server)| (NodeId(-nth), server))
                 .collect(),
             is_controller: config.roles().controller,
             is_broker: config.roles().broker,
-            auto_join: config.flag("controller.quorum.auto.join.enable"),
+            auto_join: config.controller_quorum_auto_join_enable(),
             listener: names
                 .first()
                 .map(|name| name.to_ascii_uppercase())
@@ -101,10 +100,10 @@ impl QuorumConfig {
                 .map(|listener| listener.name.clone())
                 .collect(),
             listeners: listeners.map(with_binding).collect(),
-            snapshot_bytes: at_least("metadata.log.max.record.bytes.between.snapshots", 1),
-            snapshot_interval_ms: at_least("metadata.log.max.snapshot.interval.ms", 0),
-            retention_bytes: u64::try_from(config.int("metadata.max.retention.bytes")).ok(),
-            retention_ms: u64::try_from(config.int("metadata.max.retention.ms")).ok(),
+            snapshot_bytes: at_least(config.metadata_log_max_record_bytes_between_snapshots(), 1),
+            snapshot_interval_ms: at_least(config.metadata_log_max_snapshot_interval_ms(), 0),
+            retention_bytes: u64::try_from(config.metadata_max_retention_bytes()).ok(),
+            retention_ms: u64::try_from(config.metadata_max_retention_ms()).ok(),
         }
     }
 

@@ -147,16 +147,14 @@ pub struct Connections {
 
 impl Connections {
     pub fn new(config: &Config) -> Connections {
-        let positive = |name: &str| {
-            u64::try_from(config.int(name))
-                .ok()
-                .filter(|value| *value > 0)
-        };
+        let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
         let limits = Limits {
-            request_bytes: positive("queued.max.request.bytes").unwrap_or(REQUEST_BYTES_DEFAULT),
-            idle: positive("connections.max.idle.ms").map_or(Duration::MAX, Duration::from_millis),
+            request_bytes: positive(config.queued_max_request_bytes())
+                .unwrap_or(REQUEST_BYTES_DEFAULT),
+            idle: positive(config.connections_max_idle_ms())
+                .map_or(Duration::MAX, Duration::from_millis),
             frame_bytes: config.socket_request_max_bytes(),
-            requests: usize::try_from(config.int("queued.max.requests")).unwrap_or(usize::MAX),
+            requests: usize::try_from(config.queued_max_requests()).unwrap_or(usize::MAX),
         };
         Connections {
             limits,

@@ -117,7 +117,7 @@ impl ConnectionQuotas {
     /// No connection yet.
     #[must_use]
     pub fn new(config: &Config) -> ConnectionQuotas {
-        let number = |name| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
+        let number = |value: i64| u32::try_from(value).unwrap_or(u32::MAX);
         let configured = config.listeners().iter();
         let limit = |listener| {
             let rate = Rate::per_second(config.connection_creation_rate(listener)?);
@@ -133,13 +133,13 @@ impl ConnectionQuotas {
             total_rate: limit(None),
             total_buckets: Default::default(),
             listener_rates: listener_rates.collect(),
-            total_max: number("max.connections"),
+            total_max: number(config.max_connections()),
             listener_max: configured
                 .clone()
                 .map(|listener| config.listener_connections_max(listener))
                 .collect(),
-            backlog_max: number("socket.listen.backlog.size") as usize,
-            per_ip_max: number("max.connections.per.ip"),
+            backlog_max: number(config.socket_listen_backlog_size()) as usize,
+            per_ip_max: number(config.max_connections_per_ip()),
             overrides: config.max_connections_overrides().clone(),
             listener_counts: vec![0; configured.len()],
             roles: ListenerRole::all(config),

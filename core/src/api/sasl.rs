@@ -86,7 +86,7 @@ impl Logins {
             let sasl = || SaslListener::new(config, &listener.name);
             listener.protocol.has_sasl().then(sasl)
         });
-        let delay_ms = config.int("connection.failed.authentication.delay.ms");
+        let delay_ms = config.connection_failed_authentication_delay_ms();
         Logins {
             listeners: listeners.collect(),
             failure_delay: Duration::from_millis(delay_ms.unsigned_abs()),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_base::config::Config;
+use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -52,7 +52,7 @@ impl Conflict {
     /// Was this broker replaced less than a session ago? If it registered again at once, two processes could displace each other for ever.
     #[must_use]
     pub fn yields(&self, now: Instant, config: &Config) -> bool {
-        let session = duration(config, "broker.session.timeout.ms");
+        let session = duration(config, broker_key::BROKER_SESSION_TIMEOUT_MS);
         self.replaced_at.is_some_and(|at| now.since(at) < session)
     }
 
@@ -80,9 +80,9 @@ impl Conflict {
         self.waiting
             .take_if(|(_, epoch)| *epoch != controller_epoch);
         let (since, _) = *self.waiting.get_or_insert((cx.now.mono, controller_epoch));
-        let timeout = duration(config, "initial.broker.registration.timeout.ms");
+        let timeout = duration(config, broker_key::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
         // The session of a dead process must have time to expire.
-        let timeout = timeout.max(2 * duration(config, "broker.session.timeout.ms"));
+        let timeout = timeout.max(2 * duration(config, broker_key::BROKER_SESSION_TIMEOUT_MS));
         if cx.now.mono.since(since) < timeout {
             return Ok(());
         }
@@ -106,6 +106,6 @@ fn describe(broker: &RegisterBrokerRecord) -> String {
     )
 }
 
-fn duration(config: &Config, name: &str) -> Duration {
-    Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0))
+fn duration(config: &Config, key: BrokerKey<i64>) -> Duration {
+    Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0))
 }

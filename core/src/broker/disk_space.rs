@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::config::topic_key;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -23,7 +24,6 @@ use crate::instrumentation::Mutant;
 
 /// While a directory is full, metadata changes cause a review of all replicas at most this often.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
-const MIN_ISR: &str = "min.insync.replicas";
 
 /// The last review of the replicas.
 #[derive(Clone, Debug, Default)]
@@ -126,9 +126,9 @@ pub(super) fn is_unwritable(cx: &mut Cx, store: &LogStore, dir: usize) -> bool {
 pub(super) fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
     let configs = logs.image.config(&Resource::topic(topic.clone()));
     let of_topic = configs
-        .get(MIN_ISR)
+        .get(topic_key::MIN_INSYNC_REPLICAS.name)
         .and_then(|value| value.trim().parse().ok());
-    usize::try_from(of_topic.unwrap_or_else(|| logs.config.int(MIN_ISR))).unwrap_or(1)
+    usize::try_from(of_topic.unwrap_or_else(|| logs.config.min_insync_replicas())).unwrap_or(1)
 }
 
 /// Resigns the quorum leadership if the metadata log cannot be written. True if the broker must also suspend its heartbeats.

@@ -74,7 +74,7 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     pub(super) fn new(config: &Config) -> Lifecycle {
-        let interval = config.int("broker.heartbeat.interval.ms");
+        let interval = config.broker_heartbeat_interval_ms();
         Lifecycle {
             interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0).max(1)),
             registration: None,

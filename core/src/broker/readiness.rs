@@ -59,7 +59,7 @@ fn delete_command(node_id: i32, names: &str) -> String {
 pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, image: &Image) {
     let level = Level::Warn;
     const MINIMUM: &str = "min.insync.replicas";
-    let (local, cluster) = (file.int(MINIMUM), config.int(MINIMUM));
+    let (local, cluster) = (file.min_insync_replicas(), config.min_insync_replicas());
     if local > cluster {
         let message = format!(
             "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run: trialog cluster config -X {MINIMUM}={local}"

@@ -61,13 +61,10 @@ impl Shutdown {
         quorum: &Quorum,
         can_hand_over: bool,
     ) -> Option<Shutdown> {
-        let (now, ms) = (
-            cx.now.mono,
-            config.int("controller.quorum.election.timeout.ms"),
-        );
+        let (now, ms) = (cx.now.mono, config.controller_quorum_election_timeout_ms());
         let election_timeout = Duration::from_millis(ms.unsigned_abs()).min(STALL_TIMEOUT);
         let handover = if can_hand_over
-            && config.flag("controlled.shutdown.enable")
+            && config.controlled_shutdown_enable()
             && !cx.mutants.has(Mutant::StopWithoutHandover)
         {
             lifecycle.request_shutdown(now);

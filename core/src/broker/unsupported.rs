@@ -1,6 +1,6 @@
 //! Reports what a cluster uses and this release lacks. Apache Kafka's controllers can put both into the metadata.
 
-use trialog_base::config::Config;
+use trialog_base::config::{Config, topic_key};
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_group::consumer::unknown_assignors;
@@ -29,7 +29,9 @@ pub fn report_tiered_topics<'a>(
     resources: impl Iterator<Item = &'a Resource>,
 ) {
     for topic in resources.filter(|resource| resource.kind == Resource::TOPIC) {
-        let value = image.config(topic).get("remote.storage.enable");
+        let value = image
+            .config(topic)
+            .get(topic_key::REMOTE_STORAGE_ENABLE.name);
         if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             let message = format!(
                 "Topic {} has remote.storage.enable=true, but this release has no tiered storage: this broker cannot read, replicate or upload its remote segments. Keep the topic's replicas on Apache Kafka brokers.",

@@ -176,7 +176,7 @@ impl Node {
         if delta.configures_brokers() {
             self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             self.store
-                .expire_producers_after(self.config.int("producer.id.expiration.ms"));
+                .expire_producers_after(self.config.producer_id_expiration_ms());
             self.store
                 .configure_cleaner(cx.now.mono, (&self.config).into());
             self.store

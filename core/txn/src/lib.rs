@@ -18,8 +18,8 @@ pub mod verification;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
+use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::event::Event;
 use trialog_base::time::Instant;
 use trialog_coordinator::{IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
@@ -214,13 +214,16 @@ pub fn by_topic<'a>(
     topics.into_iter()
 }
 
-fn millis(config: &Config, property: &str) -> Duration {
-    Duration::from_millis(config.int(property).unsigned_abs())
+fn millis(config: &Config, key: BrokerKey<i64>) -> Duration {
+    Duration::from_millis(config.get(key).unsigned_abs())
 }
 
 /// The longest that a request is parked.
 fn parking_time(config: &Config) -> Duration {
-    millis(config, "add.partitions.to.txn.retry.backoff.max.ms")
+    millis(
+        config,
+        broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS,
+    )
 }
 
 fn transaction_version(image: &Image) -> i16 {
@@ -337,18 +340,20 @@ impl Transactions {
                 partitions: current.partitions.clone(),
             });
         }
-        let (since_ms, limit_ms, interval) = match current.state {
+        let (since_ms, limit_ms, interval_ms) = match current.state {
             // A two-phase commit (KIP-939) that Kafka began has no timeout.
             State::Ongoing if current.timeout_ms == i32::MAX => return,
             State::Ongoing => (
                 current.start_ms,
                 i64::from(current.timeout_ms),
-                "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+                ctx.config
+                    .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
             ),
             _ => (
                 current.update_ms,
-                ctx.config.int("transactional.id.expiration.ms"),
-                "transaction.remove.expired.transaction.cleanup.interval.ms",
+                ctx.config.transactional_id_expiration_ms(),
+                ctx.config
+                    .transaction_remove_expired_transaction_cleanup_interval_ms(),
             ),
         };
         // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
@@ -356,7 +361,7 @@ impl Transactions {
         let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
         let due = ctx.now.mono + Duration::from_millis(left_ms);
         // As in Kafka, deadlines are checked at intervals. This also spaces the attempts while the log rejects appends.
-        let interval = ctx.config.int(interval).unsigned_abs().max(1) * 1_000_000;
+        let interval = interval_ms.unsigned_abs().max(1) * 1_000_000;
         let check = Instant((due.0 / interval + 1).saturating_mul(interval));
         self.deadlines.set(id.clone(), check);
     }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use trialog_base::config::broker_key;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -249,7 +250,7 @@ impl MarkerSender {
                 ..Default::default()
             };
             if !sent.is_empty() {
-                let timeout = millis(logs.config, "request.timeout.ms") + TIMEOUT_MARGIN;
+                let timeout = millis(logs.config, broker_key::REQUEST_TIMEOUT_MS) + TIMEOUT_MARGIN;
                 let sent = Sent::Markers(sent);
                 channels.send(cx, logs.image, channel, request, timeout, sent);
             }

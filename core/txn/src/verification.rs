@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use trialog_base::config::Config;
+use trialog_base::config::{Config, broker_key};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
@@ -116,9 +116,7 @@ pub fn admit(
     let is_open =
         known.is_some_and(|known| known.epoch == producer.epoch && known.transaction.is_some());
     let is_exempt = |mutants: &mut Mutants| {
-        let is_enabled = logs
-            .config
-            .flag("transaction.partition.verification.enable");
+        let is_enabled = logs.config.transaction_partition_verification_enable();
         protocol != Protocol::Add && (!is_enabled || mutants.has(Mutant::SkipVerification))
     };
     if is_open
@@ -133,7 +131,7 @@ pub fn admit(
 }
 
 fn timeout(config: &Config) -> Duration {
-    parking_time(config) + millis(config, "offsets.commit.timeout.ms") + TIMEOUT_MARGIN
+    parking_time(config) + millis(config, broker_key::OFFSETS_COMMIT_TIMEOUT_MS) + TIMEOUT_MARGIN
 }
 
 impl Verifier {

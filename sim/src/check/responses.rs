@@ -17,6 +17,7 @@ mod topics;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use trialog_core::config::BrokerKey;
 use trialog_core::ids::{ConnId, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
 use trialog_core::metadata::Image;
@@ -206,10 +207,10 @@ impl<'a> NodeView<'a> {
         self.node()?.store().view(self.replica(log)?.log)
     }
 
-    fn property(&self, name: &str) -> i64 {
+    fn property(&self, key: BrokerKey<i64>) -> i64 {
         self.machines
             .get(self.machine)
-            .map_or(0, |machine| machine.property(name))
+            .map_or(0, |machine| machine.property(key))
     }
 
     /// The most nanoseconds that this node needs for work without a sync.

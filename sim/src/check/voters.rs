@@ -15,7 +15,7 @@ use trialog_core::wire::VotersRecord;
 
 use super::image::METADATA_LOG;
 use super::{Checker, Invariant};
-use crate::machine::{AUTO_JOIN, Machine, machine_of};
+use crate::machine::{Machine, machine_of};
 
 /// One replica of the metadata log. A node with a new disk is another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -323,7 +323,7 @@ impl VoterHistory {
             .find(|record| record.change.is_some());
         let is_requested = change == Change::Upgrade
             || self.requested.contains(&change)
-            || leader.config().flag(AUTO_JOIN);
+            || leader.config().controller_quorum_auto_join_enable();
         if !self.has_committed_epoch(leader) {
             Err("no record of its epoch is committed yet")
         } else if previous.is_some_and(|record| record.offset >= high_watermark) {

@@ -305,7 +305,7 @@ impl Group {
             GroupProtocol::CooperativeSticky => Protocol::Classic(vec![Strategy::Cooperative]),
         });
         let session_ms = match self.protocols.contains(&GroupProtocol::Consumer) {
-            true => config.int("group.consumer.session.timeout.ms"),
+            true => config.group_consumer_session_timeout_ms(),
             false => classic_session_ms(config),
         };
         let settings = group::Settings {
@@ -332,23 +332,23 @@ impl Group {
 
 /// Can committed offsets expire within a run? Wall clocks are up to 20 minutes apart.
 pub(super) fn offsets_expire(config: &Config) -> bool {
-    config.int("offsets.retention.minutes") <= 30
+    config.offsets_retention_minutes() <= 30
 }
 
 /// Can members change their protocol? They use one session timeout for both.
 pub(super) fn allows_migration(config: &Config) -> bool {
     config
-        .text("group.consumer.migration.policy")
+        .group_consumer_migration_policy()
         .eq_ignore_ascii_case("bidirectional")
-        && classic_session_ms(config) == config.int("group.consumer.session.timeout.ms")
+        && classic_session_ms(config) == config.group_consumer_session_timeout_ms()
 }
 
 /// Classic members use the session timeout of the consumer protocol, as far as the brokers allow it.
 fn classic_session_ms(config: &Config) -> i64 {
     config
-        .int("group.consumer.session.timeout.ms")
-        .max(config.int("group.min.session.timeout.ms"))
-        .min(config.int("group.max.session.timeout.ms"))
+        .group_consumer_session_timeout_ms()
+        .max(config.group_min_session_timeout_ms())
+        .min(config.group_max_session_timeout_ms())
 }
 
 fn any_left<T>(items: &mut Vec<T>, keep: impl Fn(&T) -> bool) -> bool {

@@ -239,7 +239,7 @@ impl Template {
         }
         let mut replicas: Vec<usize> = validate::REPLICA_COUNTS
             .iter()
-            .filter_map(|name| fixed.get(*name)?.parse().ok())
+            .filter_map(|key| fixed.get(key.name)?.parse().ok())
             .collect();
         for topic in root.get("topics").items(0)? {
             replicas.extend(topic.get("replication_factor").read::<usize>()?);

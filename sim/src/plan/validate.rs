@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use trialog_core::config::{Config, log, unknown};
+use trialog_core::config::{BrokerKey, Config, broker_key, log, unknown};
 use trialog_core::wire::batch::Compression;
 
 use super::clients::{Group, GroupProtocol, allows_migration, offsets_expire};
@@ -27,10 +27,10 @@ use crate::text::Nanos;
 type Checked = Result<(), PlanError>;
 
 /// Properties that need as many brokers as they say.
-pub(super) const REPLICA_COUNTS: [&str; 3] = [
-    "default.replication.factor",
-    "offsets.topic.replication.factor",
-    "min.insync.replicas",
+pub(super) const REPLICA_COUNTS: [BrokerKey<i64>; 3] = [
+    broker_key::DEFAULT_REPLICATION_FACTOR,
+    broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR,
+    broker_key::MIN_INSYNC_REPLICAS,
 ];
 /// How many API versions a client can be behind.
 pub(super) const AGE_MAX: i16 = 7;
@@ -144,12 +144,15 @@ pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<C
         }
     }
     let config = cluster.config(properties)?;
-    for name in REPLICA_COUNTS {
-        let (count, brokers) = (config.int(name), cluster.brokers);
-        field.require(name, (1..=brokers as i64).contains(&count), format_args!("{count} is out of range, expected 1 to {brokers}, the number of brokers; see --nodes"))?;
+    for key in REPLICA_COUNTS {
+        let (count, brokers) = (config.get(key), cluster.brokers);
+        field.require(key.name, (1..=brokers as i64).contains(&count), format_args!("{count} is out of range, expected 1 to {brokers}, the number of brokers; see --nodes"))?;
     }
-    for name in ["num.partitions", "offsets.topic.num.partitions"] {
-        field.within(name, config.int(name), 1..=i64::from(PARTITIONS_MAX))?;
+    for key in [
+        broker_key::NUM_PARTITIONS,
+        broker_key::OFFSETS_TOPIC_NUM_PARTITIONS,
+    ] {
+        field.within(key.name, config.get(key), 1..=i64::from(PARTITIONS_MAX))?;
     }
     Ok(config)
 }
@@ -179,7 +182,7 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         consumer(&field.get("consumers").at(index), settings, plan)?;
     }
     if !clients.groups.is_empty() || !clients.fuzzers.is_empty() {
-        let bytes = config.int("message.max.bytes");
+        let bytes = config.message_max_bytes();
         top("properties").require(
             "message.max.bytes",
             bytes >= GROUP_RECORD_BYTES,
@@ -356,18 +359,21 @@ fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config
         1..=brokers as i16,
     )?;
     let properties = top("properties");
-    for (name, most) in [
-        ("transaction.state.log.replication.factor", brokers as i64),
+    for (key, most) in [
         (
-            "transaction.state.log.num.partitions",
+            broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+            brokers as i64,
+        ),
+        (
+            broker_key::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
             PARTITIONS_MAX.into(),
         ),
     ] {
-        properties.within(name, config.int(name), 1..=most)?;
+        properties.within(key.name, config.get(key), 1..=most)?;
     }
     let is_safe = !offsets_expire(config)
-        && config.flag("transaction.partition.verification.enable")
-        && !config.flag("unclean.leader.election.enable")
+        && config.transaction_partition_verification_enable()
+        && !config.unclean_leader_election_enable()
         && !["flush.ms", "flush.messages"]
             .iter()
             .any(|name| super::draw::is_set_in(&plan.properties, name));
@@ -381,7 +387,7 @@ fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config
         MetadataVersion::Kafka36 | MetadataVersion::Kafka39 => 1,
     };
     let timeout_ms_max = config
-        .int("transaction.max.timeout.ms")
+        .transaction_max_timeout_ms()
         .min(TRANSACTION_TIMEOUT_MS_MAX.into());
     for (index, member) in pipeline.members.iter().enumerate() {
         let field = field.get("members").at(index);

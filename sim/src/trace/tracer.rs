@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group;
 use trialog_core::io::{Effect, Effects, Input};
@@ -19,14 +20,14 @@ use super::text::SLOW;
 use crate::disk::Disk;
 
 /// The properties that a reader needs to understand the timing of failovers and evictions.
-const SETTINGS: [&str; 7] = [
-    "min.insync.replicas",
-    "replica.lag.time.max.ms",
-    "replica.fetch.wait.max.ms",
-    "broker.session.timeout.ms",
-    "controller.quorum.fetch.timeout.ms",
-    "group.consumer.session.timeout.ms",
-    "offsets.commit.timeout.ms",
+const SETTINGS: [BrokerKey<i64>; 7] = [
+    broker_key::MIN_INSYNC_REPLICAS,
+    broker_key::REPLICA_LAG_TIME_MAX_MS,
+    broker_key::REPLICA_FETCH_WAIT_MAX_MS,
+    broker_key::BROKER_SESSION_TIMEOUT_MS,
+    broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS,
+    broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+    broker_key::OFFSETS_COMMIT_TIMEOUT_MS,
 ];
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
@@ -175,8 +176,11 @@ impl Tracer {
         if !std::mem::replace(&mut self.has_settings, true) {
             let config = node.config();
             let mut properties =
-                BTreeMap::from(SETTINGS.map(|name| (name, config.int(name).into())));
-            properties.insert(UNCLEAN_ELECTION, config.flag(UNCLEAN_ELECTION).into());
+                BTreeMap::from(SETTINGS.map(|key| (key.name, config.get(key).into())));
+            properties.insert(
+                UNCLEAN_ELECTION,
+                config.unclean_leader_election_enable().into(),
+            );
             self.push(Event::new(at, Some(id), Kind::Settings { properties }));
         }
         self.metadata.observe(at, node.image(), &mut self.events);

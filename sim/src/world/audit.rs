@@ -1,5 +1,6 @@
 //! The periodic audit: compares the history with the disks, and each node's state with the replay of its logs.
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::node::Node;
 
@@ -90,7 +91,7 @@ impl World {
     /// Checks that the derived files of each log match the log. `stopped`: after a clean shutdown, when all of them are trusted.
     pub(super) fn audit_derived(&mut self, machine: MachineId, stopped: bool) {
         let disk = &self.machines[machine].disk;
-        let expiration = self.machines[machine].property("producer.id.expiration.ms");
+        let expiration = self.machines[machine].property(broker_key::PRODUCER_ID_EXPIRATION_MS);
         let expired = self.machines[machine].clock.now(self.now).wall.0 - expiration;
         let healthy = self.partitions(machine).filter(|(root, _, tp)| {
             !disk.is_marked_failed(*root)
@@ -125,7 +126,7 @@ impl World {
         let Some(node) = self.machines[machine].node() else {
             return;
         };
-        let every = self.machines[machine].property("log.retention.check.interval.ms");
+        let every = self.machines[machine].property(broker_key::LOG_RETENTION_CHECK_INTERVAL_MS);
         let checks = Checks {
             every: u64::try_from(every)
                 .unwrap_or(u64::MAX)

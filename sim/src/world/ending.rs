@@ -1,5 +1,6 @@
 //! The end of a run: the faults are over, clients finish what they began, a fresh consumer reads everything.
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{NodeId, PartitionIndex};
 
 use super::clients::FINAL_READER;
@@ -107,18 +108,18 @@ impl World {
     /// The bound on progress. Followers that may fetch only one batch at a time need longer to catch up.
     fn progress_within(&self) -> u64 {
         let limits = [
-            "replica.fetch.max.bytes",
-            "replica.fetch.response.max.bytes",
+            broker_key::REPLICA_FETCH_MAX_BYTES,
+            broker_key::REPLICA_FETCH_RESPONSE_MAX_BYTES,
         ];
         // The bound covers the short group sessions that seeds draw. A longer one may have to expire twice.
         let session = self
-            .timeout("group.consumer.session.timeout.ms")
-            .max(self.timeout("group.min.session.timeout.ms"));
+            .timeout(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS)
+            .max(self.timeout(broker_key::GROUP_MIN_SESSION_TIMEOUT_MS));
         2 * session.saturating_sub(6 * SECOND)
             + match self.is_cluster
                 && limits
                     .iter()
-                    .any(|name| self.machines[0].property(name) <= 1000)
+                    .any(|key| self.machines[0].property(*key) <= 1000)
             {
                 true => 4 * PROGRESS_WITHIN,
                 false => PROGRESS_WITHIN,

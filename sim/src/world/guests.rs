@@ -277,7 +277,7 @@ impl World {
         pending.is_finished = true;
         let creates_topics = self.machines[pending.machine]
             .config()
-            .flag("auto.create.topics.enable");
+            .auto_create_topics_enable();
         if let Effect::Send { parts, .. } = effect
             && let Err(why) = self.guests.check(
                 conn.0 ^ TAG,

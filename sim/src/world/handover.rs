@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::mark::Mark;
 use trialog_core::node::Node;
 
@@ -34,7 +35,7 @@ impl World {
         let leads = self
             .active_controller()
             .is_some_and(|(active, _)| active == machine);
-        let is_fast = work < self.timeout("controller.quorum.fetch.timeout.ms");
+        let is_fast = work < self.timeout(broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);
         self.monitors.handovers.graceful = (work < STALL_TIMEOUT).then_some(machine);
         self.monitors.handovers.resigning =
             (leads && is_fast).then(|| (machine, self.fetch_timeouts()));

@@ -25,6 +25,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::io::{Effects, Input};
 use trialog_core::mark::Mark;
 use trialog_core::mutant::{self, Mutant};
@@ -107,7 +108,7 @@ impl World {
         }
         world
             .checker
-            .set_retention_interval(world.timeout("log.retention.check.interval.ms"));
+            .set_retention_interval(world.timeout(broker_key::LOG_RETENTION_CHECK_INTERVAL_MS));
         for (id, client) in
             plan.clients
                 .build(&plan.topics, world.machines[0].config(), &mut world.checker)

@@ -1,5 +1,6 @@
 //! The driver of a simulated node: steps it, and carries out its effects.
 
+use trialog_core::config::broker_key;
 use trialog_core::event::Event as NodeEvent;
 
 use trialog_core::io::{DiskError, DiskOp, Effect, Halt, Input, Token, Wake};
@@ -312,7 +313,7 @@ impl World {
         );
         // The node's limits are a third of the session timeout for a write and two for a sync. A pause of the process may add to the delay.
         let is_long = delay > SECOND / 2 && {
-            let session = self.timeout("broker.session.timeout.ms");
+            let session = self.timeout(broker_key::BROKER_SESSION_TIMEOUT_MS);
             delay > if syncs { session * 3 / 2 } else { session / 5 }
         };
         let host = &mut self.machines[machine];

@@ -16,7 +16,7 @@ use crate::choice::Draws;
 use crate::client::{MILLISECOND, SECOND, api_probe, voters};
 use crate::coverage::error_codes;
 use crate::faults::Fault;
-use crate::machine::{AUTO_JOIN, controller_host, machine_of};
+use crate::machine::{controller_host, machine_of};
 use crate::net::MachineId;
 use crate::trace::Injection;
 
@@ -210,8 +210,10 @@ impl World {
             .all(|task| task.attempt.is_none())
             && self.voters().pending().next().is_none()
             && !self.has_lost_voter();
-        let may_be_joining =
-            self.machines[machine].config().flag(AUTO_JOIN) && !voters.contains(victim);
+        let may_be_joining = self.machines[machine]
+            .config()
+            .controller_quorum_auto_join_enable()
+            && !voters.contains(victim);
         // An upgrade could record the old directory id.
         is_idle
             && !may_be_joining
@@ -245,7 +247,7 @@ impl World {
         }
         let voters = self.voters().committed();
         let joining = self.machines.iter().find(|machine| {
-            machine.config().flag(AUTO_JOIN)
+            machine.config().controller_quorum_auto_join_enable()
                 && machine.roles().controller
                 && voters.is_dynamic()
                 && !voters.contains(machine.replica())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{Offset, PartitionIndex, ProducerId};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::node::Node;
@@ -86,14 +87,15 @@ impl World {
     /// How long an open transaction may take to end: it times out, and a request with its marker may time out once.
     pub(super) fn transaction_bound(&self) -> u64 {
         u64::from(TRANSACTION_TIMEOUT_MS_MAX.unsigned_abs()) * MILLISECOND
-            + self.timeout("transaction.abort.timed.out.transaction.cleanup.interval.ms")
-            + self.timeout("request.timeout.ms")
+            + self.timeout(broker_key::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS)
+            + self.timeout(broker_key::REQUEST_TIMEOUT_MS)
             + 2 * SECOND
     }
 
     /// A leader must know the producer of a recent marker. Otherwise it would accept a marker from an earlier coordinator (KAFKA-9144).
     pub(super) fn audit_marked_producers(&mut self) {
-        let age_ms = self.machines[0].property("producer.id.expiration.ms") - CLOCK_ERROR_MS;
+        let age_ms =
+            self.machines[0].property(broker_key::PRODUCER_ID_EXPIRATION_MS) - CLOCK_ERROR_MS;
         let mut markers = self.checker.recent_markers(age_ms);
         let forgotten = markers.find(|(stream, producer_id, offset)| {
             let topic = newest(&self.machines).and_then(|image| image.topics.id(&stream.topic()));

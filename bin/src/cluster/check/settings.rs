@@ -167,7 +167,7 @@ fn validate(broker: &Broker) -> (Option<Config>, Vec<ConfigError>) {
         if property.source != Source::StaticBroker && Config::is_unknown(name) {
             return None;
         }
-        let is_secret = table::broker_position(name)
+        let is_secret = table::position(&table::BROKER, name)
             .is_some_and(|at| table::BROKER[at].kind == ValueKind::Password);
         // Kafka hides a secret's value, and that of any property whose type it does not know.
         let value = property

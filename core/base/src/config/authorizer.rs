@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Config, ConfigError, Value};
+use super::{Config, ConfigError};
 
 /// The only authorizer that this release implements.
 pub const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -53,7 +53,7 @@ impl Config {
 
     /// Needs the listeners and voters.
     pub(super) fn resolve_authorizer(&mut self) -> Result<(), ConfigError> {
-        match self.text(CLASS) {
+        match self.authorizer_class_name() {
             "" => {
                 let names = [SUPER_USERS, ALLOW_EVERYONE, EARLY_LISTENERS].into_iter();
                 let set = names.filter(|name| self.set.contains_key(*name));
@@ -117,7 +117,7 @@ impl Config {
     }
 
     fn early_listeners(&mut self) -> Result<Vec<String>, ConfigError> {
-        let Value::List(names) = self.value(EARLY_LISTENERS) else {
+        let Some(names) = self.early_start_listeners() else {
             return Ok(self.controller_listeners.clone());
         };
         let is_listener = |name: &str| {
@@ -143,11 +143,11 @@ impl Config {
                 return Err(ConfigError::new(EARLY_LISTENERS, message));
             }
             // A dynamic quorum may have one voter.
-            let names = names.clone();
+            let names = names.to_vec();
             self.notes
                 .push(format!("once the quorum has several voters, {message}"));
             return Ok(names);
         }
-        Ok(names.clone())
+        Ok(names.to_vec())
     }
 }

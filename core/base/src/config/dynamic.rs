@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use super::security::SecurityName;
 use super::table::{self, ConfigError, Property, Update, Value};
-use super::{Config, connections, log};
+use super::{BrokerKey, Config, TopicKey, broker_key, connections, topic_key};
 
 /// Properties as they are stored.
 pub type Properties = BTreeMap<String, String>;
@@ -57,17 +57,17 @@ pub const RATES: [&str; 3] = [
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 /// Numbers of threads: none is more than doubled or halved at a time.
-const THREADS: [&str; 10] = [
-    "background.threads",
-    "log.cleaner.threads",
-    "num.io.threads",
-    "num.network.threads",
-    "num.recovery.threads.per.data.dir",
-    "num.replica.fetchers",
-    "remote.log.manager.copier.thread.pool.size",
-    "remote.log.manager.expiration.thread.pool.size",
-    "remote.log.manager.follower.thread.pool.size",
-    "remote.log.reader.threads",
+const THREADS: [BrokerKey<i64>; 10] = [
+    broker_key::BACKGROUND_THREADS,
+    broker_key::LOG_CLEANER_THREADS,
+    broker_key::NUM_IO_THREADS,
+    broker_key::NUM_NETWORK_THREADS,
+    broker_key::NUM_RECOVERY_THREADS_PER_DATA_DIR,
+    broker_key::NUM_REPLICA_FETCHERS,
+    broker_key::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE,
+    broker_key::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE,
+    broker_key::REMOTE_LOG_MANAGER_FOLLOWER_THREAD_POOL_SIZE,
+    broker_key::REMOTE_LOG_READER_THREADS,
 ];
 /// Accepted only with the value that the node's `server.properties` has, like the security properties.
 const FIXED_BY_FILE: [&str; 3] = [
@@ -76,9 +76,28 @@ const FIXED_BY_FILE: [&str; 3] = [
     "listeners",
 ];
 /// Connection limits for which 0 would reject every connection.
-const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
-/// The group types that have an assignment interval.
-const GROUPS: [&str; 3] = ["consumer", "share", "streams"];
+const CONNECTION_LIMITS: [BrokerKey<i64>; 2] = [
+    broker_key::MAX_CONNECTIONS,
+    broker_key::MAX_CONNECTION_CREATION_RATE,
+];
+/// The assignment interval of each group type, with its minimum and maximum.
+const ASSIGNMENT_INTERVALS: [[BrokerKey<i64>; 3]; 3] = [
+    [
+        broker_key::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+    [
+        broker_key::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+    [
+        broker_key::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+        broker_key::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+];
 /// The local retention value that means "the same as the total retention".
 const SAME_AS_TOTAL: i64 = -2;
 
@@ -196,10 +215,15 @@ impl Config {
             }
             config.set.insert(name, text);
         }
-        for groups in GROUPS {
-            config.clamp_assignment_interval(groups);
+        // The bounds do not change while the broker runs.
+        for [interval, min, max] in ASSIGNMENT_INTERVALS {
+            let bounded = config
+                .get(interval)
+                .min(config.get(max))
+                .max(config.get(min));
+            config.values[interval.index] = Value::Int(bounded);
         }
-        if let Ok(overrides) = connections::overrides(config.text(connections::OVERRIDES)) {
+        if let Ok(overrides) = connections::overrides(config.max_connections_per_ip_overrides()) {
             config.max_connections_overrides = overrides;
         }
         config
@@ -212,18 +236,6 @@ impl Config {
             .set
             .get("replica.alter.log.dirs.io.max.bytes.per.second")?;
         text.trim_ascii().parse().ok()
-    }
-
-    /// Keeps the interval within its bounds, which do not change while the broker runs.
-    fn clamp_assignment_interval(&mut self, groups: &str) {
-        let name = format!("group.{groups}.assignment.interval.ms");
-        let bound = |end: &str| self.int(&format!("group.{groups}.{end}.assignment.interval.ms"));
-        let (min, max) = (bound("min"), bound("max"));
-        if let Some(at) = table::position(&table::BROKER, &name)
-            && let Value::Int(interval) = &mut self.values[at]
-        {
-            *interval = (*interval).min(max).max(min);
-        }
     }
 
     /// Validates `dynamic`, whose properties at `level` are new. `self` is `server.properties`, and `now` is the broker's current
@@ -282,7 +294,7 @@ impl Config {
         let comparable = |mut properties: Properties| {
             properties.retain(|name, _| {
                 !needs_file(name)
-                    && !THREADS.contains(&name.as_str())
+                    && !THREADS.iter().any(|key| key.name == name.as_str())
                     && name != "cordoned.log.dirs"
             });
             properties
@@ -306,7 +318,7 @@ impl Config {
 
     /// Rejects values that are valid at startup, but not as a change from `now`.
     fn check_change(&self, now: &Config) -> Result<(), ConfigError> {
-        if self.list("config.providers") != now.list("config.providers") {
+        if self.config_providers() != now.config_providers() {
             let why =
                 "Trialog resolves references only in server.properties: set config.providers there";
             return Err(ConfigError::new("config.providers", why));
@@ -315,44 +327,45 @@ impl Config {
             let why = "This release opens its listeners at the start: set them in server.properties, and restart the broker";
             return Err(ConfigError::new("listeners", why));
         }
-        for name in THREADS {
-            self.check_threads(now, name)?;
+        for key in THREADS {
+            self.check_threads(now, key)?;
         }
-        for groups in GROUPS {
-            let name = format!("group.{groups}.assignment.interval.ms");
+        for [interval, min, max] in ASSIGNMENT_INTERVALS {
             let requested = self
                 .set
-                .get(&name)
+                .get(interval.name)
                 .and_then(|text| text.trim_ascii().parse().ok());
-            if requested.is_some_and(|requested: i64| requested != self.int(&name)) {
-                let why = format!(
-                    "{name} must be between group.{groups}.min.assignment.interval.ms and group.{groups}.max.assignment.interval.ms"
-                );
-                return Err(ConfigError::new(&name, why));
+            if requested.is_some_and(|requested: i64| requested != self.get(interval)) {
+                let why = format!("{interval} must be between {min} and {max}");
+                return Err(ConfigError::new(interval.name, why));
             }
         }
-        for name in CONNECTION_LIMITS {
+        for limit in CONNECTION_LIMITS {
+            let name = limit.name;
             let mut of_listeners = self
                 .set
                 .iter()
                 .filter(|(key, _)| of_listener(key) == Some(name));
             let closed = of_listeners
                 .any(|(key, text)| text.trim_ascii() == "0" && now.set.get(key) != Some(text));
-            if closed || (self.int(name) == 0 && now.int(name) != 0) {
+            if closed || (self.get(limit) == 0 && now.get(limit) != 0) {
                 return Err(ConfigError::new(name, format!("Invalid {name} 0")));
             }
         }
         for (local, total) in [
-            ("log.local.retention.ms", "retention.ms"),
-            ("log.local.retention.bytes", "retention.bytes"),
+            (broker_key::LOG_LOCAL_RETENTION_MS, topic_key::RETENTION_MS),
+            (
+                broker_key::LOG_LOCAL_RETENTION_BYTES,
+                topic_key::RETENTION_BYTES,
+            ),
         ] {
             self.check_local_retention(local, total)?;
         }
         Ok(())
     }
 
-    fn check_threads(&self, now: &Config, name: &str) -> Result<(), ConfigError> {
-        let (new, old) = (self.int(name), now.int(name));
+    fn check_threads(&self, now: &Config, key: BrokerKey<i64>) -> Result<(), ConfigError> {
+        let (name, new, old) = (key.name, self.get(key), now.get(key));
         let reject = |why: &dyn Display| {
             let message = format!(
                 "Dynamic thread count update validation failed for {name}={new}, value should {why}"
@@ -377,13 +390,15 @@ impl Config {
     }
 
     /// The local retention of a tiered log must not exceed the default of the topic property `total`.
-    fn check_local_retention(&self, local: &str, total: &str) -> Result<(), ConfigError> {
-        let row = table::position(&table::TOPIC, total).map(|at| &table::TOPIC[at]);
-        let total_limit = row.map(|row| log::inherited(self, row));
-        let Some(Value::Int(total_limit @ 0..)) = total_limit else {
+    fn check_local_retention(
+        &self,
+        local: BrokerKey<i64>,
+        total: TopicKey<i64>,
+    ) -> Result<(), ConfigError> {
+        let total_limit @ 0.. = self.topic_default(total) else {
             return Ok(());
         };
-        let local_limit = self.int(local);
+        let local_limit = self.get(local);
         let why = match local_limit {
             SAME_AS_TOTAL => return Ok(()),
             -1 => format!("Value must not be -1 as log.{total} value is set as {total_limit}."),
@@ -392,6 +407,10 @@ impl Config {
             }
             _ => return Ok(()),
         };
-        Err(ConfigError::invalid(local, &local_limit.to_string(), why))
+        Err(ConfigError::invalid(
+            local.name,
+            &local_limit.to_string(),
+            why,
+        ))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A limit only rejects a request that would add an id. Replication, recovery and coordinator loads ignore it, and nothing is evicted.
 
-use super::Config;
+use super::{BrokerKey, Config, broker_key};
 
 /// One limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +32,16 @@ impl Limit {
     /// The broker property that sets the limit.
     #[must_use]
     pub fn property(self) -> &'static str {
+        self.key().name
+    }
+
+    fn key(self) -> BrokerKey<i64> {
         match self {
-            Limit::ProducerIds => "trialog.max.producer.ids",
-            Limit::PartitionProducerIds => "trialog.max.producer.ids.per.partition",
-            Limit::TransactionalIds => "trialog.max.transactional.ids",
-            Limit::Groups => "trialog.max.groups",
-            Limit::CommittedOffsets => "trialog.max.committed.offsets",
+            Limit::ProducerIds => broker_key::TRIALOG_MAX_PRODUCER_IDS,
+            Limit::PartitionProducerIds => broker_key::TRIALOG_MAX_PRODUCER_IDS_PER_PARTITION,
+            Limit::TransactionalIds => broker_key::TRIALOG_MAX_TRANSACTIONAL_IDS,
+            Limit::Groups => broker_key::TRIALOG_MAX_GROUPS,
+            Limit::CommittedOffsets => broker_key::TRIALOG_MAX_COMMITTED_OFFSETS,
         }
     }
 }
@@ -46,6 +50,6 @@ impl Config {
     /// The value of a limit, at least 1.
     #[must_use]
     pub fn limit(&self, limit: Limit) -> usize {
-        usize::try_from(self.int(limit.property())).unwrap_or(usize::MAX)
+        usize::try_from(self.get(limit.key())).unwrap_or(usize::MAX)
     }
 }

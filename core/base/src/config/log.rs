@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::table::{self, ConfigError, Property, Value};
-use super::{Config, Dynamic};
+use super::{Config, Dynamic, PropertyType, TopicKey, topic_key};
 
 /// Which codec the broker stores batches in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,11 +126,34 @@ impl LogConfig {
     }
 }
 
+impl Config {
+    /// The value of a topic property for a topic that does not override it.
+    #[must_use]
+    pub fn topic_default<T>(&self, key: TopicKey<T>) -> T
+    where
+        T: for<'a> PropertyType<Borrowed<'a> = T>,
+    {
+        key.read(&inherited(self, key.row()))
+    }
+
+    /// The value of a topic property for a topic with `overrides`. An invalid override is ignored.
+    #[must_use]
+    pub fn topic_value<T>(&self, key: TopicKey<T>, overrides: &BTreeMap<String, String>) -> T
+    where
+        T: for<'a> PropertyType<Borrowed<'a> = T>,
+    {
+        match overrides.get(key.name).map(|text| key.row().parse(text)) {
+            Some(Ok(value)) => key.read(&value),
+            _ => self.topic_default(key),
+        }
+    }
+}
+
 /// The value that a topic has for `row` when it has none of its own.
 #[must_use]
 pub fn inherited(config: &Config, row: &Property) -> Value {
     for fallback in &row.fallbacks {
-        match config.value(fallback.name) {
+        match config.value(fallback.name).unwrap_or(&Value::Null) {
             Value::Null => {}
             // Every negative time means "no limit", which topics write as -1.
             Value::Int(time) if row.name == "retention.ms" && *time < 0 => return Value::Int(-1),
@@ -163,8 +186,8 @@ pub fn check_topic(config: &Config, topic: &BTreeMap<String, String>) -> Result<
     }
     let values = Resolved(values);
     let (min, max) = (
-        values.int("min.compaction.lag.ms"),
-        values.int("max.compaction.lag.ms"),
+        values.get(topic_key::MIN_COMPACTION_LAG_MS),
+        values.get(topic_key::MAX_COMPACTION_LAG_MS),
     );
     if min > max {
         return Err(ConfigError::new(
@@ -174,7 +197,7 @@ pub fn check_topic(config: &Config, topic: &BTreeMap<String, String>) -> Result<
             ),
         ));
     }
-    if values.flag("remote.storage.enable") {
+    if values.get(topic_key::REMOTE_STORAGE_ENABLE) {
         return Err(ConfigError::new(
             "remote.storage.enable",
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
@@ -260,49 +283,33 @@ fn converted(text: &str, times: i64) -> String {
 }
 
 impl Resolved {
-    fn value(&self, name: &str) -> &Value {
-        let at = table::position(&table::TOPIC, name);
-        &self.0[at.unwrap_or_else(|| panic!("{name} is no topic property"))]
+    fn get<T: PropertyType>(&self, key: TopicKey<T>) -> T::Borrowed<'_> {
+        key.read(&self.0[key.index])
     }
 
-    fn int(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Int(number) => *number,
-            _ => 0,
-        }
+    fn small(&self, key: TopicKey<i64>) -> i32 {
+        i32::try_from(self.get(key)).unwrap_or(i32::MAX)
     }
 
-    fn small(&self, name: &str) -> i32 {
-        i32::try_from(self.int(name)).unwrap_or(i32::MAX)
-    }
-
-    fn size(&self, name: &str) -> u32 {
-        u32::try_from(self.int(name)).unwrap_or(0)
-    }
-
-    fn flag(&self, name: &str) -> bool {
-        *self.value(name) == Value::Boolean(true)
-    }
-
-    fn text(&self, name: &str) -> &str {
-        match self.value(name) {
-            Value::Text(text) => text,
-            _ => "",
-        }
+    fn size(&self, key: TopicKey<i64>) -> u32 {
+        u32::try_from(self.get(key)).unwrap_or(0)
     }
 
     fn has_policy(&self, policy: &str) -> bool {
-        matches!(self.value("cleanup.policy"), Value::List(items) if items.iter().any(|item| item == policy))
+        let policies = self.get(topic_key::CLEANUP_POLICY);
+        policies.iter().any(|item| item == policy)
     }
 
     fn log_config(&self) -> LogConfig {
-        let internal = self.size("internal.segment.bytes");
+        let internal = self.get(topic_key::INTERNAL_SEGMENT_BYTES);
+        let internal = u32::try_from(internal.unwrap_or(0)).unwrap_or(0);
         LogConfig {
             delete: self.has_policy("delete"),
             compact: self.has_policy("compact"),
-            min_cleanable_ratio_ppm: self.value("min.cleanable.dirty.ratio").scaled(1_000_000)
-                as u32,
-            compression_type: match self.text("compression.type") {
+            min_cleanable_ratio_ppm: self
+                .get(topic_key::MIN_CLEANABLE_DIRTY_RATIO)
+                .scaled(1_000_000) as u32,
+            compression_type: match self.get(topic_key::COMPRESSION_TYPE) {
                 "uncompressed" => CompressionType::Uncompressed,
                 "gzip" => CompressionType::Gzip,
                 "snappy" => CompressionType::Snappy,
@@ -310,36 +317,36 @@ impl Resolved {
                 "zstd" => CompressionType::Zstd,
                 _ => CompressionType::Producer,
             },
-            compression_gzip_level: self.small("compression.gzip.level"),
-            compression_lz4_level: self.small("compression.lz4.level"),
-            compression_zstd_level: self.small("compression.zstd.level"),
-            delete_retention_ms: self.int("delete.retention.ms"),
-            file_delete_delay_ms: self.int("file.delete.delay.ms"),
-            flush_messages: self.int("flush.messages"),
-            flush_ms: self.int("flush.ms"),
-            index_interval_bytes: self.size("index.interval.bytes"),
-            max_compaction_lag_ms: self.int("max.compaction.lag.ms"),
-            max_message_bytes: self.size("max.message.bytes"),
-            message_timestamp_after_max_ms: self.int("message.timestamp.after.max.ms"),
-            message_timestamp_before_max_ms: self.int("message.timestamp.before.max.ms"),
-            message_timestamp_type: match self.text("message.timestamp.type") {
+            compression_gzip_level: self.small(topic_key::COMPRESSION_GZIP_LEVEL),
+            compression_lz4_level: self.small(topic_key::COMPRESSION_LZ4_LEVEL),
+            compression_zstd_level: self.small(topic_key::COMPRESSION_ZSTD_LEVEL),
+            delete_retention_ms: self.get(topic_key::DELETE_RETENTION_MS),
+            file_delete_delay_ms: self.get(topic_key::FILE_DELETE_DELAY_MS),
+            flush_messages: self.get(topic_key::FLUSH_MESSAGES),
+            flush_ms: self.get(topic_key::FLUSH_MS),
+            index_interval_bytes: self.size(topic_key::INDEX_INTERVAL_BYTES),
+            max_compaction_lag_ms: self.get(topic_key::MAX_COMPACTION_LAG_MS),
+            max_message_bytes: self.size(topic_key::MAX_MESSAGE_BYTES),
+            message_timestamp_after_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
+            message_timestamp_before_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+            message_timestamp_type: match self.get(topic_key::MESSAGE_TIMESTAMP_TYPE) {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
-            min_compaction_lag_ms: self.int("min.compaction.lag.ms"),
-            min_insync_replicas: self.size("min.insync.replicas"),
-            preallocate: self.flag("preallocate"),
-            retention_bytes: self.int("retention.bytes"),
-            retention_ms: self.int("retention.ms"),
+            min_compaction_lag_ms: self.get(topic_key::MIN_COMPACTION_LAG_MS),
+            min_insync_replicas: self.size(topic_key::MIN_INSYNC_REPLICAS),
+            preallocate: self.get(topic_key::PREALLOCATE),
+            retention_bytes: self.get(topic_key::RETENTION_BYTES),
+            retention_ms: self.get(topic_key::RETENTION_MS),
             segment_bytes: if internal > 0 {
                 internal
             } else {
-                self.size("segment.bytes")
+                self.size(topic_key::SEGMENT_BYTES)
             },
-            segment_index_bytes: self.size("segment.index.bytes"),
-            segment_jitter_ms: self.int("segment.jitter.ms"),
-            segment_ms: self.int("segment.ms"),
-            unclean_leader_election_enable: self.flag("unclean.leader.election.enable"),
+            segment_index_bytes: self.size(topic_key::SEGMENT_INDEX_BYTES),
+            segment_jitter_ms: self.get(topic_key::SEGMENT_JITTER_MS),
+            segment_ms: self.get(topic_key::SEGMENT_MS),
+            unclean_leader_election_enable: self.get(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
     }
 }

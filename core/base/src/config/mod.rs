@@ -10,6 +10,7 @@ mod double;
 pub mod dynamic;
 pub mod effective;
 pub mod flush;
+mod keys;
 pub mod limits;
 pub mod listeners;
 pub mod log;
@@ -27,11 +28,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use dynamic::{Dynamic, Level};
+pub use keys::{
+    BrokerKey, GroupKey, Key, PropertyType, TopicKey, broker_key, group_key, topic_key,
+};
 pub use listeners::{Listener, SecurityProtocol, Voter};
 pub use log::{CompressionType, LogConfig, TimestampType};
 pub use roles::Roles;
 pub use security::Channel;
-pub use table::{ConfigError, Value};
+pub use table::{ConfigError, Double, Value};
 
 /// The configuration of one node, checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,47 +175,16 @@ impl Config {
         Config::parse(&properties.collect())
     }
 
-    /// The value of a property of [`table::BROKER`].
-    ///
-    /// # Panics
-    /// If there is no such property, which is a typo in the caller.
+    /// The value of a broker property. Code that does not pass the key around calls its accessor, such as [`Config::num_partitions`].
     #[must_use]
-    pub fn value(&self, name: &str) -> &Value {
-        let at = table::broker_position(name);
-        &self.values[at.unwrap_or_else(|| panic!("{name} is no broker property"))]
+    pub fn get<T: PropertyType>(&self, key: BrokerKey<T>) -> T::Borrowed<'_> {
+        key.read(&self.values[key.index])
     }
 
-    /// An integer property; 0 if it is absent.
+    /// The value of a property whose name is known only at run time; `None` if [`table::BROKER`] has no such property.
     #[must_use]
-    pub fn int(&self, name: &str) -> i64 {
-        match self.value(name) {
-            Value::Int(number) => *number,
-            _ => 0,
-        }
-    }
-
-    /// A boolean property.
-    #[must_use]
-    pub fn flag(&self, name: &str) -> bool {
-        *self.value(name) == Value::Boolean(true)
-    }
-
-    /// A text property, empty if it is absent.
-    #[must_use]
-    pub fn text(&self, name: &str) -> &str {
-        match self.value(name) {
-            Value::Text(text) => text,
-            _ => "",
-        }
-    }
-
-    /// A list property, empty if it is absent.
-    #[must_use]
-    pub fn list(&self, name: &str) -> &[String] {
-        match self.value(name) {
-            Value::List(items) => items,
-            _ => &[],
-        }
+    pub fn value(&self, name: &str) -> Option<&Value> {
+        table::position(&table::BROKER, name).map(|index| &self.values[index])
     }
 
     /// The properties as they were written, including unknown ones.
@@ -285,16 +258,13 @@ impl Config {
     /// The directories that hold partitions: `log.dirs`, or `log.dir`.
     #[must_use]
     pub fn data_dirs(&self) -> &[String] {
-        match self.value("log.dirs") {
-            Value::List(dirs) => dirs,
-            _ => self.list("log.dir"),
-        }
+        self.get(broker_key::LOG_DIRS).unwrap_or(self.log_dir())
     }
 
     /// The index in [`Config::log_dirs`] of the directory of the metadata log.
     #[must_use]
     pub fn metadata_log_dir(&self) -> usize {
-        let named = self.text("metadata.log.dir");
+        let named = self.get(broker_key::METADATA_LOG_DIR).unwrap_or_default();
         self.log_dirs()
             .iter()
             .position(|dir| dir == named)
@@ -312,51 +282,51 @@ impl Config {
     pub fn listener_connections_max(&self, listener: &Listener) -> u32 {
         let text = self.set.get(&connections::of_listener(&listener.name));
         let most = text.and_then(|text| text.trim().parse().ok());
-        most.unwrap_or(u32::try_from(self.int("max.connections")).unwrap_or(u32::MAX))
+        most.unwrap_or(u32::try_from(self.max_connections()).unwrap_or(u32::MAX))
     }
 
     /// The name of the listener that other brokers use.
     #[must_use]
     pub fn inter_broker_listener(&self) -> String {
-        match self.value("inter.broker.listener.name") {
-            Value::Text(name) => name.to_ascii_uppercase(),
-            _ => self.text("security.inter.broker.protocol").to_owned(),
+        match self.inter_broker_listener_name() {
+            Some(name) => name.to_ascii_uppercase(),
+            None => self.security_inter_broker_protocol().to_owned(),
         }
     }
 
     /// `broker.rack`.
     #[must_use]
     pub fn rack(&self) -> Option<&str> {
-        match self.value("broker.rack") {
-            Value::Text(rack) => Some(rack),
-            _ => None,
-        }
+        self.broker_rack()
     }
 
     /// `socket.request.max.bytes`.
     #[must_use]
     pub fn socket_request_max_bytes(&self) -> u32 {
-        u32::try_from(self.int("socket.request.max.bytes")).unwrap_or(u32::MAX)
+        u32::try_from(self.get(broker_key::SOCKET_REQUEST_MAX_BYTES)).unwrap_or(u32::MAX)
     }
 
     fn resolve(&mut self) -> Result<(), ConfigError> {
         let at = |name: &'static str| move |message: String| ConfigError::new(name, message);
-        self.node_id = i32::try_from(self.int("node.id")).unwrap_or(-1);
+        self.node_id = i32::try_from(self.get(broker_key::NODE_ID)).unwrap_or(-1);
         self.cache_bytes = cache::parse(&self.set)?;
-        self.roles = Roles::of(self.list("process.roles"));
-        self.controller_listeners = self.list("controller.listener.names").to_vec();
+        self.roles = Roles::of(self.process_roles());
+        self.controller_listeners = self.controller_listener_names().to_vec();
         self.log_dirs = self.data_dirs().to_vec();
-        let metadata = self.text("metadata.log.dir").to_owned();
+        let metadata = self
+            .get(broker_key::METADATA_LOG_DIR)
+            .unwrap_or_default()
+            .to_owned();
         if !metadata.is_empty() && !self.log_dirs.contains(&metadata) {
             self.log_dirs.push(metadata);
         }
         let protocols = self.protocols()?;
-        self.listeners = listeners::listeners(self.list("listeners"), &protocols, true)
+        self.listeners = listeners::listeners(self.get(broker_key::LISTENERS), &protocols, true)
             .map_err(at("listeners"))?;
-        let advertised = match self.value("advertised.listeners") {
-            Value::List(items) => listeners::listeners(items, &protocols, false)
+        let advertised = match self.get(broker_key::ADVERTISED_LISTENERS) {
+            Some(items) => listeners::listeners(items, &protocols, false)
                 .map_err(at("advertised.listeners"))?,
-            _ => self.listeners.clone(),
+            None => self.listeners.clone(),
         };
         self.advertised_controller = self.resolve_controller_listeners(&advertised);
         self.advertised = advertised
@@ -364,15 +334,16 @@ impl Config {
             .filter(|listener| !self.is_controller_listener(&listener.name))
             .collect();
         self.voters = self
-            .list("controller.quorum.voters")
+            .controller_quorum_voters()
             .iter()
             .map(|item| listeners::voter(item))
             .collect::<Result<_, _>>()
             .map_err(at("controller.quorum.voters"))?;
         self.resolve_authorizer()?;
         const OVERRIDES: &str = connections::OVERRIDES;
-        self.max_connections_overrides = connections::overrides(self.text(OVERRIDES))
-            .map_err(|why| ConfigError::new(OVERRIDES, format!("{OVERRIDES}: {why}")))?;
+        self.max_connections_overrides =
+            connections::overrides(self.max_connections_per_ip_overrides())
+                .map_err(|why| ConfigError::new(OVERRIDES, format!("{OVERRIDES}: {why}")))?;
         for listener in &self.listeners {
             let name = connections::of_listener(&listener.name);
             if let Some(text) = self.set.get(&name) {
@@ -395,7 +366,7 @@ impl Config {
         const KEY: &str = "listener.security.protocol.map";
         let mut map = BTreeMap::new();
         for item in self
-            .text(KEY)
+            .listener_security_protocol_map()
             .split(',')
             .map(str::trim_ascii)
             .filter(|item| !item.is_empty())
@@ -415,9 +386,9 @@ impl Config {
             map.insert(name.trim_ascii().to_ascii_uppercase(), protocol);
         }
         let secured = |name: &str| matches!(SecurityProtocol::from_name(name), Some(p) if p != SecurityProtocol::Plaintext);
-        let controllers = self.list("controller.listener.names");
+        let controllers = self.controller_listener_names();
         let listeners = self
-            .list("listeners")
+            .get(broker_key::LISTENERS)
             .iter()
             .filter_map(|item| item.split(':').next());
         let any_secured = controllers
@@ -442,11 +413,9 @@ impl Config {
             }
         };
         let node_id = self.node_id;
-        require(
-            self.int("broker.id") == i64::from(node_id),
-            "node.id",
-            &|| "You must set `node.id` to the same value as `broker.id`.".to_owned(),
-        );
+        require(self.broker_id() == i64::from(node_id), "node.id", &|| {
+            "You must set `node.id` to the same value as `broker.id`.".to_owned()
+        });
         self.require_times_and_sizes(&mut require);
         if self.roles.broker {
             self.require_listeners(&mut require);
@@ -457,78 +426,75 @@ impl Config {
         self.require_replication(&mut require);
         self.require_security(&mut require);
         self.notes.extend(self.security_notes());
-        if self.int("broker.heartbeat.interval.ms") * 2 > self.int("broker.session.timeout.ms") {
+        if self.broker_heartbeat_interval_ms() * 2 > self.broker_session_timeout_ms() {
             self.notes.push("broker.heartbeat.interval.ms should be at most half of broker.session.timeout.ms: otherwise one late heartbeat fences the broker".to_owned());
         }
         const FACTOR: &str = "offsets.topic.replication.factor";
-        if self.is_standalone() && self.set.contains_key(FACTOR) && self.int(FACTOR) > 1 {
-            let factor = self.int(FACTOR);
+        if self.is_standalone()
+            && self.set.contains_key(FACTOR)
+            && self.offsets_topic_replication_factor() > 1
+        {
+            let factor = self.offsets_topic_replication_factor();
             self.notes.push(format!("{FACTOR}={factor}: consumer groups wait until {factor} brokers are registered; set it to 1 for a single node"));
         }
         errors
     }
 
     fn require_times_and_sizes(&self, require: &mut Require) {
-        let is_at_least = |name: &'static str, at_least: i64| match self.value(name) {
-            Value::Int(number) => *number >= at_least,
-            _ => true,
-        };
         let simple = |text: &'static str| move || text.to_owned();
         require(
-            is_at_least("log.roll.ms", 1),
+            self.log_roll_ms().is_none_or(|ms| ms >= 1),
             "log.roll.ms",
             &simple("log.roll.ms must be greater than or equal to 1"),
         );
         require(
-            is_at_least("log.roll.jitter.ms", 0),
+            self.log_roll_jitter_ms().is_none_or(|ms| ms >= 0),
             "log.roll.jitter.ms",
             &simple("log.roll.jitter.ms must be greater than or equal to 0"),
         );
-        let retention = table::position(&table::TOPIC, "retention.ms")
-            .map(|at| log::inherited(self, &table::TOPIC[at]));
         require(
-            retention != Some(Value::Int(0)),
+            self.topic_default(topic_key::RETENTION_MS) != 0,
             "log.retention.ms",
             &simple("log.retention.ms must be unlimited (-1) or, greater than or equal to 1"),
         );
-        let threads = self.int("log.cleaner.threads").max(1);
+        let threads = self.log_cleaner_threads().max(1);
         require(
-            self.int("log.cleaner.dedupe.buffer.size") / threads > 1024 * 1024,
+            self.log_cleaner_dedupe_buffer_size() / threads > 1024 * 1024,
             "log.cleaner.dedupe.buffer.size",
             &simple("log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread."),
         );
-        let wait = self.int("replica.fetch.wait.max.ms");
+        let wait = self.replica_fetch_wait_max_ms();
         require(
-            wait <= self.int("replica.socket.timeout.ms"),
+            wait <= self.replica_socket_timeout_ms(),
             "replica.socket.timeout.ms",
             &simple(
                 "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to prevent unnecessary socket timeouts",
             ),
         );
         require(
-            wait <= self.int("replica.lag.time.max.ms"),
+            wait <= self.replica_lag_time_max_ms(),
             "replica.fetch.wait.max.ms",
             &simple(
                 "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms to prevent frequent changes in ISR",
             ),
         );
-        let queued = self.int("queued.max.request.bytes");
+        let queued = self.queued_max_request_bytes();
         require(
-            queued <= 0 || queued >= self.int("socket.request.max.bytes"),
+            queued <= 0 || queued >= self.get(broker_key::SOCKET_REQUEST_MAX_BYTES),
             "queued.max.request.bytes",
             &simple("queued.max.request.bytes must be larger or equal to socket.request.max.bytes"),
         );
         require(
-            self.int("max.connections.per.ip") != 0
-                || !self.text("max.connections.per.ip.overrides").is_empty(),
+            self.max_connections_per_ip() != 0
+                || !self.max_connections_per_ip_overrides().is_empty(),
             "max.connections.per.ip",
             &simple(
                 "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.",
             ),
         );
         let (delay, idle) = (
-            self.int("connection.failed.authentication.delay.ms"),
-            self.int("connections.max.idle.ms"),
+            self.connection_failed_authentication_delay_ms(),
+            self.connections_max_idle_ms(),
         );
         require(
             idle < 0 || delay < idle,
@@ -540,7 +506,7 @@ impl Config {
             },
         );
         require(
-            self.list("group.coordinator.rebalance.protocols")
+            self.group_coordinator_rebalance_protocols()
                 .iter()
                 .any(|p| p == "classic"),
             "group.coordinator.rebalance.protocols",
@@ -602,7 +568,7 @@ impl Config {
     }
 
     fn require_quorum(&self, require: &mut Require) {
-        let servers = self.list("controller.quorum.bootstrap.servers");
+        let servers = self.controller_quorum_bootstrap_servers();
         require(
             !(self.voters.is_empty() && servers.is_empty()),
             "controller.quorum.voters",
@@ -631,20 +597,21 @@ impl Config {
 
     /// A property must not seem to protect, replicate or move data when nothing here does what it says.
     fn require_available(&self, require: &mut Require) {
-        for (name, what) in [
-            ("create.topic.policy.class.name", "no policies"),
-            ("alter.config.policy.class.name", "no policies"),
-            ("client.quota.callback.class", "no quota callbacks"),
+        for (key, what) in [
+            (broker_key::CREATE_TOPIC_POLICY_CLASS_NAME, "no policies"),
+            (broker_key::ALTER_CONFIG_POLICY_CLASS_NAME, "no policies"),
+            (
+                broker_key::CLIENT_QUOTA_CALLBACK_CLASS,
+                "no quota callbacks",
+            ),
         ] {
-            require(self.text(name).is_empty(), name, &|| {
-                format!(
-                    "{name}={}: this release has {what}; remove the property",
-                    self.text(name)
-                )
+            let class = self.get(key).unwrap_or_default();
+            require(class.is_empty(), key.name, &|| {
+                format!("{key}={class}: this release has {what}; remove the property")
             });
         }
         require(
-            !self.flag("remote.log.storage.system.enable"),
+            !self.remote_log_storage_system_enable(),
             "remote.log.storage.system.enable",
             &|| {
                 "remote.log.storage.system.enable=true: this release has no tiered storage; remove the property".to_owned()

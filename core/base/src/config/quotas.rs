@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Config, ConfigError, Listener};
+use super::{BrokerKey, Config, ConfigError, Listener, broker_key};
 
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
@@ -63,14 +63,19 @@ impl Config {
     /// Kafka measures a rate over its completed windows, and sizes the bucket of mutations by all windows.
     #[must_use]
     pub fn quota_window(&self, kind: QuotaKind) -> QuotaWindow {
-        let number = |name| self.int(name).unsigned_abs();
-        let size = number("quota.window.size.seconds");
+        let number = |key: BrokerKey<i64>| self.get(key).unsigned_abs();
+        let size = number(broker_key::QUOTA_WINDOW_SIZE_SECONDS);
         let burst = match kind {
             QuotaKind::Mutation => {
-                number("controller.quota.window.num")
-                    * number("controller.quota.window.size.seconds")
+                number(broker_key::CONTROLLER_QUOTA_WINDOW_NUM)
+                    * number(broker_key::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS)
             }
-            _ => number("quota.window.num").saturating_sub(1).max(1) * size,
+            _ => {
+                number(broker_key::QUOTA_WINDOW_NUM)
+                    .saturating_sub(1)
+                    .max(1)
+                    * size
+            }
         };
         let is_bounded = matches!(kind, QuotaKind::Request | QuotaKind::Connection);
         QuotaWindow {
@@ -84,7 +89,7 @@ impl Config {
     pub fn connection_creation_rate(&self, listener: Option<&Listener>) -> Option<u32> {
         let of_listener = listener.and_then(|listener| self.set.get(&creation_rate_of(listener)));
         let of_listener = of_listener.and_then(|text| text.trim_ascii().parse().ok());
-        let rate = of_listener.unwrap_or(self.int(CREATION_RATE));
+        let rate = of_listener.unwrap_or(self.max_connection_creation_rate());
         u32::try_from(rate)
             .ok()
             .filter(|_| rate < i64::from(i32::MAX))

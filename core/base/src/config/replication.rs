@@ -12,7 +12,7 @@ impl Config {
     /// True if the log directory at index `dir` of [`Config::log_dirs`] takes no new replicas.
     #[must_use]
     pub fn is_cordoned(&self, dir: usize) -> bool {
-        let mut cordoned = self.list(CORDONED).iter();
+        let mut cordoned = self.cordoned_log_dirs().iter();
         dir < self.data_dirs().len()
             && cordoned
                 .any(|entry| entry == ALL_DIRECTORIES || self.find_data_dir(entry) == Some(dir))
@@ -21,11 +21,11 @@ impl Config {
     /// True if a leader sends consumers to a replica in their rack.
     #[must_use]
     pub fn selects_replicas_by_rack(&self) -> bool {
-        self.text(SELECTOR) == RACK_AWARE_SELECTOR
+        self.replica_selector_class().unwrap_or_default() == RACK_AWARE_SELECTOR
     }
 
     pub(super) fn require_replication(&self, require: &mut Require) {
-        let selector = self.text(SELECTOR);
+        let selector = self.replica_selector_class().unwrap_or_default();
         require(
             selector.is_empty() || self.selects_replicas_by_rack(),
             SELECTOR,
@@ -38,7 +38,7 @@ impl Config {
         if !self.roles.broker {
             return;
         }
-        let cordoned = self.list(CORDONED);
+        let cordoned = self.cordoned_log_dirs();
         if cordoned.iter().any(|entry| entry == ALL_DIRECTORIES) {
             return require(cordoned.len() == 1, CORDONED, &|| {
                 format!("When {CORDONED} is set to *, it must not contain other values")

@@ -31,7 +31,7 @@ impl Config {
     /// The host and port of each of `controller.quorum.bootstrap.servers`.
     #[must_use]
     pub fn bootstrap_servers(&self) -> Vec<(String, u16)> {
-        let servers = self.list("controller.quorum.bootstrap.servers").iter();
+        let servers = self.controller_quorum_bootstrap_servers().iter();
         servers
             .filter_map(|server| listeners::host_and_port(server))
             .collect()
@@ -67,11 +67,15 @@ impl Config {
             "process.roles is empty: set it to broker, controller, or broker,controller".to_owned()
         });
         if controller {
-            require(self.list(NAMES).iter().all(is_bound), NAMES, &|| {
-                format!(
-                    "{NAMES} must only contain values appearing in the 'listeners' configuration when running the KRaft controller role"
-                )
-            });
+            require(
+                self.controller_listener_names().iter().all(is_bound),
+                NAMES,
+                &|| {
+                    format!(
+                        "{NAMES} must only contain values appearing in the 'listeners' configuration when running the KRaft controller role"
+                    )
+                },
+            );
             let mut listeners = self.listeners.iter();
             let only_controller =
                 listeners.all(|listener| self.is_controller_listener(&listener.name));
@@ -82,11 +86,15 @@ impl Config {
             });
             return;
         }
-        require(!self.list(NAMES).iter().any(is_bound), "listeners", &|| {
-            format!(
-                "process.roles=broker: only controllers open the listeners of {NAMES}; remove them from listeners"
-            )
-        });
+        require(
+            !self.controller_listener_names().iter().any(is_bound),
+            "listeners",
+            &|| {
+                format!(
+                    "process.roles=broker: only controllers open the listeners of {NAMES}; remove them from listeners"
+                )
+            },
+        );
         let node = self.node_id;
         require(
             self.voters.iter().all(|voter| voter.id != node),
@@ -99,7 +107,7 @@ impl Config {
         );
         const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
         require(
-            !self.flag(AUTO_JOIN) || !self.voters.is_empty(),
+            !self.controller_quorum_auto_join_enable() || !self.voters.is_empty(),
             AUTO_JOIN,
             &|| {
                 format!(

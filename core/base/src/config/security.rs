@@ -5,7 +5,7 @@
 use trialog_sasl::{Mechanism, url};
 
 use super::table::{self, Kind, Property};
-use super::{Config, Require, SecurityProtocol};
+use super::{BrokerKey, Config, Require, SecurityProtocol, broker_key};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -22,10 +22,10 @@ pub enum Channel {
 }
 
 impl Channel {
-    fn mechanism_property(self) -> &'static str {
+    fn mechanism_key(self) -> BrokerKey<String> {
         match self {
-            Channel::InterBroker => "sasl.mechanism.inter.broker.protocol",
-            Channel::Controller => "sasl.mechanism.controller.protocol",
+            Channel::InterBroker => broker_key::SASL_MECHANISM_INTER_BROKER_PROTOCOL,
+            Channel::Controller => broker_key::SASL_MECHANISM_CONTROLLER_PROTOCOL,
         }
     }
 }
@@ -139,7 +139,7 @@ impl Config {
     #[must_use]
     pub fn channel_mechanism(&self, channel: Channel) -> Option<Mechanism> {
         let (_, protocol) = self.channel_listener(channel)?;
-        let mechanism = Mechanism::parse(self.text(channel.mechanism_property())).ok();
+        let mechanism = Mechanism::parse(self.get(channel.mechanism_key())).ok();
         mechanism.filter(|_| protocol.has_sasl())
     }
 
@@ -255,7 +255,7 @@ impl Config {
         }
         for channel in [Channel::InterBroker, Channel::Controller] {
             if let Some(why) = self.unusable_mechanism(channel) {
-                let name = channel.mechanism_property();
+                let name = channel.mechanism_key().name;
                 require(false, name, &|| format!("{name}: {why}"));
             }
         }
@@ -272,13 +272,13 @@ impl Config {
                 )
             });
         }
-        for (name, feature) in [
-            ("delegation.token.secret.key", "delegation tokens"),
-            ("security.providers", "Java security providers"),
+        for (key, feature) in [
+            (broker_key::DELEGATION_TOKEN_SECRET_KEY, "delegation tokens"),
+            (broker_key::SECURITY_PROVIDERS, "Java security providers"),
         ] {
-            let is_unset = self.text(name).is_empty();
-            require(is_unset, name, &|| {
-                format!("{name}: {feature} are not supported; remove the property")
+            let is_unset = self.get(key).is_none_or(str::is_empty);
+            require(is_unset, key.name, &|| {
+                format!("{key}: {feature} are not supported; remove the property")
             });
         }
     }
@@ -286,7 +286,7 @@ impl Config {
     fn unusable_mechanism(&self, channel: Channel) -> Option<String> {
         let listener = self.channel_listener(channel);
         let (listener, _) = listener.filter(|(_, protocol)| protocol.has_sasl())?;
-        let mechanism = match Mechanism::parse(self.text(channel.mechanism_property())) {
+        let mechanism = match Mechanism::parse(self.get(channel.mechanism_key())) {
             Ok(mechanism) => mechanism,
             Err(why) => return Some(why),
         };

@@ -115,14 +115,15 @@ pub enum Value {
     List(Vec<String>),
 }
 
-impl Value {
-    /// A double times `factor`, rounded, and limited to the range of the result. Any other value gives 0.
+/// The value of a [`Kind::Double`] property: the bits of an IEEE 754 number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Double(pub(super) u64);
+
+impl Double {
+    /// The number times `factor`, rounded, and limited to the range of the result.
     #[must_use]
-    pub fn scaled(&self, factor: u32) -> u64 {
-        match self {
-            Value::Double(bits) => (f64::from_bits(*bits) * f64::from(factor)).round() as u64,
-            _ => 0,
-        }
+    pub fn scaled(self, factor: u32) -> u64 {
+        (f64::from_bits(self.0) * f64::from(factor)).round() as u64
     }
 }
 
@@ -193,23 +194,6 @@ pub static CLIENT_METRICS: LazyLock<Vec<Property>> =
 #[must_use]
 pub fn position(table: &[Property], name: &str) -> Option<usize> {
     table.binary_search_by(|row| row.name.cmp(name)).ok()
-}
-
-/// The index of `name` in [`BROKER`]. Steps read properties often, so names are bucketed by length and first letter.
-#[must_use]
-pub fn broker_position(name: &str) -> Option<usize> {
-    fn bucket(name: &str) -> usize {
-        name.len() % 64 * 32 + usize::from(name.bytes().next().unwrap_or(0)) % 32
-    }
-    static BUCKETS: LazyLock<Vec<Vec<(&str, usize)>>> = LazyLock::new(|| {
-        let mut buckets = vec![Vec::new(); 64 * 32];
-        for (index, row) in BROKER.iter().enumerate() {
-            buckets[bucket(row.name)].push((row.name, index));
-        }
-        buckets
-    });
-    let mut candidates = BUCKETS[bucket(name)].iter();
-    candidates.find_map(|(known, index)| (*known == name).then_some(*index))
 }
 
 impl Property {
@@ -550,6 +534,25 @@ mod tests {
                     position(&BROKER, fallback.name).is_some(),
                     "{}",
                     fallback.name
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_topic_property_inherits_a_value_of_its_own_type() {
+        let widened = |kind| match kind {
+            Kind::Short | Kind::Int => Kind::Long,
+            other => other,
+        };
+        for row in TOPIC.iter() {
+            for fallback in &row.fallbacks {
+                let index = position(&BROKER, fallback.name).expect("a broker property");
+                assert_eq!(
+                    widened(BROKER[index].kind),
+                    widened(row.kind),
+                    "{}",
+                    row.name
                 );
             }
         }

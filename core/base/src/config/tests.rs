@@ -266,13 +266,13 @@ fn valid_dynamic_properties_override_static_ones() {
     ]);
     let (all, per_broker) = (&all, &per_broker);
     let config = file.overlaid(Dynamic { all, per_broker });
-    assert_eq!(config.int("log.retention.ms"), 11, "one broker over all");
-    assert_eq!(config.int("log.segment.bytes"), 2_000_000);
-    assert_eq!(config.int("num.partitions"), 1, "read-only");
-    assert_eq!(config.int("min.insync.replicas"), 1, "no number");
-    assert!(config.list("cordoned.log.dirs").is_empty(), "for one alone");
-    let interval = "group.consumer.assignment.interval.ms";
-    assert_eq!(config.int(interval), 15_000, "the most that is allowed");
+    assert_eq!(config.log_retention_ms(), Some(11), "one broker over all");
+    assert_eq!(config.log_segment_bytes(), 2_000_000);
+    assert_eq!(config.num_partitions(), 1, "read-only");
+    assert_eq!(config.min_insync_replicas(), 1, "no number");
+    assert!(config.cordoned_log_dirs().is_empty(), "for one alone");
+    let interval = config.group_consumer_assignment_interval_ms();
+    assert_eq!(interval, 15_000, "the most that is allowed");
     let overrides = config.max_connections_overrides();
     assert_eq!(overrides.get("10.0.0.2"), Some(&2));
     assert_eq!(overrides.len(), 1);
@@ -408,4 +408,19 @@ fn invalid_dynamic_changes_are_rejected() {
         let checked = file.check_dynamic(&file, Dynamic { all, per_broker }, *level);
         assert_eq!(checked.err().as_deref().unwrap_or_default(), *expected);
     }
+}
+
+#[test]
+fn keys_index_their_rows_and_unknown_names_have_no_value() {
+    let first = broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS;
+    assert_eq!(table::BROKER[first.index].name, first.name);
+    let last = broker_key::UNSTABLE_FEATURE_VERSIONS_ENABLE;
+    assert_eq!(table::BROKER[last.index].name, last.name);
+    assert_eq!(topic_key::SEGMENT_MS.row().name, "segment.ms");
+
+    let config = Config::single(1, &["/data"], &[("num.partitions", "7")]).expect("valid");
+    assert_eq!(config.num_partitions(), 7);
+    assert_eq!(config.log_roll_ms(), None);
+    assert_eq!(config.value("num.partitions"), Some(&Value::Int(7)));
+    assert_eq!(config.value("num.partition"), None);
 }

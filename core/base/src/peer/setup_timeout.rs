@@ -23,10 +23,10 @@ impl SetupTimeout {
     /// Reads both properties.
     #[must_use]
     pub fn of(config: &Config) -> SetupTimeout {
-        let ms = |name| config.int(name).clamp(1, i32::MAX.into()).unsigned_abs();
+        let ms = |value: i64| value.clamp(1, i32::MAX.into()).unsigned_abs();
         SetupTimeout {
-            initial_ms: ms("socket.connection.setup.timeout.ms"),
-            max_ms: ms("socket.connection.setup.timeout.max.ms"),
+            initial_ms: ms(config.socket_connection_setup_timeout_ms()),
+            max_ms: ms(config.socket_connection_setup_timeout_max_ms()),
         }
     }
 

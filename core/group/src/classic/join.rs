@@ -94,8 +94,8 @@ fn check(ctx: &CoordinatorContext, request: &JoinGroupRequest) -> Result<(), Err
     if request.group_id.is_empty() {
         return Err(ErrorCode::INVALID_GROUP_ID);
     }
-    let min = ctx.config.int("group.min.session.timeout.ms");
-    let max = ctx.config.int("group.max.session.timeout.ms");
+    let min = ctx.config.group_min_session_timeout_ms();
+    let max = ctx.config.group_max_session_timeout_ms();
     if !(min..=max).contains(&request.session_timeout_ms.into()) {
         return Err(ErrorCode::INVALID_SESSION_TIMEOUT);
     }

@@ -70,7 +70,7 @@ impl GroupContext<'_, '_> {
     }
 
     fn configured_initial_delay(&self) -> Duration {
-        millis(self.ctx.config.int("group.initial.rebalance.delay.ms"))
+        millis(self.ctx.config.group_initial_rebalance_delay_ms())
     }
 
     /// Completes the join phase if all members have joined, except during the initial delay.
@@ -340,7 +340,7 @@ impl GroupContext<'_, '_> {
     }
 
     pub(super) fn size_max(&self) -> usize {
-        usize::try_from(self.ctx.config.int("group.max.size")).unwrap_or(usize::MAX)
+        usize::try_from(self.ctx.config.group_max_size()).unwrap_or(usize::MAX)
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn reject(error_code: ErrorCode, message: impl Into<String>) -> Rejec
 
 /// Whether the cluster's feature level and this broker's configuration enable consumer groups.
 pub(super) fn is_enabled(ctx: &CoordinatorContext) -> bool {
-    let protocols = ctx.config.list("group.coordinator.rebalance.protocols");
+    let protocols = ctx.config.group_coordinator_rebalance_protocols();
     let finalized = ctx.image.features.get("group.version");
     finalized.is_some_and(|level| *level >= 1) && protocols.iter().any(|name| name == "consumer")
 }

@@ -203,7 +203,7 @@ impl ConsumerGroup {
         if !policy.upgrade && !policy.downgrade {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
-        let max = ctx.config.int("group.consumer.max.size");
+        let max = ctx.config.group_consumer_max_size();
         self.check_size(id, request.group_instance_id.as_ref(), max)
             .map_err(|rejection| rejection.error_code)?;
         // The metadata of all of a member's protocols is stored in one record.

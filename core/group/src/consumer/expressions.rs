@@ -251,7 +251,7 @@ impl Groups {
         name: &Str,
         at_once: bool,
     ) -> bool {
-        let refresh_ms = ctx.config.int("group.consumer.regex.refresh.interval.ms");
+        let refresh_ms = ctx.config.group_consumer_regex_refresh_interval_ms();
         let now = ctx.now.wall.0;
         let Some(group) = self.consumer_group_mut(name) else {
             return false;

@@ -58,7 +58,7 @@ impl Groups {
             id if id.is_empty() => Str::from(ctx.new_id().to_string()),
             id => id.clone(),
         };
-        let max = ctx.config.int("group.consumer.max.size");
+        let max = ctx.config.group_consumer_max_size();
         group.check_size(&id, request.instance_id.as_ref(), max)?;
         let replaced = group.check_member(&id, request, owned)?;
         if let Some(expression) = &request.subscribed_topic_regex {

@@ -25,7 +25,7 @@ pub(super) struct Policy {
 
 impl Policy {
     pub(super) fn of(ctx: &CoordinatorContext) -> Policy {
-        let policy = ctx.config.text("group.consumer.migration.policy");
+        let policy = ctx.config.group_consumer_migration_policy();
         let is = |name| policy.eq_ignore_ascii_case(name);
         Policy {
             upgrade: is("bidirectional") || is("upgrade"),
@@ -46,7 +46,7 @@ pub(super) fn upgraded(
         let message = format!("The classic group cannot become a consumer group: {message}.");
         Err(reject(ErrorCode::GROUP_ID_NOT_FOUND, message))
     };
-    let max = usize::try_from(ctx.config.int("group.consumer.max.size")).unwrap_or(0);
+    let max = usize::try_from(ctx.config.group_consumer_max_size()).unwrap_or(0);
     if !Policy::of(ctx).upgrade {
         return rejected("group.consumer.migration.policy does not allow it");
     }
@@ -206,7 +206,7 @@ fn classic_key(group: &Str) -> GroupRecordKey {
 impl ConsumerGroup {
     /// Whether all members use the classic protocol, and the policy and `group.max.size` allow a downgrade.
     pub(super) fn can_downgrade(&self, ctx: &CoordinatorContext) -> bool {
-        let max = usize::try_from(ctx.config.int("group.max.size")).unwrap_or(0);
+        let max = usize::try_from(ctx.config.group_max_size()).unwrap_or(0);
         Policy::of(ctx).downgrade
             && (1..=max).contains(&self.members.len())
             && self.members.values().all(Member::is_classic)

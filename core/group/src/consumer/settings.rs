@@ -2,42 +2,43 @@
 
 use std::time::Duration;
 
+use trialog_base::config::{BrokerKey, GroupKey, broker_key, group_key};
 use trialog_metadata::Resource;
 use trialog_wire::Str;
 
 use crate::CoordinatorContext;
 
-/// The property names of one setting.
+/// The properties of one setting.
 pub(super) struct Setting {
-    /// The name of the group-level property.
-    group: &'static str,
-    broker: &'static str,
-    min: &'static str,
-    max: &'static str,
+    /// The group-level property.
+    group: GroupKey<i64>,
+    broker: BrokerKey<i64>,
+    min: BrokerKey<i64>,
+    max: BrokerKey<i64>,
 }
 
 /// How long a member may go without a heartbeat.
 pub(super) const SESSION_TIMEOUT: Setting = Setting {
-    group: "consumer.session.timeout.ms",
-    broker: "group.consumer.session.timeout.ms",
-    min: "group.consumer.min.session.timeout.ms",
-    max: "group.consumer.max.session.timeout.ms",
+    group: group_key::CONSUMER_SESSION_TIMEOUT_MS,
+    broker: broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+    min: broker_key::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+    max: broker_key::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
 };
 
 /// How often a member should send a heartbeat.
 pub(super) const HEARTBEAT_INTERVAL: Setting = Setting {
-    group: "consumer.heartbeat.interval.ms",
-    broker: "group.consumer.heartbeat.interval.ms",
-    min: "group.consumer.min.heartbeat.interval.ms",
-    max: "group.consumer.max.heartbeat.interval.ms",
+    group: group_key::CONSUMER_HEARTBEAT_INTERVAL_MS,
+    broker: broker_key::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+    min: broker_key::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+    max: broker_key::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
 };
 
 /// The minimum time between two target assignments.
 pub(super) const ASSIGNMENT_INTERVAL: Setting = Setting {
-    group: "consumer.assignment.interval.ms",
-    broker: "group.consumer.assignment.interval.ms",
-    min: "group.consumer.min.assignment.interval.ms",
-    max: "group.consumer.max.assignment.interval.ms",
+    group: group_key::CONSUMER_ASSIGNMENT_INTERVAL_MS,
+    broker: broker_key::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+    min: broker_key::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+    max: broker_key::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
 };
 
 impl Setting {
@@ -47,13 +48,13 @@ impl Setting {
             kind: Resource::GROUP,
             name: group.clone(),
         };
-        let value = ctx.image.config(&resource).get(self.group);
+        let value = ctx.image.config(&resource).get(self.group.name);
         match value.and_then(|value| value.trim().parse::<i64>().ok()) {
             // The bounds of the broker may have changed since the property was set.
             Some(value) => value
-                .min(ctx.config.int(self.max))
-                .max(ctx.config.int(self.min)),
-            None => ctx.config.int(self.broker),
+                .min(ctx.config.get(self.max))
+                .max(ctx.config.get(self.min)),
+            None => ctx.config.get(self.broker),
         }
     }
 }

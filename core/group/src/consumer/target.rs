@@ -102,13 +102,13 @@ impl ConsumerGroup {
 
 /// The built-in assignors that `group.consumer.assignors` lists, by name or by class.
 pub(super) fn configured_assignors(config: &Config) -> impl Iterator<Item = Assignor> {
-    let names = config.list("group.consumer.assignors").iter();
+    let names = config.group_consumer_assignors().iter();
     names.filter_map(|name| built_in(name))
 }
 
 /// The entries of `group.consumer.assignors` that name a custom Java class.
 pub fn unknown_assignors(config: &Config) -> impl Iterator<Item = &String> {
-    let names = config.list("group.consumer.assignors").iter();
+    let names = config.group_consumer_assignors().iter();
     names.filter(|name| built_in(name).is_none())
 }
 

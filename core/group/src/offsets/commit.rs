@@ -316,7 +316,7 @@ fn check_size(
 /// Whether the metadata exceeds `offset.metadata.max.bytes`. Like Kafka, this counts UTF-16 code units.
 fn is_too_large(ctx: &CoordinatorContext, metadata: Option<&Str>) -> bool {
     let is_larger = |text: &Str| {
-        let max = ctx.config.int("offset.metadata.max.bytes");
+        let max = ctx.config.offset_metadata_max_bytes();
         let max = usize::try_from(max).unwrap_or(0);
         text.len() > max && text.encode_utf16().count() > max
     };

@@ -113,7 +113,7 @@ impl Retention {
     fn of(ctx: &CoordinatorContext) -> Retention {
         Retention {
             now: ctx.now.wall.0,
-            retention_ms: ctx.config.int("offsets.retention.minutes") * 60_000,
+            retention_ms: ctx.config.offsets_retention_minutes() * 60_000,
         }
     }
 }
@@ -148,7 +148,7 @@ impl Groups {
     /// The first call, after the partition has loaded, only schedules: this gives clients one check interval to reconnect.
     pub(crate) fn expire_offsets(&mut self, ctx: &mut CoordinatorContext) {
         let now = ctx.now.mono;
-        let interval = ctx.config.int("offsets.retention.check.interval.ms");
+        let interval = ctx.config.offsets_retention_check_interval_ms();
         let next = now + Duration::from_millis(interval.unsigned_abs());
         let cleanup = &mut self.offsets.cleanup;
         let next_check = cleanup.next_check.get_or_insert(next);

@@ -55,7 +55,7 @@ impl SyncState {
 impl FollowerThrottle {
     pub fn new(config: &Config) -> FollowerThrottle {
         FollowerThrottle {
-            lag: Duration::from_millis(config.int("replica.lag.time.max.ms").unsigned_abs()),
+            lag: Duration::from_millis(config.replica_lag_time_max_ms().unsigned_abs()),
             throttle: Throttle::new(Side::Follower, config),
             held: WaitQueue::new(),
             grants: BTreeMap::new(),

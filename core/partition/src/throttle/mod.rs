@@ -94,8 +94,8 @@ pub struct Throttle {
 impl Throttle {
     /// A throttle without a rate.
     pub fn new(side: Side, config: &Config) -> Throttle {
-        let window = config.int("replication.quota.window.size.seconds");
-        let windows = config.int("replication.quota.window.num");
+        let window = config.replication_quota_window_size_seconds();
+        let windows = config.replication_quota_window_num();
         Throttle {
             side,
             rate: None,

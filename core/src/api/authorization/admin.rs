@@ -136,7 +136,7 @@ pub const CREATE_PARTITIONS: Rule<trialog_wire::CreatePartitionsRequest> =
 pub const DELETE_TOPICS: Rule<trialog_wire::DeleteTopicsRequest> =
     Rule("Delete on Topic or on Cluster", |gate, request| {
         // If deletion is disabled, the controller rejects every topic alike.
-        if gate.access.allows_on_cluster(Delete) || !gate.config.flag("delete.topic.enable") {
+        if gate.access.allows_on_cluster(Delete) || !gate.config.delete_topic_enable() {
             return Ok(());
         }
         let denied = |name: Option<&Str>, topic_id, error_code| DeletableTopicResult {

@@ -37,7 +37,7 @@ pub fn handle(
     if first < 0 || resumes && !named.iter().any(|name| ***name == *from) {
         return error_response(request);
     }
-    let limit = view.config.int("max.request.partition.size.limit");
+    let limit = view.config.max_request_partition_size_limit();
     let limit = limit
         .min(i64::from(request.response_partition_limit))
         .max(1);

@@ -129,7 +129,7 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
             .filter_map(|name| view.image.topics.by_name(name));
         topics.extend(known.map(|topic| view.topic(topic, version, operations)));
         let may_create =
-            request.allow_auto_topic_creation && view.config.flag("auto.create.topics.enable");
+            request.allow_auto_topic_creation && view.config.auto_create_topics_enable();
         for name in unknown {
             if may_create && !view.may_create(name) {
                 denied.push(MetadataResponseTopic {

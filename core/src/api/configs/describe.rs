@@ -248,7 +248,7 @@ impl<'a> Describe<'a> {
             // Properties that Kafka does not have are listed only if they are set.
             .filter(|row| !row.name.starts_with("trialog."))
         {
-            let value = self.effective.value(row.name).text();
+            let value = self.effective.value(row.name).and_then(Value::text);
             configs.insert(row.name, self.broker_entry(row.name, value, |_| true));
         }
         for (name, text) in self

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use trialog_base::config::Config;
+use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
@@ -88,7 +88,7 @@ impl AutoCreation {
         for (mut request, sender) in self.unsent.drain(..) {
             request.topics.retain(|topic| {
                 let partitions = u64::try_from(topic.num_partitions)
-                    .unwrap_or(config.int("num.partitions").unsigned_abs());
+                    .unwrap_or(config.num_partitions().unsigned_abs());
                 let is_allowed = sender
                     .as_ref()
                     .is_none_or(|sender| conns.charge_creation(cx.now.mono, sender, partitions));
@@ -129,9 +129,9 @@ fn in_envelope(client: &Client, request: &CreateTopicsRequest) -> Option<Envelop
 /// The request that creates `names`. `alone`: this node is the entire cluster.
 fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRequest {
     // This broker's explicit settings override the controller's defaults.
-    let set = |name: &str| {
-        if config.set().contains_key(name) {
-            config.int(name)
+    let set = |key: BrokerKey<i64>| {
+        if config.set().contains_key(key.name) {
+            config.get(key)
         } else {
             -1
         }
@@ -139,8 +139,9 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
     let topics = names.iter().map(|name| {
         let topic = CreatableTopic {
             name: name.clone(),
-            num_partitions: i32::try_from(set("num.partitions")).unwrap_or(-1),
-            replication_factor: i16::try_from(set("default.replication.factor")).unwrap_or(-1),
+            num_partitions: i32::try_from(set(broker_key::NUM_PARTITIONS)).unwrap_or(-1),
+            replication_factor: i16::try_from(set(broker_key::DEFAULT_REPLICATION_FACTOR))
+                .unwrap_or(-1),
             ..Default::default()
         };
         match name.as_str() {
@@ -148,7 +149,12 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
                 config,
                 alone,
                 topic,
-                "offsets.topic",
+                InternalKeys {
+                    partitions: broker_key::OFFSETS_TOPIC_NUM_PARTITIONS,
+                    replication_factor: broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR,
+                    segment_bytes: broker_key::OFFSETS_TOPIC_SEGMENT_BYTES,
+                    min_isr: None,
+                },
                 &[
                     ("cleanup.policy", "compact"),
                     ("compression.type", "producer"),
@@ -158,7 +164,12 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
                 config,
                 alone,
                 topic,
-                "transaction.state.log",
+                InternalKeys {
+                    partitions: broker_key::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+                    replication_factor: broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+                    segment_bytes: broker_key::TRANSACTION_STATE_LOG_SEGMENT_BYTES,
+                    min_isr: Some(broker_key::TRANSACTION_STATE_LOG_MIN_ISR),
+                },
                 &[
                     ("cleanup.policy", "compact"),
                     ("compression.type", "uncompressed"),
@@ -169,7 +180,13 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
                 config,
                 alone,
                 topic,
-                "share.coordinator.state.topic",
+                InternalKeys {
+                    partitions: broker_key::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS,
+                    replication_factor:
+                        broker_key::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
+                    segment_bytes: broker_key::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES,
+                    min_isr: Some(broker_key::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR),
+                },
                 &[
                     ("cleanup.policy", "delete"),
                     ("compression.type", "producer"),
@@ -185,20 +202,27 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
     }
 }
 
-/// An internal topic, configured by the broker properties that start with `prefix`.
+/// The broker properties that configure an internal topic.
+#[derive(Clone, Copy)]
+struct InternalKeys {
+    partitions: BrokerKey<i64>,
+    replication_factor: BrokerKey<i64>,
+    segment_bytes: BrokerKey<i64>,
+    min_isr: Option<BrokerKey<i64>>,
+}
+
+/// An internal topic, configured by `keys` and the topic properties `fixed`.
 fn internal(
     config: &Config,
     alone: bool,
     topic: CreatableTopic,
-    prefix: &str,
+    keys: InternalKeys,
     fixed: &[(&'static str, &'static str)],
 ) -> CreatableTopic {
-    let number = |name: &str| config.int(&format!("{prefix}.{name}"));
-    let factor = format!("{prefix}.replication.factor");
     // With Kafka's default of three replicas, the creation waits for three brokers. A single node would wait for ever.
-    let factor = match alone && !config.set().contains_key(&factor) {
+    let factor = match alone && !config.set().contains_key(keys.replication_factor.name) {
         true => 1,
-        false => config.int(&factor),
+        false => config.get(keys.replication_factor),
     };
     let property = |name: &'static str, value: String| CreatableTopicConfig {
         name: name.into(),
@@ -211,16 +235,16 @@ fn internal(
         .collect();
     configs.push(property(
         "segment.bytes",
-        number("segment.bytes").to_string(),
+        config.get(keys.segment_bytes).to_string(),
     ));
-    if prefix != "offsets.topic" {
+    if let Some(min_isr) = keys.min_isr {
         configs.push(property(
             "min.insync.replicas",
-            number("min.isr").to_string(),
+            config.get(min_isr).to_string(),
         ));
     }
     CreatableTopic {
-        num_partitions: i32::try_from(number("num.partitions")).unwrap_or(-1),
+        num_partitions: i32::try_from(config.get(keys.partitions)).unwrap_or(-1),
         replication_factor: i16::try_from(factor).unwrap_or(-1),
         configs,
         ..topic

@@ -65,7 +65,7 @@ impl ProducerIds {
         ctx: RequestContext,
         request: &InitProducerIdRequest,
     ) -> Option<RequestContext> {
-        let valid = validate(request, config.int("transaction.max.timeout.ms"));
+        let valid = validate(request, config.transaction_max_timeout_ms());
         if valid.is_ok() && request.transactional_id.is_some() {
             return Some(ctx);
         }

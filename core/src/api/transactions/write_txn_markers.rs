@@ -94,7 +94,7 @@ pub fn handle(
     if wait.open.is_empty() {
         return env.conns.respond(cx, &wait.ctx, &wait.response);
     }
-    let timeout_ms = u64::try_from(logs.config.int("request.timeout.ms")).unwrap_or(0);
+    let timeout_ms = u64::try_from(logs.config.request_timeout_ms()).unwrap_or(0);
     let deadline = cx.now.mono + Duration::from_millis(timeout_ms);
     delayed.insert(cx, logs.partitions, id, Box::new(wait), Some(deadline));
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::{OFFSETS_TOPIC, Partition, TRANSACTIONS_TOPIC};
 use trialog_core::wire::{
@@ -148,12 +149,14 @@ impl AdminRequests {
     fn replication_factors(&self, cx: Context<'_>, name: &Str) -> Vec<usize> {
         let configured = |property| usize::try_from(cx.machine.property(property)).unwrap_or(0);
         if *name == OFFSETS_TOPIC {
-            return vec![configured("offsets.topic.replication.factor")];
+            return vec![configured(broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR)];
         }
         if *name == TRANSACTIONS_TOPIC {
-            return vec![configured("transaction.state.log.replication.factor")];
+            return vec![configured(
+                broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+            )];
         }
-        let default = configured("default.replication.factor");
+        let default = configured(broker_key::DEFAULT_REPLICATION_FACTOR);
         let topics = self
             .all::<CreateTopicsRequest>()
             .flat_map(|request| request.topics)

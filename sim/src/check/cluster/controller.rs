@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::{broker_key, topic_key};
 use trialog_core::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use trialog_core::metadata::Partition;
 use trialog_core::quorum::records::Content;
@@ -181,8 +182,12 @@ impl Term {
                     BrokerSession,
                     "broker {id} must register fenced and with a higher broker epoch"
                 );
-                let configured = machine_of(id)
-                    .and_then(|at| cx.machines.get(at)?.properties().get("broker.rack"));
+                let configured = machine_of(id).and_then(|at| {
+                    cx.machines
+                        .get(at)?
+                        .properties()
+                        .get(broker_key::BROKER_RACK.name)
+                });
                 ensure!(
                     new.rack.as_deref() == configured.map(String::as_str),
                     Assignment,
@@ -284,7 +289,7 @@ impl Term {
                     cx,
                     &metadata.configs,
                     &name,
-                    "unclean.leader.election.enable",
+                    topic_key::UNCLEAN_LEADER_ELECTION_ENABLE.name,
                 ) == Some("true"),
         };
         // An old metadata.version has no directories in which to record that a replica is offline.
@@ -382,10 +387,13 @@ impl Term {
 
 /// The interval of the automatic leader rebalance in nanoseconds, unless it is disabled.
 fn rebalance_interval(cx: Context<'_>) -> Option<u64> {
-    let enabled = cx.machine.properties().get("auto.leader.rebalance.enable");
+    let enabled = cx
+        .machine
+        .properties()
+        .get(broker_key::AUTO_LEADER_REBALANCE_ENABLE.name);
     let seconds = cx
         .machine
-        .property("leader.imbalance.check.interval.seconds");
+        .property(broker_key::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS);
     enabled
         .is_none_or(|value| value == "true")
         .then_some(seconds.unsigned_abs() * SECOND)

@@ -1,5 +1,6 @@
 //! Cordoned log directories (KIP-1066): brokers report them, the controller records them, and no new replica is placed in one.
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::metadata::{Partition, Resource};
 use trialog_core::wire::BrokerHeartbeatRequest;
@@ -15,7 +16,7 @@ pub(super) fn check_report(cx: Context<'_>, request: &BrokerHeartbeatRequest) ->
     let configs = image.config(&Resource::broker(cx.id));
     // A broker that is stopping, or that fences its previous incarnation, reports nothing.
     let Some(entries) = configs
-        .get("cordoned.log.dirs")
+        .get(broker_key::CORDONED_LOG_DIRS.name)
         .filter(|_| !request.want_fence)
     else {
         return Ok(());

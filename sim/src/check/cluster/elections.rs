@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::{ConnId, Offset, Uuid};
 use trialog_core::wire::fetch_request::FetchPartition;
 use trialog_core::wire::fetch_response::PartitionData;
@@ -15,7 +16,7 @@ use crate::check::voters::{Replica, State, VoterHistory, VoterSet};
 use crate::coverage::error_codes;
 use crate::machine::machine_of;
 
-const FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms";
+const FETCH_TIMEOUT: BrokerKey<i64> = broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS;
 
 #[derive(Debug, Default)]
 pub(super) struct VoterModel {

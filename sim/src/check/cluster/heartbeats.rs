@@ -1,5 +1,6 @@
 //! The broker's side of its session: heartbeats are on time and truthful (KIP-631).
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::wire::{BrokerHeartbeatRequest, ErrorCode};
 
@@ -70,7 +71,7 @@ impl HeartbeatModel {
                         .decode::<BrokerHeartbeatRequest>()
                         .map(|request| request.broker_epoch),
                     controller,
-                    due: cx.now + cx.duration("broker.heartbeat.interval.ms"),
+                    due: cx.now + cx.duration(broker_key::BROKER_HEARTBEAT_INTERVAL_MS),
                 });
         }
     }

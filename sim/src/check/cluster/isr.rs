@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::{ConnId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_core::partition::Partition;
 use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest, Str};
@@ -14,7 +15,7 @@ use super::{Checked, Context, PartitionId, ensure};
 use crate::check::traffic::{Call, Reply};
 use crate::client::MILLISECOND;
 
-const LAG_MAX: &str = "replica.lag.time.max.ms";
+const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
 const SAMPLE_INTERVAL: u64 = 250 * MILLISECOND;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::topic_key;
 use trialog_core::ids::{LeaderEpoch, NodeId, Uuid};
 use trialog_core::metadata::{Image, Partition, Resource, features};
 use trialog_core::wire::{
@@ -224,7 +225,7 @@ pub(super) fn topic_config<'a>(
 
 /// The effective `min.insync.replicas`, which never exceeds the number of replicas.
 pub(super) fn min_isr(cx: Context<'_>, configs: &Configs, topic: &Str, state: &Partition) -> usize {
-    let configured = topic_config(cx, configs, topic, "min.insync.replicas");
+    let configured = topic_config(cx, configs, topic, topic_key::MIN_INSYNC_REPLICAS.name);
     configured
         .and_then(|value| value.parse().ok())
         .unwrap_or(1)

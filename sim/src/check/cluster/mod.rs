@@ -18,6 +18,7 @@ mod throttles;
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::BrokerKey;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
@@ -249,8 +250,8 @@ impl<'a> Context<'a> {
     }
 
     /// A property in milliseconds, as nanoseconds.
-    fn duration(&self, property: &str) -> u64 {
-        self.machine.property(property).unsigned_abs() * MILLISECOND
+    fn duration(&self, key: BrokerKey<i64>) -> u64 {
+        self.machine.property(key).unsigned_abs() * MILLISECOND
     }
 
     /// Whether `timeout` may have passed since `start` on the node's clock, which drifts by less than 0.1%.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::{
     BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, BrokerRegistrationRequest,
@@ -40,7 +41,7 @@ struct Session {
 impl Sessions {
     pub fn activate(&mut self, cx: Context<'_>) {
         self.activated_at = cx.now;
-        self.timeout = cx.duration("broker.session.timeout.ms");
+        self.timeout = cx.duration(broker_key::BROKER_SESSION_TIMEOUT_MS);
     }
 
     pub fn registration_received(&mut self, now: u64, request: &BrokerRegistrationRequest) {

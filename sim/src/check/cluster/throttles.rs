@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
 use trialog_core::partition::Partition;
 use trialog_core::wire::fetch_response::PartitionData;
@@ -19,7 +20,7 @@ use crate::machine::machine_of;
 
 /// The credit of one byte. A rate times nanoseconds has this scale.
 const BYTE: i128 = SECOND as i128;
-const LAG: &str = "replica.lag.time.max.ms";
+const LAG: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 
 /// The throttles of one broker.
 #[derive(Debug, Default)]
@@ -165,7 +166,9 @@ impl Meter {
 
     /// The credit of one quota window.
     fn window(&self, cx: Context<'_>) -> i128 {
-        let seconds = cx.machine.property("replication.quota.window.size.seconds");
+        let seconds = cx
+            .machine
+            .property(broker_key::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS);
         i128::from(self.config.rate.unwrap_or(0)) * i128::from(seconds) * BYTE
     }
 
@@ -292,7 +295,11 @@ impl Meter {
             records.len()
         );
         // Kafka forgets traffic after its windows. That bounds the debt that in-sync replicas cause.
-        let debt_max = window * i128::from(cx.machine.property("replication.quota.window.num"));
+        let debt_max = window
+            * i128::from(
+                cx.machine
+                    .property(broker_key::REPLICATION_QUOTA_WINDOW_NUM),
+            );
         let charged = |credit: i128, bytes: i128| (credit - bytes).max(credit.min(-debt_max));
         self.credit_min = match is_member {
             true => charged(self.credit_min, bytes),

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use trialog_core::config::broker_key;
 use trialog_core::coordinator::Waiter;
 use trialog_core::group::RequestContext;
 use trialog_core::time::Instant;
@@ -160,7 +161,7 @@ impl Classic {
             self.state != State::PreparingRebalance || member.session.join.is_some()
         };
         self.members.get(id).filter(counts).is_none()
-            && self.members.values().filter(counts).count() >= cx.limit("group.max.size")
+            && self.members.values().filter(counts).count() >= cx.limit(broker_key::GROUP_MAX_SIZE)
     }
 
     fn add(
@@ -420,7 +421,7 @@ impl Classic {
         }
         match before {
             State::Empty => {
-                let delay_ms = cx.config.int("group.initial.rebalance.delay.ms");
+                let delay_ms = cx.config.group_initial_rebalance_delay_ms();
                 self.delay(cx, delay_ms, self.rebalance_timeout_ms());
             }
             State::PreparingRebalance => {}
@@ -546,7 +547,7 @@ impl Classic {
                 remaining_ms,
                 extend: true,
             }) if remaining_ms > 0 => {
-                let delay_ms = cx.config.int("group.initial.rebalance.delay.ms");
+                let delay_ms = cx.config.group_initial_rebalance_delay_ms();
                 self.delay(cx, delay_ms.min(remaining_ms), remaining_ms);
             }
             _ if self.state == State::PreparingRebalance => self.end_join_phase(cx),
@@ -630,7 +631,7 @@ impl Classic {
             member.renew_session(cx);
         }
         if let Some(first) = self.members.keys().next()
-            && (self.leader.is_none() || self.members.len() > cx.limit("group.max.size"))
+            && (self.leader.is_none() || self.members.len() > cx.limit(broker_key::GROUP_MAX_SIZE))
         {
             self.leader.get_or_insert(first.clone());
             self.rebalance(cx);

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::config::broker_key;
 use trialog_core::group::RequestContext;
 use trialog_core::ids::Uuid;
 use trialog_core::time::Instant;
@@ -78,7 +79,7 @@ impl Member {
     pub(super) fn renew_session(&mut self, cx: &Context) {
         self.deadlines.session = Some(match &self.classic {
             Some((session_timeout_ms, _)) => cx.after(*session_timeout_ms),
-            None => cx.after(cx.setting("group.consumer.session.timeout.ms")),
+            None => cx.after(cx.setting(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS)),
         });
     }
 
@@ -133,7 +134,7 @@ pub(super) fn validate(
     )?;
     let is_offered = |requested: &Str| {
         cx.config
-            .list("group.consumer.assignors")
+            .group_consumer_assignors()
             .iter()
             .any(|name| name == requested.as_str())
     };
@@ -236,7 +237,7 @@ impl Consumer {
         let assigned = &member.position.assigned;
         Ok(Outcome::Heartbeat {
             epoch: member.position.epoch,
-            interval_ms: cx.setting("group.consumer.heartbeat.interval.ms"),
+            interval_ms: cx.setting(broker_key::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
             assignment: (is_full(request) || *assigned != before)
                 .then(|| assigned.keys().copied().collect()),
             member: id,
@@ -303,7 +304,7 @@ impl Consumer {
     ) -> Result<(), ErrorCode> {
         let is_known = self.members.contains_key(id) || self.holder_of(instance).is_some();
         require(
-            is_known || self.members.len() < cx.limit("group.consumer.max.size"),
+            is_known || self.members.len() < cx.limit(broker_key::GROUP_CONSUMER_MAX_SIZE),
             ErrorCode::GROUP_MAX_SIZE_REACHED,
         )
     }
@@ -438,7 +439,7 @@ impl Consumer {
                 .filter(|member| member.assignor.as_deref() == Some(name))
                 .count()
         };
-        let offered = cx.config.list("group.consumer.assignors").iter();
+        let offered = cx.config.group_consumer_assignors().iter();
         offered
             .min_by_key(|name| Reverse(votes(name)))
             .map_or("", |name| name)
@@ -447,7 +448,7 @@ impl Consumer {
     /// If a target assignment is due, validates the coordinator's and adopts it.
     pub(super) fn assign(&mut self, cx: &mut Context) {
         let is_recent = |at_ms| {
-            (0..cx.setting("group.consumer.assignment.interval.ms"))
+            (0..cx.setting(broker_key::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS))
                 .contains(&(cx.now.wall.0 - at_ms))
         };
         if self.assignment_epoch == self.epoch || self.assigned_at_ms.is_some_and(is_recent) {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_core::config::Config;
+use trialog_core::config::{BrokerKey, Config};
 use trialog_core::coordinator::{Record, Waiter};
 use trialog_core::group::Response;
 use trialog_core::metadata::{Image, Resource};
@@ -71,12 +71,12 @@ impl<'a> Context<'a> {
             .extend(waiter.map(|waiter| (waiter, Outcome::Code(error))));
     }
 
-    pub(super) fn limit(&self, name: &str) -> usize {
-        usize::try_from(self.config.int(name)).unwrap_or(0)
+    pub(super) fn limit(&self, key: BrokerKey<i64>) -> usize {
+        usize::try_from(self.config.get(key)).unwrap_or(0)
     }
 
     /// A `group.` property of the broker, unless the group overrides it.
-    pub(super) fn setting(&self, name: &str) -> i64 {
+    pub(super) fn setting(&self, key: BrokerKey<i64>) -> i64 {
         let resource = Resource {
             kind: Resource::GROUP,
             name: self.group.clone(),
@@ -84,15 +84,15 @@ impl<'a> Context<'a> {
         let value = self
             .image
             .config(&resource)
-            .get(name.trim_start_matches("group."));
+            .get(key.name.trim_start_matches("group."));
         value
             .and_then(|value| value.parse().ok())
-            .unwrap_or_else(|| self.config.int(name))
+            .unwrap_or_else(|| self.config.get(key))
     }
 
     /// Whether the migration policy allows an "upgrade" or a "downgrade".
     pub(super) fn allows(&self, direction: &str) -> bool {
-        let policy = self.config.text("group.consumer.migration.policy");
+        let policy = self.config.group_consumer_migration_policy();
         policy.eq_ignore_ascii_case(direction) || policy.eq_ignore_ascii_case("bidirectional")
     }
 

@@ -111,8 +111,8 @@ impl Group {
         from: &RequestContext,
         mut request: JoinGroupRequest,
     ) -> Result<(), ErrorCode> {
-        let allowed = cx.config.int("group.min.session.timeout.ms")
-            ..=cx.config.int("group.max.session.timeout.ms");
+        let allowed =
+            cx.config.group_min_session_timeout_ms()..=cx.config.group_max_session_timeout_ms();
         require(
             allowed.contains(&request.session_timeout_ms.into()),
             ErrorCode::INVALID_SESSION_TIMEOUT,

@@ -1,5 +1,6 @@
 //! The model of online migration: upgrades, downgrades, and classic members of a consumer group.
 
+use trialog_core::config::broker_key;
 use trialog_core::group::RequestContext;
 use trialog_core::wire::{ErrorCode, HeartbeatRequest, JoinGroupRequest, Str, SyncGroupRequest};
 
@@ -13,7 +14,7 @@ use super::outcome::{Joined, Outcome, flatten};
 pub(super) fn upgrade(cx: &Context, group: &Classic) -> Option<Consumer> {
     let is_allowed = cx.allows("upgrade")
         && group.has_consumers()
-        && group.members.len() <= cx.limit("group.consumer.max.size");
+        && group.members.len() <= cx.limit(broker_key::GROUP_CONSUMER_MAX_SIZE);
     if group.state != State::Empty && !is_allowed {
         return None;
     }
@@ -65,7 +66,7 @@ impl Consumer {
         let size = self.members.len();
         cx.allows("downgrade")
             && self.offers().len() == size
-            && (1..=cx.limit("group.max.size")).contains(&size)
+            && (1..=cx.limit(broker_key::GROUP_MAX_SIZE)).contains(&size)
     }
 
     pub(super) fn downgrade(&self, cx: &mut Context, leader: Option<Str>) -> Classic {

@@ -450,7 +450,7 @@ impl NodeModel {
             Failure::wrong(Some(group), format!("after {trigger}: {why}"))
         };
         let end = Offset(shard.end.0 + decision.records.len() as i64);
-        let deadline = cx.after(cx.config.int("offsets.commit.timeout.ms"));
+        let deadline = cx.after(cx.config.offsets_commit_timeout_ms());
         for (waiter, outcome) in std::mem::take(&mut cx.expected) {
             let Some(open) = self.open.get_mut(&waiter) else {
                 continue;

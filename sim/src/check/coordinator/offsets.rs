@@ -1,5 +1,6 @@
 //! The model of a group's committed offsets: commits, fetches, deletion and expiry. KIP-211, KIP-496.
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::metadata::Topic;
 use trialog_core::wire::offset_fetch_request::OffsetFetchRequestGroup;
@@ -85,7 +86,7 @@ impl Group {
                     Ok(topic) if !topic.partitions.contains_key(&key.1) => {
                         unknown.insert(key, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                     }
-                    Ok(_) if metadata.len() > cx.limit("offset.metadata.max.bytes") => {
+                    Ok(_) if metadata.len() > cx.limit(broker_key::OFFSET_METADATA_MAX_BYTES) => {
                         known.insert(key, ErrorCode::OFFSET_METADATA_TOO_LARGE)
                     }
                     Ok(topic) => {
@@ -244,7 +245,7 @@ impl Group {
             },
             _ => None,
         };
-        let retention_ms = cx.config.int("offsets.retention.minutes") * 60_000;
+        let retention_ms = cx.config.offsets_retention_minutes() * 60_000;
         self.offsets.retain(|key @ (topic, _), offset| {
             let default_ms = empty_since_ms.unwrap_or(offset.committed_at_ms) + retention_ms;
             cx.now.wall.0 < offset.expires_at_ms.unwrap_or(default_ms)

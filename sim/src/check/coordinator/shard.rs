@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::config::broker_key;
 use trialog_core::coordinator::Cause;
 use trialog_core::group::{Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
@@ -125,9 +126,11 @@ impl Shard {
             groups += weight(id);
             offsets += group.offsets.len();
         }
-        groups > cx.limit("trialog.max.groups").div_ceil(partitions)
+        groups
+            > cx.limit(broker_key::TRIALOG_MAX_GROUPS)
+                .div_ceil(partitions)
             || offsets
-                > cx.limit("trialog.max.committed.offsets")
+                > cx.limit(broker_key::TRIALOG_MAX_COMMITTED_OFFSETS)
                     .div_ceil(partitions)
     }
 
@@ -143,7 +146,7 @@ impl Shard {
     /// Applies an operation that no request caused.
     pub(super) fn advance(&mut self, cx: &mut Context, history: &mut History, cause: Cause) {
         let deleted = std::mem::take(&mut self.deleted_topics);
-        let next_expiry = cx.after(cx.config.int("offsets.retention.check.interval.ms"));
+        let next_expiry = cx.after(cx.config.offsets_retention_check_interval_ms());
         if cause == Cause::Loaded {
             self.next_expiry = next_expiry;
             self.follow_compaction(cx, history);

@@ -1,5 +1,6 @@
 //! The deadline of each request. Only requests for the controller may be delayed by faults of other nodes.
 
+use trialog_core::config::broker_key;
 use trialog_core::wire::ApiKey;
 
 use super::{Checker, FORWARDED, InFlight, NodeView, RequestKind};
@@ -30,10 +31,11 @@ pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
 }
 
 fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wait {
-    let commit = || nanos(node_view.property("offsets.commit.timeout.ms"));
+    let commit = || nanos(node_view.property(broker_key::OFFSETS_COMMIT_TIMEOUT_MS));
     // The transaction coordinator first waits for the markers of the previous transaction.
-    let decision =
-        || nanos(node_view.property("add.partitions.to.txn.retry.backoff.max.ms")) + commit();
+    let decision = || {
+        nanos(node_view.property(broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)) + commit()
+    };
     let verification = || VERIFICATIONS * (decision() + SECOND);
     match (&request.kind, request.api) {
         (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
@@ -58,7 +60,7 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
             Wait::Timeout(DISK_TIMEOUT.max(nanos(deletion.timeout_ms)))
         }
         (_, ApiKey::WriteTxnMarkers) => {
-            Wait::Timeout(nanos(node_view.property("request.timeout.ms")))
+            Wait::Timeout(nanos(node_view.property(broker_key::REQUEST_TIMEOUT_MS)))
         }
         (
             _,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
@@ -117,7 +118,7 @@ impl Peers {
 /// `replica.lag.time.max.ms` in nanoseconds.
 fn lag_max(node_view: &NodeView<'_>) -> u64 {
     node_view
-        .property("replica.lag.time.max.ms")
+        .property(broker_key::REPLICA_LAG_TIME_MAX_MS)
         .unsigned_abs()
         .saturating_mul(MILLISECOND)
 }

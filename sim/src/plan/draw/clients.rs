@@ -204,7 +204,7 @@ fn draw_admin(cx: &Context<'_>, config: &Config, has_throttles: bool) -> admin::
     let is_active = !cx.has_clients() && !cx.root.get("topics").is_written();
     let tasks = [
         (TaskKind::CreateTopics, draws.one_in(2)),
-        (TaskKind::DeleteTopics, config.flag("delete.topic.enable")),
+        (TaskKind::DeleteTopics, config.delete_topic_enable()),
         (TaskKind::AddPartitions, true),
         (TaskKind::DeleteRecords, true),
         (TaskKind::InvalidRequests, true),

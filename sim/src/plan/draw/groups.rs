@@ -29,13 +29,13 @@ pub(super) fn group(
     let mut draws = cx.draws("group", id);
     let eager = draws.pick(&[Range, RoundRobin, RoundRobinOrRange]);
     // A full group evicts the last member to rejoin, and a cooperative one would still own its partitions.
-    let classic = if draws.one_in(3) && config.int("group.max.size") > 100 {
+    let classic = if draws.one_in(3) && config.group_max_size() > 100 {
         CooperativeSticky
     } else {
         eager
     };
     let has_consumer_protocol = config
-        .list("group.coordinator.rebalance.protocols")
+        .group_coordinator_rebalance_protocols()
         .iter()
         .any(|name| name.eq_ignore_ascii_case("consumer"));
     let is_expiring = id == EXPIRING_GROUP && !cx.has_clients();

@@ -31,7 +31,7 @@ pub(super) fn pipeline(
     // A partition with one replica has no leader while its broker is down, although the coordinator can still end transactions.
     let replication_factor = match cx.draws("pipeline replicas", id).one_in(4) {
         true => 1,
-        false => config.int("transaction.state.log.replication.factor") as i16,
+        false => config.transaction_state_log_replication_factor() as i16,
     };
     let drawn = Pipeline {
         id: id as u32,

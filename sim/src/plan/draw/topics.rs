@@ -1,6 +1,6 @@
 //! Draws topics. Those that a seed draws by itself have fixed roles, so that every seed covers each.
 
-use trialog_core::config::Config;
+use trialog_core::config::{BrokerKey, Config, broker_key};
 
 use super::{Context, Ids, is_set_in};
 use crate::check::TopicNo;
@@ -28,7 +28,7 @@ pub(in crate::plan) fn topics(
     let has_loose = !cx.is_custom() && cx.draws("loose topic", 0).one_in(4);
     let items = field.items(LOOSE as usize + usize::from(has_loose))?;
     let mut ids = Ids::new(&items)?;
-    let fixed = |name: &str| cx.fixed.contains_key(name).then(|| config.int(name));
+    let fixed = |key: BrokerKey<i64>| cx.fixed.contains_key(key.name).then(|| config.get(key));
     let topics = items.iter().map(|item| {
         let id = ids.of(item, 0);
         let mut draws = cx.draws("topic", id);
@@ -39,8 +39,8 @@ pub(in crate::plan) fn topics(
         };
         let mut topic = NewTopic {
             id: id as TopicNo,
-            partitions: fixed("num.partitions").unwrap_or(draws.pick(&[1, 2, 3])) as i32,
-            replication_factor: fixed("default.replication.factor")
+            partitions: fixed(broker_key::NUM_PARTITIONS).unwrap_or(draws.pick(&[1, 2, 3])) as i32,
+            replication_factor: fixed(broker_key::DEFAULT_REPLICATION_FACTOR)
                 .unwrap_or(replicas.min(cluster.brokers) as i64)
                 as i16,
             configs: Properties::new(),

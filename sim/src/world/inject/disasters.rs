@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::io::Name;
 
@@ -47,7 +48,8 @@ impl World {
             .filter(|(at, _)| *at != machine);
         // A backup that is older than `delete.retention.ms` lacks tombstones of `__consumer_offsets` that no replica has any more.
         // Kafka's `Cleaner.shouldRetainRecord` considers only the delete horizon, so deleted members would return there too.
-        let keeps_tombstones = victim.property("log.cleaner.delete.retention.ms") >= 3_600_000;
+        let keeps_tombstones =
+            victim.property(broker_key::LOG_CLEANER_DELETE_RETENTION_MS) >= 3_600_000;
         let is_possible = self.is_cluster
             && (fault == Fault::DisksWiped || keeps_tombstones)
             && victim.roles().broker
@@ -130,7 +132,8 @@ impl World {
         for machine in 0..self.machines.len() {
             if Some(machine) == late && fault == Fault::DisksRolledBack {
                 // A crash would set its high watermarks back to the last checkpoint.
-                let session = self.machines[machine].property("broker.session.timeout.ms");
+                let session =
+                    self.machines[machine].property(broker_key::BROKER_SESSION_TIMEOUT_MS);
                 self.machines[machine].paused_until =
                     self.now + session.unsigned_abs() * MILLISECOND + WATCH;
             } else if machine == victim || fault != Fault::DisksWiped {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use trialog_core::config::broker_key;
+
 use super::Active;
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
@@ -217,9 +219,9 @@ impl World {
         if lookup <= timeout {
             return;
         }
-        let property = |name| self.machines[machine].property(name).unsigned_abs();
-        let configured_ms = property("socket.connection.setup.timeout.ms")
-            .min(property("socket.connection.setup.timeout.max.ms"));
+        let property = |key| self.machines[machine].property(key).unsigned_abs();
+        let configured_ms = property(broker_key::SOCKET_CONNECTION_SETUP_TIMEOUT_MS)
+            .min(property(broker_key::SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS));
         if lookup < Duration::from_millis(configured_ms) * 4 / 5 {
             let (node, timeout_ms, lookup_ms) =
                 (machine + 1, timeout.as_millis(), lookup.as_millis());

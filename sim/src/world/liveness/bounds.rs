@@ -1,5 +1,6 @@
 //! How long a goal may take: the sum of the timeouts that can expire on the way, and of the time for the work. All in nanoseconds.
 
+use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::ids::PartitionIndex;
 
 use super::outage::SLOW_LINK;
@@ -33,14 +34,14 @@ const IN_FLIGHT_RECORDS: i64 = 24;
 impl World {
     pub(super) fn bound(&self, state: &Liveness) -> u64 {
         let work = self.work_during(state);
-        let session = self.timeout("broker.session.timeout.ms");
-        let heartbeat = self.timeout("broker.heartbeat.interval.ms");
+        let session = self.timeout(broker_key::BROKER_SESSION_TIMEOUT_MS);
+        let heartbeat = self.timeout(broker_key::BROKER_HEARTBEAT_INTERVAL_MS);
         let detection = match (state.outage, state.goal) {
             // A previous incarnation's session, and a connection or request that the last faults left hanging.
             (None, _) if self.is_cluster => {
                 session
-                    + self.timeout("socket.connection.setup.timeout.max.ms")
-                    + self.timeout("replica.socket.timeout.ms")
+                    + self.timeout(broker_key::SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS)
+                    + self.timeout(broker_key::REPLICA_SOCKET_TIMEOUT_MS)
             }
             (Some(Fault::LastingReserveGone), _) => FULL_DISK_RETRIES + session,
             (Some(Fault::LastingDiskFreeze), _) => session.max(STALL_SESSION_MIN),
@@ -57,11 +58,11 @@ impl World {
                 true => 0,
                 false => self.election_bound() + session + work,
             };
-        let backoff = self.timeout("replica.fetch.backoff.ms");
+        let backoff = self.timeout(broker_key::REPLICA_FETCH_BACKOFF_MS);
         // Once the ISRs have converged, no commit waits for a replica that is gone.
         let commit = match state.outage.is_some_and(removes_node) {
             true => 0,
-            false => self.timeout("offsets.commit.timeout.ms"),
+            false => self.timeout(broker_key::OFFSETS_COMMIT_TIMEOUT_MS),
         };
         let action = match state.goal {
             // The commit of the change, and its replay on the brokers.
@@ -78,10 +79,12 @@ impl World {
     pub(super) fn write_bound(&self, state: &Liveness) -> u64 {
         let lag = match state.outage {
             // The leader looks for lagging followers twice in this time.
-            Some(Fault::LastingSlowness) => self.timeout("replica.lag.time.max.ms") * 3 / 2,
+            Some(Fault::LastingSlowness) => {
+                self.timeout(broker_key::REPLICA_LAG_TIME_MAX_MS) * 3 / 2
+            }
             _ => 0,
         };
-        lag + self.timeout("replica.fetch.wait.max.ms") + self.work_during(state)
+        lag + self.timeout(broker_key::REPLICA_FETCH_WAIT_MAX_MS) + self.work_during(state)
     }
 
     /// Do throttled followers lack more records than the steady load keeps in flight?
@@ -113,13 +116,13 @@ impl World {
     /// Is a follower limited to about one batch for each fetch?
     fn replication_is_throttled(&self) -> bool {
         let limits = [
-            "replica.fetch.max.bytes",
-            "replica.fetch.response.max.bytes",
+            broker_key::REPLICA_FETCH_MAX_BYTES,
+            broker_key::REPLICA_FETCH_RESPONSE_MAX_BYTES,
         ];
         self.is_cluster
             && limits
                 .iter()
-                .any(|name| self.machines[0].property(name) < BATCH_BYTES)
+                .any(|key| self.machines[0].property(*key) < BATCH_BYTES)
     }
 
     /// The time for a chain of disk operations, jobs and messages through all machines, when no timeout has to expire.
@@ -130,9 +133,9 @@ impl World {
     }
 
     /// A property in milliseconds, which all nodes share.
-    pub(in crate::world) fn timeout(&self, name: &str) -> u64 {
+    pub(in crate::world) fn timeout(&self, key: BrokerKey<i64>) -> u64 {
         self.machines[0]
-            .property(name)
+            .property(key)
             .unsigned_abs()
             .min(u64::from(u32::MAX))
             * MILLISECOND
@@ -149,8 +152,8 @@ impl World {
     }
 
     fn election_bound(&self) -> u64 {
-        let round = 2 * self.timeout("controller.quorum.election.timeout.ms")
-            + self.timeout("controller.quorum.election.backoff.max.ms");
-        self.timeout("controller.quorum.fetch.timeout.ms") + ELECTION_ROUNDS * round
+        let round = 2 * self.timeout(broker_key::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS)
+            + self.timeout(broker_key::CONTROLLER_QUORUM_ELECTION_BACKOFF_MAX_MS);
+        self.timeout(broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS) + ELECTION_ROUNDS * round
     }
 }

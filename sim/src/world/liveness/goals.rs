@@ -1,5 +1,6 @@
 //! The conditions of each goal, for the nodes and for each partition.
 
+use trialog_core::config::{broker_key, topic_key};
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource};
 use trialog_core::node::Node;
@@ -158,12 +159,16 @@ impl World {
     }
 
     fn min_isr(&self, image: &Image, (topic, _): PartitionId) -> usize {
-        const NAME: &str = "min.insync.replicas";
         let of_topic = image.topics.by_id(topic).and_then(|topic| {
             let configs = image.config(&Resource::topic(topic.name.clone()));
-            configs.get(NAME)?.parse().ok()
+            configs
+                .get(topic_key::MIN_INSYNC_REPLICAS.name)?
+                .parse()
+                .ok()
         });
-        of_topic.unwrap_or_else(|| usize::try_from(self.machines[0].property(NAME)).unwrap_or(1))
+        of_topic.unwrap_or_else(|| {
+            usize::try_from(self.machines[0].property(broker_key::MIN_INSYNC_REPLICAS)).unwrap_or(1)
+        })
     }
 
     fn probes(&self) -> impl Iterator<Item = &Probe> {

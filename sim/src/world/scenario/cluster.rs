@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
@@ -219,8 +220,11 @@ impl World {
 
     /// Waits until brokers and partitions have been unchanged for longer than it takes to detect a dead broker or a lagging follower.
     pub(crate) fn script_settle(&mut self) -> String {
-        let timeout = ["broker.session.timeout.ms", "replica.lag.time.max.ms"]
-            .map(|name| self.machines[0].property(name));
+        let timeout = [
+            broker_key::BROKER_SESSION_TIMEOUT_MS,
+            broker_key::REPLICA_LAG_TIME_MAX_MS,
+        ]
+        .map(|key| self.machines[0].property(key));
         let timeout = timeout
             .into_iter()
             .max()

@@ -53,7 +53,7 @@ pub struct Fetches {
 
 impl Fetches {
     pub fn new(config: &Config) -> Fetches {
-        let slots = config.int("max.incremental.fetch.session.cache.slots");
+        let slots = config.max_incremental_fetch_session_cache_slots();
         Fetches {
             sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
             session_waits: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Fetches {
                 return None;
             }
         };
-        let max_bytes = quota_bytes.min(logs.config.int("fetch.max.bytes"));
+        let max_bytes = quota_bytes.min(logs.config.fetch_max_bytes());
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
         if self.selects_by_rack
             && reader.takes_any_replica()

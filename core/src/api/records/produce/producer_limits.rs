@@ -42,12 +42,8 @@ impl ProducerLimits {
         }
         let is_known = logs.store.producer(log, id).is_some();
         // Rejecting a verified batch saves nothing, because the abort marker adds the producer too. The limit on transactional ids applies.
-        let is_verified = || {
-            header.is_transactional()
-                && logs
-                    .config
-                    .flag("transaction.partition.verification.enable")
-        };
+        let is_verified =
+            || header.is_transactional() && logs.config.transaction_partition_verification_enable();
         if (is_known && !cx.mutants.has(Mutant::RejectKnownProducerAtLimit)) || is_verified() {
             return Ok(());
         }

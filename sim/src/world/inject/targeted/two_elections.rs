@@ -1,6 +1,7 @@
 //! `two-elections`: a leader's successor falls behind, and the leader dies. The successor is isolated as soon as it leads, before its
 //! followers have truncated. It accepts writes until a third replica is elected (KIP-279).
 
+use trialog_core::config::broker_key;
 use trialog_core::ids::{PartitionIndex, Uuid};
 
 use super::{Active, Done, Signal, Targeted};
@@ -80,7 +81,7 @@ impl Targeted for TwoElections {
             .filter(|replica| replica.leads())?;
         world.isolate(
             machine,
-            world.timeout("broker.session.timeout.ms") + 3 * SECOND,
+            world.timeout(broker_key::BROKER_SESSION_TIMEOUT_MS) + 3 * SECOND,
         );
         world.injector.count(fault.name());
         Some(Done)
