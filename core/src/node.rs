@@ -191,7 +191,7 @@ impl Node {
             phase: Phase::Starting,
             shutdown: None,
             now: Instant::default(),
-            scheduler: scheduler::Scheduler::default(),
+            scheduler: scheduler::Scheduler::new(),
             store: LogStore::new(trialog_partition::replicas::store_config(&config), &boot),
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),

@@ -1,7 +1,7 @@
 //! Chooses the steps after which a node is checked for lost wake-ups.
 //!
-//! The check copies the node, so it cannot follow every step. A missing trigger usually lies on a rare path, and a step's kind of input
-//! and set of tasks show how rare it is. Each such combination is checked when it first occurs, and then ever less often.
+//! A missing trigger usually lies on a rare path, and a step's kind of input and set of tasks show how rare it is. So every step of a rare
+//! combination is checked, and a sample of the others.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use trialog_core::io::Input;
 use trialog_core::node::{Comparison, Node};
 use trialog_core::time::Now;
 
-/// A combination is checked each time that its count has grown by this factor.
-const BACKOFF: u32 = 8;
-/// One in this many checks compares the entire state.
-const STATE_INTERVAL: u32 = 64;
+/// A combination is rare until it has occurred this often. From then on, one step in this many is checked.
+const RARE: u32 = 16;
+/// One in this many checks of rare steps compares the entire state.
+const STATE_INTERVAL: u32 = 512;
 
 #[derive(Clone, Debug, Default)]
 pub struct WakeupCheck {
-    /// For each combination, its count and the count at its last check.
-    steps: BTreeMap<(InputKind, u32), (u32, u32)>,
-    checks: u32,
+    /// How often each combination has occurred.
+    steps: BTreeMap<(InputKind, u32), u32>,
+    rare_steps: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,37 +46,38 @@ impl WakeupCheck {
     ///
     /// # Errors
     /// A task has work, although nothing has woken it.
-    pub fn after_step(&mut self, node: &Node, now: Now, input: InputKind) -> Result<(), String> {
+    pub fn after_step(
+        &mut self,
+        node: &mut Node,
+        now: Now,
+        input: InputKind,
+    ) -> Result<(), String> {
         if !node.is_idle() {
             return Ok(());
         }
-        let (count, checked) = self
+        let count = self
             .steps
             .entry((input, node.tasks_of_last_step()))
             .or_default();
         *count += 1;
+        let is_rare = *count < RARE;
         let mode = std::env::var("WK").unwrap_or_default(); // TEMP
         if mode == "off" {
             return Ok(());
         } // TEMP
+        if mode == "state" && *count == 1 {
+            return node.check_wakeups(now, Comparison::State);
+        } // TEMP
         if mode == "all" {
             return node.check_wakeups(now, Comparison::Outputs);
         } // TEMP
-        if *count < checked.saturating_mul(BACKOFF) {
-            return Ok(());
+        self.rare_steps += u32::from(is_rare);
+        match is_rare && self.rare_steps.is_multiple_of(STATE_INTERVAL) {
+            true => node.check_wakeups(now, Comparison::State),
+            false if is_rare || count.is_multiple_of(RARE) => {
+                node.check_wakeups(now, Comparison::Outputs)
+            }
+            false => Ok(()),
         }
-        *checked = *count;
-        self.checks += 1;
-        if mode == "state" {
-            return node.check_wakeups(now, Comparison::State);
-        } // TEMP
-        if mode == "outputs" {
-            return node.check_wakeups(now, Comparison::Outputs);
-        } // TEMP
-        let comparison = match self.checks.is_multiple_of(STATE_INTERVAL) {
-            true => Comparison::State,
-            false => Comparison::Outputs,
-        };
-        node.check_wakeups(now, comparison)
     }
 }

@@ -595,6 +595,11 @@ impl Connections {
         self.checks.first().map(|(due, _)| *due)
     }
 
+    /// Whether [`Connections::next_request`] would resume a starved connection.
+    pub fn has_resumable(&self) -> bool {
+        !self.starved.is_empty() && !self.is_full()
+    }
+
     /// Closes every connection after its pending bytes are sent.
     pub fn close_all(&mut self, out: &mut Effects) {
         self.unadmitted.clear();

@@ -171,6 +171,7 @@ impl Broker {
     ) -> Result<Vec<LogId>, String> {
         let (now, mut moved) = (cx.now.mono, Vec::new());
         while let Some((call, reply)) = self.client.next_reply() {
+            cx.wake(Trigger::Broker);
             match call {
                 Call::Registration => {
                     let code = reply

@@ -86,9 +86,11 @@ impl<T> ControllerClient<T> {
             true => Some(self.node),
             false => quorum.leader().filter(|leader| *leader != self.node),
         };
-        if std::mem::replace(&mut self.active, active) != active
-            && let Some(active) = active
-        {
+        if std::mem::replace(&mut self.active, active) == active {
+            return;
+        }
+        cx.wake(self.trigger);
+        if let Some(active) = active {
             self.peers.keep_only(cx, active);
         }
     }

@@ -14,37 +14,37 @@ use super::{Node, Phase};
 /// How much [`Node::check_wakeups`] compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// The effects, events, triggers and timers. It costs one copy of the node.
+    /// The effects, events, triggers and timers. It costs about as much as a step.
     Outputs,
     /// Also every byte of the node's state, which costs far more.
     State,
 }
 
 impl Node {
-    /// Runs every task whose timer is not due on a copy of an idle node. `now` is the time of the last step.
+    /// Runs every task of an idle node whose timer is not due. `now` is the time of the last step. It changes nothing unless it fails.
     ///
     /// # Errors
-    /// A task had work or another deadline, although no trigger has woken it.
-    pub fn check_wakeups(&self, now: Now, comparison: Comparison) -> Result<(), String> {
+    /// A task had work or another deadline, although no trigger has woken it. The node must not be stepped again.
+    pub fn check_wakeups(&mut self, now: Now, comparison: Comparison) -> Result<(), String> {
         if !self.is_idle() {
             return Ok(());
         }
-        let is_due =
-            |index: &usize| (self.scheduler.timer(*index)).is_some_and(|(at, _)| at <= now.mono);
-        let sleeping = || (0..TASKS.len()).filter(|index| !is_due(index));
-        let mut copy = self.clone();
-        for index in sleeping() {
-            copy.check_task(now, index).map_err(|work| {
-                format!(
-                    "the task \"{}\" was not woken, but {work}",
-                    TASKS[index].name
-                )
-            })?;
+        let before = (comparison == Comparison::State).then(|| self.clone());
+        for (index, task) in TASKS.iter().enumerate() {
+            if self
+                .scheduler
+                .timer(index)
+                .is_none_or(|(at, _)| at > now.mono)
+            {
+                self.check_task(now, index).map_err(|work| {
+                    format!("the task \"{}\" was not woken, but {work}", task.name)
+                })?;
+            }
         }
-        if comparison == Comparison::Outputs || hash_of(&copy) == hash_of(self) {
+        let Some(before) = before.filter(|before| hash_of(before) != hash_of(self)) else {
             return Ok(());
-        }
-        let (before, after) = (format!("{self:#?}"), format!("{copy:#?}"));
+        };
+        let (before, after) = (format!("{before:#?}"), format!("{self:#?}"));
         let mut lines = before.lines().zip(after.lines());
         let (before, after) = lines.find(|(a, b)| a != b).unwrap_or_default();
         let (before, after) = (before.trim(), after.trim());

@@ -46,7 +46,7 @@ const fn of_class(class: Class) -> TaskSet {
     tasks
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Scheduler {
     ready: TaskSet,
     /// The timer of each task as of its last run.
@@ -58,6 +58,16 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
+    /// Every task runs in the first step, which sets its timer.
+    pub fn new() -> Scheduler {
+        Scheduler {
+            ready: TaskSet::MAX >> (TaskSet::BITS as usize - TASKS.len()),
+            timers: [None; TASKS.len()],
+            first: None,
+            has_run: 0,
+        }
+    }
+
     pub fn is_idle(&self) -> bool {
         self.ready == 0
     }
@@ -160,7 +170,7 @@ mod tests {
     #[test]
     fn the_first_timer_follows_every_change() {
         let at = |nanos| Some((Instant(nanos), Wake::Peers));
-        let mut scheduler = Scheduler::default();
+        let mut scheduler = Scheduler::new();
         for (task, timer, first) in [
             (0, at(5), at(5)),
             (1, at(7), at(5)),

@@ -91,15 +91,17 @@ impl Node {
         while let Some((waiter, what)) = self.api.produce.next_verification() {
             verifier.start(cx, &self.config, waiter, what);
         }
-        verifier.poll(
-            cx,
-            &mut logs!(self),
-            &mut self.coordinators.transactions,
-            channels,
-        )
+        let coordinator = &mut self.coordinators.transactions;
+        let progressed = verifier.poll(cx, &mut logs!(self), coordinator, channels);
+        while let Some((waiter, rejections)) = self.outbound.verifier.next_result() {
+            let progress = Progress::Verified(&rejections);
+            self.delayed
+                .notify(cx, &mut handler_env!(self), waiter.request, progress);
+        }
+        progressed
     }
 
-    /// Passes producer ids to the coordinator, its responses to the requests and the verifier, and the verifier's results to the writes.
+    /// Passes the requests that have their producer id to the coordinator, and its responses to the requests and the verifier.
     pub(super) fn take_transaction_responses(&mut self, cx: &mut Cx) {
         while let Some((partition, sender, request)) = self.api.producer_ids.next_reserved() {
             let coordinator = &mut self.coordinators.transactions;
@@ -117,12 +119,8 @@ impl Node {
                 coordinator_request::on_response::<Shape>(cx, env, delayed, waiter, response)
             {
                 env.verifier.on_local_response(waiter, &response);
+                cx.wake(Trigger::Transaction);
             }
-        }
-        while let Some((waiter, rejections)) = env.verifier.next_result() {
-            // The verifier's timer has changed.
-            cx.wake(Trigger::Transaction);
-            delayed.notify(cx, env, waiter.request, Progress::Verified(&rejections));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Routes the progress of logs, metadata and time to the delayed operations, coordinators and fetch sessions that watch it.
 
 use trialog_base::io::{Cx, Wake};
+use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_partition::{Waiter, Wakeups, Watch};
 use trialog_wire::FetchRequest;
@@ -243,6 +244,9 @@ impl Node {
     }
 
     pub(super) fn request_timer(&self) -> Timer {
+        if self.conns.has_resumable() {
+            return Some((Instant(0), Wake::Continue));
+        }
         let timers = [
             (self.delayed.next_deadline(), Wake::DelayedOperation),
             (self.api.logins.next_deadline(), Wake::IdleConnections),

@@ -86,6 +86,8 @@ impl AutoCreation {
         client: &mut ControllerClient<Purpose>,
     ) {
         for (mut request, sender) in self.unsent.drain(..) {
+            // The quota has a timer.
+            cx.wake(Trigger::Requests);
             request.topics.retain(|topic| {
                 let partitions = u64::try_from(topic.num_partitions)
                     .unwrap_or(config.num_partitions().unsigned_abs());
