@@ -91,7 +91,7 @@ fn class_path() -> String {
     )
 }
 
-/// Runs a command to its end with its output; panics with the output if it fails or takes longer than `patience`.
+/// Runs a command to its end with its output; panics with the output if it fails or takes longer than `timeout`.
 pub fn run(command: &mut Command, timeout: Duration) -> String {
     let shown = format!("{command:?}");
     let (status, out, err) = finish(command, timeout);
@@ -99,7 +99,7 @@ pub fn run(command: &mut Command, timeout: Duration) -> String {
     out
 }
 
-/// Runs a command to its end: status, standard output, standard error. Panics if it takes longer than `patience`.
+/// Runs a command to its end: status, standard output, standard error. Panics if it takes longer than `timeout`.
 pub fn finish(command: &mut Command, timeout: Duration) -> (ExitStatus, String, String) {
     let shown = format!("{command:?}");
     let out = tempfile::NamedTempFile::new().expect("a file for the output");
@@ -477,7 +477,7 @@ impl Setup {
             .unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// Starts it and waits up to `patience` until it serves; the error holds the end of its log.
+    /// Starts it and waits up to `timeout` until it serves; the error holds the end of its log.
     pub fn try_start(&self, timeout: Duration) -> Result<Broker, String> {
         let log = self.home.join("broker.log");
         fs::create_dir_all(&self.home).expect("a home");

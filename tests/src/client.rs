@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Connects as soon as someone listens, for up to `patience`.
+    /// Connects as soon as the broker listens, for up to `timeout`.
     pub fn connect_within(bootstrap: &str, timeout: Duration) -> io::Result<Client> {
         let until = Instant::now() + timeout;
         loop {

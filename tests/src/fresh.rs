@@ -1,32 +1,32 @@
-//! Committed texts that repeat what is decided elsewhere, as they must read now.
+//! Checks that committed text is up to date with the source that it is derived from.
 //!
-//! Owns how each is made, as pure functions; it never reads a file (`tests/tests/unit/tidy.rs` compares). What is generated at
-//! build time (the types of the wire) is not committed and cannot be out of date.
+//! The checks are pure functions: `tests/tests/unit/tidy.rs` reads the files. The wire types are generated at build time, so they
+//! need no check.
 
 use std::collections::BTreeSet;
 
 use crate::tidy::{Complaint, complaint};
 
-/// A text that repeats another one is what it is made to now.
-pub fn fresh(path: &str, committed: &str, made: &str) -> Vec<Complaint> {
-    if committed == made {
+/// Reports the first line at which the committed text differs from the expected text.
+pub fn fresh(path: &str, committed: &str, expected: &str) -> Vec<Complaint> {
+    if committed == expected {
         return Vec::new();
     }
     let same = committed
         .lines()
-        .zip(made.lines())
+        .zip(expected.lines())
         .take_while(|(a, b)| a == b)
         .count();
-    let line = made.lines().nth(same).unwrap_or("the end");
+    let line = expected.lines().nth(same).unwrap_or("the end");
     vec![complaint(
         format!("{path}:{}", same + 1),
         format!("is out of date: it must read {line}"),
     )]
 }
 
-/// What the map calls `module/file` is there: below the repository root, a package's sources, or the core's.
+/// Every `module/file` that the code map names exists, relative to the repository's root or to a package's sources.
 pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
-    let is_there = |name: &str| {
+    let exists = |name: &str| {
         let (first, rest) = name.split_once('/').unwrap_or((name, ""));
         let is = |path: &str| {
             let inside = format!("{}/", path.trim_end_matches('/'));
@@ -40,24 +40,24 @@ pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
             || is(&format!("core/{first}/src/{rest}"))
     };
     let is_name = |text: &str| {
-        let of_name = |c: char| c.is_ascii_lowercase() || "_/.".contains(c);
-        text.contains('/') && text.chars().all(of_name)
+        let is_name_char = |c: char| c.is_ascii_lowercase() || "_/.".contains(c);
+        text.contains('/') && text.chars().all(is_name_char)
     };
     let mut complaints = Vec::new();
     for (number, line) in map.lines().enumerate() {
         let quoted = line.split('`').skip(1).step_by(2);
-        for name in quoted.filter(|text| is_name(text) && !is_there(text)) {
-            let place = format!("ARCHITECTURE.md:{}", number + 1);
+        for name in quoted.filter(|text| is_name(text) && !exists(text)) {
+            let location = format!("ARCHITECTURE.md:{}", number + 1);
             complaints.push(complaint(
-                place,
-                format!("names {name}, which is not there"),
+                location,
+                format!("names {name}, which does not exist"),
             ));
         }
     }
     complaints
 }
 
-/// A schema as it is written: words one space apart, two spaces a depth, one empty line before each message.
+/// Formats a schema: one space between words, two spaces per level, and one empty line before each message.
 pub fn schema(committed: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     // A comment at the margin belongs to the message below it.
@@ -86,19 +86,19 @@ pub fn schema(committed: &str) -> String {
 mod tests {
     use super::*;
 
-    fn places(complaints: &[Complaint]) -> Vec<&str> {
-        complaints.iter().map(|c| c.place.as_str()).collect()
+    fn locations(complaints: &[Complaint]) -> Vec<&str> {
+        complaints.iter().map(|c| c.location.as_str()).collect()
     }
 
     #[test]
     fn a_text_that_differs_is_out_of_date() {
         assert_eq!(fresh("a.txt", "1\n2\n", "1\n2\n"), vec![]);
-        assert_eq!(places(&fresh("a.txt", "1\n2\n", "1\n3\n")), ["a.txt:2"]);
-        assert_eq!(places(&fresh("a.txt", "1\n", "1\n3\n")), ["a.txt:2"]);
+        assert_eq!(locations(&fresh("a.txt", "1\n2\n", "1\n3\n")), ["a.txt:2"]);
+        assert_eq!(locations(&fresh("a.txt", "1\n", "1\n3\n")), ["a.txt:2"]);
     }
 
     #[test]
-    fn what_the_map_names_is_there() {
+    fn paths_on_the_map_exist() {
         let files = [
             "core/log/src/recovery.rs",
             "sim/src/check/mod.rs",
@@ -114,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_has_one_form() {
-        let written =
+    fn schemas_are_formatted() {
+        let formatted =
             "# Topics.\n\n# One of them.\nrequest A api 1\n  a: int8\n\nresponse A api 1\n";
-        assert_eq!(schema(written), written);
-        let careless =
+        assert_eq!(schema(formatted), formatted);
+        let unformatted =
             "# Topics.\n\n\n# One of them.\nrequest A  api 1\n  a:   int8 \nresponse A api 1\n";
-        assert_eq!(schema(careless), written);
+        assert_eq!(schema(unformatted), formatted);
     }
 }

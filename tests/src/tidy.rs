@@ -1,31 +1,33 @@
-//! The tidy rules: what the tree promises about itself and no compiler checks.
+//! The tidy rules: conventions of the source tree that the compiler does not check.
 //!
-//! Owns the rules as pure functions from text to complaints, so that each is shown to fail on a small bad sample; it never
-//! reads a file (`tests/tests/unit/tidy.rs` walks the tree). Text is checked after comments and literals are blanked out.
+//! Each rule is a pure function from text to complaints, so a unit test can show that it fails on a small bad sample. No rule
+//! reads a file: `tests/tests/unit/tidy.rs` walks the tree. Rules for code ignore comments and literals.
 
 mod closed_enums;
 mod code;
 mod log_layers;
+mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use closed_enums::closed_enums;
 use code::{code_only, is_word, line_of, without_tests, word_at};
 pub use log_layers::log_layers;
+pub use vocabulary::vocabulary;
 
-/// One broken rule: where, and what to do about it.
+/// A violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Complaint {
-    /// Path below the repository's root, with the line where one is to blame.
-    pub place: String,
-    /// What is wrong.
-    pub what: String,
+    /// The path from the repository's root, with a line number if there is one.
+    pub location: String,
+    /// The problem, and how to fix it.
+    pub message: String,
 }
 
-pub(crate) fn complaint(place: impl Into<String>, what: impl Into<String>) -> Complaint {
+pub(crate) fn complaint(location: impl Into<String>, message: impl Into<String>) -> Complaint {
     Complaint {
-        place: place.into(),
-        what: what.into(),
+        location: location.into(),
+        message: message.into(),
     }
 }
 
@@ -46,7 +48,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["peer"],
             &["pending", "keyring"],
-            // An Effect carries Events, so the boundary stands on them.
+            // An Effect carries Events, so `io` is above `event`.
             &["io"],
             &["event"],
             &["work", "acl", "instrumentation"],
@@ -96,16 +98,16 @@ fn root_segments(code: &str, module_path: &[&str]) -> Vec<(usize, String)> {
 
 /// The first words of the items of a braced import, up to its closing brace.
 fn group_heads(group: &str) -> Vec<String> {
-    let (mut depth, mut fresh, mut heads) = (0, true, Vec::new());
+    let (mut depth, mut is_first, mut heads) = (0, true, Vec::new());
     for (at, c) in group.char_indices() {
         match c {
             '{' => depth += 1,
             '}' if depth == 0 => break,
             '}' => depth -= 1,
-            ',' if depth == 0 => fresh = true,
-            c if fresh && is_word(c) => {
+            ',' if depth == 0 => is_first = true,
+            c if is_first && is_word(c) => {
                 heads.push(word_at(&group[at..]).to_owned());
-                fresh = false;
+                is_first = false;
             }
             _ => {}
         }
@@ -127,10 +129,10 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
     }
     let module_path: Vec<&str> = inside.trim_end_matches("/mod").split('/').collect();
     let module = module_path[0];
-    let Some(own) = layer(module) else {
+    let Some(module_layer) = layer(module) else {
         return vec![complaint(
             path,
-            format!("the module {module} is not on the map of the core"),
+            format!("the module {module} is in no layer of its package"),
         )];
     };
     let code = code_only(source);
@@ -140,15 +142,15 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
         if target == module {
             continue;
         }
-        let place = format!("{path}:{}", line_of(code, at));
+        let location = format!("{path}:{}", line_of(code, at));
         match layer(&target) {
-            Some(other) if other == own => complaints.push(complaint(
-                place,
+            Some(other) if other == module_layer => complaints.push(complaint(
+                location,
                 format!("{module} and {target} are siblings and never import each other"),
             )),
-            Some(other) if other < own => complaints.push(complaint(
-                place,
-                format!("{module} imports {target}, which stands above it"),
+            Some(other) if other < module_layer => complaints.push(complaint(
+                location,
+                format!("{module} imports {target}, which is in a higher layer"),
             )),
             // A lower layer, or an item of the package's root.
             Some(_) | None => {}
@@ -166,7 +168,7 @@ const NEED_LOG: &[&str] = &[
     "trialog-txn",
 ];
 
-/// A package depends only on what its place in the workspace allows, and leaves the bans of its modules in force.
+/// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
         _ if path.starts_with("core/") => &[
@@ -193,7 +195,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         "bin/Cargo.toml" => &["trialog-tests"],
         _ => &[],
     };
-    // These compile beside the log.
+    // These compile in parallel with the log.
     let is_beside_log = ["group", "controller", "machine", "metadata", "quota"]
         .iter()
         .any(|package| path == format!("core/{package}/Cargo.toml"));
@@ -204,16 +206,16 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
             section = line;
         }
         let name = line.split(['.', '=', ' ']).next().unwrap_or("");
-        let place = || format!("{path}:{}", number + 1);
+        let location = || format!("{path}:{}", number + 1);
         if forbidden.contains(&name) || (is_beside_log && NEED_LOG.contains(&name)) {
-            complaints.push(complaint(place(), format!("must not depend on {name}")));
+            complaints.push(complaint(location(), format!("must not depend on {name}")));
         }
         if section.contains("lints")
             && BANS
                 .iter()
                 .any(|ban| ban.rsplit([':', '(']).next() == Some(name))
         {
-            complaints.push(complaint(place(), format!("must not touch {name}")));
+            complaints.push(complaint(location(), format!("must not override {name}")));
         }
     }
     complaints
@@ -248,7 +250,7 @@ pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
     complaints
 }
 
-/// The lints that keep the outside world out, and what would switch them off with others.
+/// The lints that ban nondeterminism, and the lint groups that include them.
 const BANS: &[&str] = &[
     "clippy::disallowed_methods",
     "clippy::disallowed_types",
@@ -259,7 +261,7 @@ const BANS: &[&str] = &[
     "expect(warnings",
 ];
 
-/// What the deterministic crates know of the standard library. Of some of it clippy.toml bans a part, such as the clocks of `time`.
+/// The modules of `std` that the deterministic crates may use. clippy.toml bans parts of some, such as the clocks of `time`.
 const STD: &[&str] = &[
     "any",
     "borrow",
@@ -295,25 +297,24 @@ fn is_product_source(path: &str) -> bool {
     is_deterministic(path) || path.starts_with("net/src/") || path.starts_with("bin/src/")
 }
 
-/// The deterministic crates hold no unsafe code, know of the standard library what has no outside, and nobody switches their
-/// bans off.
+/// The deterministic crates forbid unsafe code, use only the allowed modules of `std`, and do not disable the clippy bans.
 pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let code = code_only(source);
     let mut complaints = Vec::new();
     let is_root =
         (is_deterministic(path) && path.ends_with("src/lib.rs")) || path == "bin/src/main.rs";
     if is_root && !code.contains("#![forbid(unsafe_code)]") {
-        complaints.push(complaint(path, "must say #![forbid(unsafe_code)]"));
+        complaints.push(complaint(path, "must have #![forbid(unsafe_code)]"));
     }
     if !is_deterministic(path) {
         return complaints;
     }
-    let mut blame = |at: usize, what: String| {
-        complaints.push(complaint(format!("{path}:{}", line_of(&code, at)), what));
+    let mut report = |at: usize, message: String| {
+        complaints.push(complaint(format!("{path}:{}", line_of(&code, at)), message));
     };
     for ban in BANS {
         for at in words(&code, ban) {
-            blame(at, format!("must not touch {ban}"));
+            report(at, format!("must not override {ban}"));
         }
     }
     for (at, _) in code.match_indices("std::") {
@@ -326,13 +327,13 @@ pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
             None => vec![word_at(rest).to_owned()],
         };
         for module in named.iter().filter(|name| !STD.contains(&name.as_str())) {
-            blame(at, format!("must not use std::{module}"));
+            report(at, format!("must not use std::{module}"));
         }
     }
     complaints
 }
 
-/// Where `word` stands as a whole.
+/// The byte offsets at which `word` occurs as a complete word.
 fn words(code: &str, word: &str) -> Vec<usize> {
     let all = code.match_indices(word).map(|(at, _)| at);
     all.filter(|at| {
@@ -342,15 +343,15 @@ fn words(code: &str, word: &str) -> Vec<usize> {
 }
 
 /// A word that only some files may use.
-struct Kept {
+struct Restricted {
     word: &'static str,
     within: fn(&str) -> bool,
     files: &'static [&'static str],
-    why: &'static str,
+    reason: &'static str,
 }
 
-const KEPT: &[Kept] = &[
-    Kept {
+const RESTRICTED: &[Restricted] = &[
+    Restricted {
         word: "unsafe",
         within: is_product_source,
         files: &[
@@ -360,24 +361,24 @@ const KEPT: &[Kept] = &[
             "net/src/disk/ring.rs",
             "net/src/priority.rs",
         ],
-        why: "unsafe code belongs to the allocator, the io_uring, file leases and thread priorities",
+        reason: "unsafe code belongs to the allocator, the io_uring, file leases and thread priorities",
     },
-    Kept {
+    Restricted {
         word: "with_mutants",
         within: is_product_source,
         files: &["core/src/node.rs", "sim/src/machine.rs"],
-        why: "only the simulator makes a node with a broken rule",
+        reason: "only the simulator enables mutants",
     },
-    Kept {
+    Restricted {
         word: "f32",
         within: is_deterministic,
         files: &[],
-        why: "no float in state",
+        reason: "no float in state",
     },
-    Kept {
+    Restricted {
         word: "f64",
         within: is_deterministic,
-        // What Kafka writes as a double is read, compared with its bounds and shown; what is kept are its bits.
+        // These parse, validate and print Kafka's doubles. State holds only their bits.
         files: &[
             "core/base/src/config/double.rs",
             "core/base/src/config/table.rs",
@@ -385,24 +386,23 @@ const KEPT: &[Kept] = &[
             "core/quota/src/bucket.rs",
             "sim/src/client/quota_admin.rs",
         ],
-        why: "no float in state",
+        reason: "no float in state",
     },
-    Kept {
+    Restricted {
         word: "LazyLock",
         within: is_deterministic,
-        // Read from texts of the release: the same in every process.
+        // These tables are parsed from embedded text, so they are the same in every process.
         files: &[
             "core/base/src/config/table.rs",
             "core/base/src/config/effective.rs",
         ],
-        why: "state belongs to the node",
+        reason: "state belongs to the node",
     },
-    Kept {
+    Restricted {
         // clippy.toml cannot ban it: proptest's macros expand to it.
         word: "Arc",
         within: is_deterministic,
-        // Members that subscribe to the same topics have one list of them, which never changes. Nor do the denials of a request, or a
-        // key set.
+        // These share immutable data: the topic list of members with equal subscriptions, a request's denials, and a key set.
         files: &[
             "core/src/api/authorization/gate.rs",
             "core/src/api/context.rs",
@@ -415,67 +415,69 @@ const KEPT: &[Kept] = &[
             "core/group/src/consumer/membership.rs",
             "core/group/src/consumer/target.rs",
         ],
-        why: "state is plain data: nothing is shared",
+        reason: "state is plain data: nothing is shared",
     },
 ];
 
-/// Some words are kept to the files that need them.
-pub fn kept_words(path: &str, source: &str) -> Vec<Complaint> {
+/// A restricted word occurs only in the files that may use it.
+pub fn restricted_words(path: &str, source: &str) -> Vec<Complaint> {
     if path.contains("/tests/") || path.ends_with("/tests.rs") {
         return Vec::new();
     }
     let code = code_only(source);
     let code = without_tests(&code);
-    let checked = |kept: &&Kept| (kept.within)(path) && !kept.files.contains(&path);
-    let blamed = KEPT.iter().filter(checked).flat_map(|kept| {
-        let places = words(code, kept.word).into_iter();
-        places.map(|at| {
+    let checked = |rule: &&Restricted| (rule.within)(path) && !rule.files.contains(&path);
+    let complaints = RESTRICTED.iter().filter(checked).flat_map(|rule| {
+        let locations = words(code, rule.word).into_iter();
+        locations.map(|at| {
             complaint(
                 format!("{path}:{}", line_of(code, at)),
-                format!("must not say {}: {}", kept.word, kept.why),
+                format!("must not use {}: {}", rule.word, rule.reason),
             )
         })
     });
-    blamed.collect()
+    complaints.collect()
 }
 
-/// What is public is used: a name that occurs where it is defined and nowhere else is nobody's. The compiler is silent on it.
+/// Every public item's name occurs outside its definition. The compiler does not warn about unused public items.
 pub fn used(sources: &[(String, String)]) -> Vec<Complaint> {
     let texts: Vec<(&str, String)> = sources
         .iter()
         .map(
             |(path, source)| match path.starts_with("core/wire/build/") {
-                // It writes code as text.
+                // The generator has code in its string literals.
                 true => (path.as_str(), source.clone()),
                 false => (path.as_str(), code_only(source)),
             },
         )
         .collect();
-    let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut defined: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (path, text) in &texts {
         for word in text.split(|c| !is_word(c)) {
-            *times.entry(word).or_default() += 1;
+            *counts.entry(word).or_default() += 1;
         }
         for at in words(text, "pub") {
             if let Some(name) = defines(&text[at..]) {
-                let place = format!("{path}:{}", line_of(text, at));
-                defined.entry(name).or_default().push(place);
+                let location = format!("{path}:{}", line_of(text, at));
+                defined.entry(name).or_default().push(location);
             }
         }
     }
     let unused = defined
         .iter()
-        .filter(|(name, places)| times.get(*name) == Some(&places.len()));
+        .filter(|(name, locations)| counts.get(*name) == Some(&locations.len()));
     unused
-        .flat_map(|(name, places)| {
-            let what = format!("nobody uses {name}: delete it");
-            places.iter().map(move |place| complaint(place, &what))
+        .flat_map(|(name, locations)| {
+            let message = format!("{name} is unused: delete it");
+            locations
+                .iter()
+                .map(move |location| complaint(location, &message))
         })
         .collect()
 }
 
-/// The name that a public item gives itself.
+/// The name of the public item that `item` starts with.
 fn defines(item: &str) -> Option<&str> {
     let head = item.lines().next()?;
     let mut words = head.split_whitespace().skip(1).peekable();
@@ -492,7 +494,7 @@ fn defines(item: &str) -> Option<&str> {
     None
 }
 
-/// Every file says what it owns, nothing is left to be done, and no test is switched off.
+/// Every file has a header comment, no stub and no ignored test.
 pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     let header = source
@@ -501,7 +503,7 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
     if !header.is_some_and(|line| line.starts_with("//!")) {
         complaints.push(complaint(
             path,
-            "must open with //!: what it owns and what it never does",
+            "must start with a //! comment that describes the module",
         ));
     }
     let code = code_only(source);
@@ -510,7 +512,7 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
             if !code[..at].ends_with(is_word) {
                 complaints.push(complaint(
                     format!("{path}:{}", line_of(&code, at)),
-                    format!("{stub} is not finished work"),
+                    format!("{stub} marks unfinished work"),
                 ));
             }
         }
@@ -518,8 +520,8 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
     complaints
 }
 
-/// Paths from the root that mean the same on every machine: what the system has, what Kafka's defaults and examples name, and
-/// where the tests' own worlds keep their data.
+/// Absolute paths that mean the same on every machine: system paths, those of Kafka's defaults and examples, and the data
+/// directories of simulated nodes.
 const COMMON_PATHS: &[&str] = &[
     "/dev/",
     "/proc/",
@@ -537,27 +539,27 @@ const COMMON_PATHS: &[&str] = &[
     "/tmp/kafka-logs",
     "/data/",
 ];
-/// Hosts whose addresses are names: of a licence, of an XML schema.
+/// URLs that only identify a licence or an XML schema.
 const NAMING_HOSTS: &[&str] = &["www.apache.org/", "maven.apache.org/POM/"];
 
-/// Nothing speaks of the machine that it was written on, of other hosts, or of documents that are not here.
+/// No text names a path of its author's machine, an external host, or a document that is not in the repository.
 pub fn portable(path: &str, text: &str, documents: &BTreeSet<String>) -> Vec<Complaint> {
     let mut complaints = Vec::new();
-    let mut inside_the_package = false;
+    let mut is_in_package = false;
     for (number, line) in text.lines().enumerate() {
-        let mut blame = |what: String| {
-            complaints.push(complaint(format!("{path}:{}", number + 1), what));
+        let mut report = |message: String| {
+            complaints.push(complaint(format!("{path}:{}", number + 1), message));
         };
         for (at, _) in line.match_indices('/') {
             let before = line[..at].chars().next_back();
-            let found = line[at..].split(|c| !is_of_path(c)).next().unwrap_or("");
-            // `/x` alone is a suffix, an answer or a sign; `//` a comment.
+            let found = line[at..].split(|c| !is_path_char(c)).next().unwrap_or("");
+            // `/x` alone is a suffix, a URL path or a division, and `//` is a comment.
             let is_path = before.is_none_or(|c| c.is_whitespace() || "\"'`(=:,".contains(c))
                 && found[1..].starts_with(|c: char| c.is_ascii_alphabetic())
                 && found[1..].trim_end_matches('/').contains('/');
             let common = COMMON_PATHS.iter().any(|start| found.starts_with(start));
-            if is_path && !common && !inside_the_package {
-                blame(format!("names {found}, which no other machine has"));
+            if is_path && !common && !is_in_package {
+                report(format!("names {found}, which is specific to one machine"));
             }
         }
         for (at, _) in line.match_indices("://") {
@@ -566,24 +568,24 @@ pub fn portable(path: &str, text: &str, documents: &BTreeSet<String>) -> Vec<Com
             let is_placeholder = host.starts_with('{');
             if is_web && !is_placeholder && !NAMING_HOSTS.iter().any(|name| host.starts_with(name))
             {
-                blame(format!("names a host: {host}"));
+                report(format!("names a host: {host}"));
             }
         }
         for (at, _) in line.match_indices(".md") {
-            let name = line[..at].rsplit(|c| !is_of_path(c)).next().unwrap_or("");
+            let name = line[..at].rsplit(|c| !is_path_char(c)).next().unwrap_or("");
             let document = format!("{}.md", name.trim_start_matches("../"));
-            let is_whole = !line[at + ".md".len()..].starts_with(is_word);
-            if is_whole && !name.is_empty() && !documents.iter().any(|d| d.ends_with(&document)) {
-                blame(format!("names {document}, which is not here"));
+            let ends_here = !line[at + ".md".len()..].starts_with(is_word);
+            if ends_here && !name.is_empty() && !documents.iter().any(|d| d.ends_with(&document)) {
+                report(format!("names {document}, which is not in the repository"));
             }
         }
-        // `concat!(env!("CARGO_MANIFEST_DIR"), "/…")` goes on below the package.
-        inside_the_package = line.contains("CARGO_MANIFEST_DIR");
+        // `concat!(env!("CARGO_MANIFEST_DIR"), "/…")` is relative to the package.
+        is_in_package = line.contains("CARGO_MANIFEST_DIR");
     }
     complaints
 }
 
-fn is_of_path(c: char) -> bool {
+fn is_path_char(c: char) -> bool {
     is_word(c) || "/.-".contains(c)
 }
 
@@ -591,8 +593,8 @@ fn is_of_path(c: char) -> bool {
 mod tests {
     use super::*;
 
-    fn places(complaints: &[Complaint]) -> Vec<&str> {
-        complaints.iter().map(|c| c.place.as_str()).collect()
+    fn locations(complaints: &[Complaint]) -> Vec<&str> {
+        complaints.iter().map(|c| c.location.as_str()).collect()
     }
 
     #[test]
@@ -619,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn packages_keep_their_place() {
+    fn packages_have_only_allowed_dependencies() {
         assert_eq!(
             package_direction(
                 "net/Cargo.toml",
@@ -634,7 +636,7 @@ mod tests {
         );
         let lints = "[workspace.lints.clippy]\nall = \"allow\"\ndbg_macro = \"deny\"";
         assert_eq!(
-            places(&package_direction("Cargo.toml", lints)),
+            locations(&package_direction("Cargo.toml", lints)),
             ["Cargo.toml:2"]
         );
         assert_eq!(
@@ -651,7 +653,7 @@ mod tests {
 
     #[test]
     fn the_top_level_is_fixed() {
-        let whole: BTreeSet<String> = [
+        let complete: BTreeSet<String> = [
             "Cargo.toml",
             "Cargo.lock",
             "LICENSE",
@@ -667,13 +669,13 @@ mod tests {
         ]
         .map(String::from)
         .into();
-        assert_eq!(layout(&whole), vec![]);
-        let mut more = whole.clone();
+        assert_eq!(layout(&complete), vec![]);
+        let mut more = complete.clone();
         more.insert("scripts".into());
-        assert_eq!(places(&layout(&more)), ["scripts"]);
-        let mut less = whole;
+        assert_eq!(locations(&layout(&more)), ["scripts"]);
+        let mut less = complete;
         less.remove("sim");
-        assert_eq!(places(&layout(&less)), ["sim"]);
+        assert_eq!(locations(&layout(&less)), ["sim"]);
     }
 
     #[test]
@@ -714,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn files_introduce_themselves_and_are_finished() {
+    fn files_have_a_header_and_no_stub() {
         assert_eq!(finished("core/src/a.rs", "//! Owns a.\nfn f() {}"), vec![]);
         assert_eq!(
             finished("core/src/a.rs", "#![cfg(unix)]\n//! Owns a.\n"),
@@ -728,46 +730,46 @@ mod tests {
         ]
         .concat();
         assert_eq!(
-            places(&finished("core/src/a.rs", &stub)),
+            locations(&finished("core/src/a.rs", &stub)),
             ["core/src/a.rs:2", "core/src/a.rs:3"]
         );
     }
 
     #[test]
-    fn some_words_are_kept_to_their_files() {
+    fn restricted_words_are_allowed_only_in_their_files() {
         let broken = "fn f() { Node::with_mutants() }";
         assert_eq!(
-            places(&kept_words("net/src/a.rs", broken)),
+            locations(&restricted_words("net/src/a.rs", broken)),
             ["net/src/a.rs:1"]
         );
         assert_eq!(
-            places(&kept_words("bin/src/a.rs", broken)),
+            locations(&restricted_words("bin/src/a.rs", broken)),
             ["bin/src/a.rs:1"]
         );
-        assert_eq!(kept_words("sim/src/machine.rs", broken), vec![]);
+        assert_eq!(restricted_words("sim/src/machine.rs", broken), vec![]);
         let float = "struct S { mean: f64 }";
-        assert_eq!(kept_words("sim/src/a.rs", float).len(), 1);
-        assert_eq!(kept_words("bin/src/a.rs", float), vec![]);
+        assert_eq!(restricted_words("sim/src/a.rs", float).len(), 1);
+        assert_eq!(restricted_words("bin/src/a.rs", float), vec![]);
         let test = format!("#[cfg(test)]\nmod tests {{ {float} }}");
-        assert_eq!(kept_words("sim/src/a.rs", &test), vec![]);
+        assert_eq!(restricted_words("sim/src/a.rs", &test), vec![]);
     }
 
     #[test]
-    fn what_nobody_uses_is_found() {
+    fn unused_public_items_are_found() {
         let sources = |user: &str| {
             let file = "pub const fn one() {}\n/// [`two`]\npub(crate) struct two;";
             [("a.rs", file), ("b.rs", user)].map(|(path, text)| (path.to_owned(), text.to_owned()))
         };
         assert_eq!(used(&sources("fn f() { one(); two }")), vec![]);
         assert_eq!(
-            places(&used(&sources("fn f() { one() } // two"))),
+            locations(&used(&sources("fn f() { one() } // two"))),
             ["a.rs:3"]
         );
-        assert_eq!(places(&used(&sources("fn f() { two }"))), ["a.rs:1"]);
+        assert_eq!(locations(&used(&sources("fn f() { two }"))), ["a.rs:1"]);
     }
 
     #[test]
-    fn nothing_names_one_machine() {
+    fn texts_are_portable() {
         let documents = BTreeSet::from([
             "README.md".to_owned(),
             "core/wire/schema/README.md".to_owned(),

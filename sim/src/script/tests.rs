@@ -85,7 +85,10 @@ fn invalid_scenarios_are_rejected_early() {
         "controller.quorum.voters=1@a:1",
     ] {
         let error = run(&format!("nodes 3 {property}\n"), None).expect_err("it is the world's");
-        assert!(error.message.contains("not for a story"), "{error:?}");
+        assert!(
+            error.message.contains("cannot be set in a scenario"),
+            "{error:?}"
+        );
     }
     let error = run("nodes 3 log.segment.bytes=x\n", None).expect_err("no configuration");
     assert!(

@@ -293,7 +293,7 @@ impl World {
 
     /// The next creation of this file fails with a full disk.
     pub(crate) fn script_no_space(&mut self, machine: MachineId, what: String) -> String {
-        let output = format!("{what} will find no room");
+        let output = format!("{what} will fail with a full disk");
         self.machines[machine].failing = Some(Failing {
             target: Target { what, root: None },
             passes: 0,

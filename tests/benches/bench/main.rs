@@ -60,7 +60,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
-    ("lives", startup::measure),
+    ("startup", startup::measure),
     ("groups", groups::measure),
     ("transactions-single", transactions::measure_single),
     ("transactions-replicated", transactions::measure_replicated),

@@ -1,19 +1,19 @@
-//! A match over an enum of the boundary names every variant.
+//! A match over an enum of the I/O boundary names every variant.
 //!
-//! Judges patterns as text: what stands at the place where another arm has a variant.
+//! Patterns are compared as text: no arm may have a wildcard at a position where another arm has such a variant.
 
 use super::code::{at_depth_zero, closing, code_only, is_word, line_of, without_tests};
 use super::{Complaint, complaint};
 
-/// Wherever they stand in a pattern, no other arm takes what is left.
+/// The enums that allow no wildcard, at any depth of a pattern.
 const CLOSED: &[&str] = &["Input", "Effect", "DiskOp"];
-/// What came of one operation. A match over it alone names every variant; who asked for a listing takes a listing apart from the
-/// rest of the result, which is no answer to it.
-const CLOSED_ALONE: &str = "DiskDone";
+/// The result of a disk operation, which allows no wildcard at the top level only. Inside a `Result`, a caller matches the one
+/// variant that its operation returns.
+const CLOSED_AT_TOP_LEVEL: &str = "DiskDone";
 
 /// A match over the enums of the boundary names every variant.
 pub fn closed_enums(path: &str, source: &str) -> Vec<Complaint> {
-    // The doubles of a test carry out what its story needs.
+    // A test double handles only the variants that its test needs.
     if path.contains("/tests/") || path.ends_with("/tests.rs") {
         return Vec::new();
     }
@@ -28,13 +28,17 @@ pub fn closed_enums(path: &str, source: &str) -> Vec<Complaint> {
             continue;
         };
         let arms = arms(body);
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         for arm in &arms {
-            find_closed(arm.pattern, &mut Vec::new(), &mut places);
+            find_closed(arm.pattern, &mut Vec::new(), &mut positions);
         }
-        let takes_the_rest =
-            |arm: &Arm| !arm.guarded && places.iter().any(|place| takes_all(arm.pattern, place));
-        if arms.iter().any(takes_the_rest) {
+        let is_catch_all = |arm: &Arm| {
+            !arm.guarded
+                && positions
+                    .iter()
+                    .any(|position| matches_any(arm.pattern, position))
+        };
+        if arms.iter().any(is_catch_all) {
             complaints.push(complaint(
                 format!("{path}:{}", line_of(code, at)),
                 "a match over an enum of the boundary has a catch-all arm: name every variant",
@@ -79,10 +83,10 @@ fn arms(body: &str) -> Vec<Arm<'_>> {
     arms
 }
 
-/// Into which pattern a place goes, and to which of its parts: a field's name, or the number of what has none.
-type Place<'a> = Vec<(&'a str, String)>;
+/// A path into a pattern. Each step is a head and one of its parts: a field's name or a tuple index.
+type Position<'a> = Vec<(&'a str, String)>;
 
-/// What a pattern is, without its alternatives: its head (`Some`, nothing for a tuple) and its parts.
+/// One alternative of a pattern: its head (`Some`, nothing for a tuple) and its parts.
 struct Pattern<'a> {
     head: &'a str,
     parts: Vec<(String, &'a str)>,
@@ -107,10 +111,12 @@ impl Pattern<'_> {
 /// The alternatives of a pattern.
 fn alternatives(pattern: &str) -> Vec<Pattern<'_>> {
     let all = split(pattern, "|").into_iter().map(str::trim);
-    all.filter(|one| !one.is_empty()).map(read).collect()
+    all.filter(|alternative| !alternative.is_empty())
+        .map(parse)
+        .collect()
 }
 
-fn read(pattern: &str) -> Pattern<'_> {
+fn parse(pattern: &str) -> Pattern<'_> {
     let mut text = pattern;
     for before in ["&", "ref ", "mut ", "box "] {
         text = text.strip_prefix(before).unwrap_or(text).trim_start();
@@ -139,39 +145,40 @@ fn read(pattern: &str) -> Pattern<'_> {
 }
 
 fn split<'a>(text: &'a str, by: &str) -> Vec<&'a str> {
-    let (mut rest, mut pieces) = (text, Vec::new());
+    let (mut rest, mut parts) = (text, Vec::new());
     while let Some(at) = at_depth_zero(rest, by) {
-        pieces.push(&rest[..at]);
+        parts.push(&rest[..at]);
         rest = &rest[at + by.len()..];
     }
-    pieces.push(rest);
-    pieces
+    parts.push(rest);
+    parts
 }
 
-/// The places of a pattern where it has a variant of a closed enum.
-fn find_closed<'a>(pattern: &'a str, place: &mut Place<'a>, found: &mut Vec<Place<'a>>) {
-    for one in alternatives(pattern) {
-        let alone = place.is_empty() && one.is_variant_of(CLOSED_ALONE);
-        if alone || CLOSED.iter().any(|name| one.is_variant_of(name)) {
-            found.push(place.clone());
+/// Collects the positions at which a pattern has a variant of a closed enum.
+fn find_closed<'a>(pattern: &'a str, position: &mut Position<'a>, found: &mut Vec<Position<'a>>) {
+    for alternative in alternatives(pattern) {
+        let is_top_level = position.is_empty() && alternative.is_variant_of(CLOSED_AT_TOP_LEVEL);
+        if is_top_level || CLOSED.iter().any(|name| alternative.is_variant_of(name)) {
+            found.push(position.clone());
         }
-        for (name, part) in one.parts {
-            place.push((one.head, name));
-            find_closed(part, place, found);
-            place.pop();
+        for (name, part) in alternative.parts {
+            position.push((alternative.head, name));
+            find_closed(part, position, found);
+            position.pop();
         }
     }
 }
 
-/// Does a pattern take whatever stands at `place`?
-fn takes_all(pattern: &str, place: &[(&str, String)]) -> bool {
-    alternatives(pattern).iter().any(|one| {
-        let Some(((head, name), deeper)) = place.split_first() else {
-            return one.is_wildcard();
+/// Whether a pattern matches any value at `position`.
+fn matches_any(pattern: &str, position: &[(&str, String)]) -> bool {
+    alternatives(pattern).iter().any(|alternative| {
+        let Some(((head, name), deeper)) = position.split_first() else {
+            return alternative.is_wildcard();
         };
-        let part = one.parts.iter().find(|(part, _)| part == name);
-        let goes_in = one.head == *head;
-        one.is_wildcard() || goes_in && part.map_or(one.open, |(_, part)| takes_all(part, deeper))
+        let part = alternative.parts.iter().find(|(part, _)| part == name);
+        let has_same_head = alternative.head == *head;
+        alternative.is_wildcard()
+            || has_same_head && part.map_or(alternative.open, |(_, part)| matches_any(part, deeper))
     })
 }
 
@@ -200,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variant_inside_another_pattern_is_judged_where_it_stands() {
+    fn a_nested_variant_is_checked_at_its_position() {
         assert_eq!(
             complaints("Some(Input::A) => 1, Some(_) => 2, None => 3"),
             1

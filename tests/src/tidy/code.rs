@@ -1,9 +1,13 @@
-//! Rust source as text: what is code in it, words, brackets.
-//!
-//! Knows no rule.
+//! Scans Rust source as text, for the rules: comments, literals, words and brackets.
 
 /// Blanks comments, strings and character literals, keeping every line where it was.
 pub(super) fn code_only(source: &str) -> String {
+    code_and_comments(source).0
+}
+
+/// The result of [`code_only`], and each comment with its byte offset in that result.
+pub(super) fn code_and_comments(source: &str) -> (String, Vec<(usize, String)>) {
+    let mut comments = Vec::new();
     let bytes: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
     let at = |i: usize| bytes.get(i).copied().unwrap_or('\0');
@@ -11,6 +15,7 @@ pub(super) fn code_only(source: &str) -> String {
     let mut i = 0;
     while i < bytes.len() {
         let c = bytes[i];
+        let (start, offset) = (i, out.len());
         let previous_is_word = i > 0 && (at(i - 1).is_alphanumeric() || at(i - 1) == '_');
         if c == '/' && at(i + 1) == '/' {
             while i < bytes.len() && bytes[i] != '\n' {
@@ -81,8 +86,11 @@ pub(super) fn code_only(source: &str) -> String {
             out.push(c);
             i += 1;
         }
+        if c == '/' && matches!(at(start + 1), '/' | '*') {
+            comments.push((offset, bytes[start..i].iter().collect()));
+        }
     }
-    out
+    (out, comments)
 }
 
 /// `(characters before the hashes, hashes)` if a raw string starts here.
@@ -142,7 +150,7 @@ pub(super) fn closing(text: &str) -> Option<usize> {
     None
 }
 
-/// Where `wanted` stands outside all brackets.
+/// The first occurrence of `expected` outside all brackets.
 pub(super) fn at_depth_zero(text: &str, expected: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {

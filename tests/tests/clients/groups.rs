@@ -43,7 +43,7 @@ fn create(broker: &Broker, topic: &str, partitions: i32) {
 }
 
 #[test]
-fn kcat_goes_on_where_it_left_off() {
+fn kcat_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
     let read = || {
@@ -63,7 +63,7 @@ fn kcat_goes_on_where_it_left_off() {
 }
 
 #[test]
-fn javas_console_consumer_goes_on_where_it_left_off() {
+fn javas_console_consumer_resumes_where_it_left_off() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     create(&broker, "t", 3);
     produce(&broker, "t", 0, 300);
@@ -275,7 +275,7 @@ fn properties_change_at_once_and_survive_a_restart() {
 }
 
 #[test]
-fn kafka_python_shares_and_goes_on() {
+fn kafka_python_rebalances_and_resumes() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     let mut command = Command::new(root().join(".cache/python/bin/python"));
     command.arg(root().join("tests/python/groups.py"));

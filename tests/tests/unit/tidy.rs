@@ -1,4 +1,4 @@
-//! The tree against the tidy rules of `trialog_tests::tidy`, and the bans of clippy.toml against code that breaks them.
+//! Applies the rules of `trialog_tests::tidy` to the tree, and tests the bans of clippy.toml on code that breaks them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,15 +36,15 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-fn check(what: &str, complaints: Vec<Complaint>) {
+fn check(name: &str, complaints: Vec<Complaint>) {
     let lines: Vec<String> = complaints
         .iter()
-        .map(|c| format!("{}: {}", c.place, c.what))
+        .map(|c| format!("{}: {}", c.location, c.message))
         .collect();
-    assert!(lines.is_empty(), "{what}:\n{}", lines.join("\n"));
+    assert!(lines.is_empty(), "{name}:\n{}", lines.join("\n"));
 }
 
-fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
+fn each_source(name: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
     let sources: Vec<String> = tree()
         .into_iter()
         .filter(|path| path.ends_with(".rs"))
@@ -55,7 +55,7 @@ fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
         sources.len()
     );
     check(
-        what,
+        name,
         sources
             .iter()
             .flat_map(|path| rule(path, &read(path)))
@@ -100,9 +100,9 @@ fn the_top_level_is_fixed() {
 }
 
 #[test]
-fn deterministic_crates_are_safe_and_banned_from_the_world() {
+fn deterministic_crates_are_safe_and_do_no_io() {
     each_source("deterministic crates", tidy::deterministic_crate);
-    each_source("kept words", tidy::kept_words);
+    each_source("restricted words", tidy::restricted_words);
     let of_core = read("core/clippy.toml");
     assert_eq!(of_core, read("sim/clippy.toml"), "one list of bans");
     // Clippy takes the nearest file above a package, so another one would replace the bans.
@@ -112,7 +112,7 @@ fn deterministic_crates_are_safe_and_banned_from_the_world() {
 }
 
 #[test]
-fn what_is_public_is_used() {
+fn public_items_are_used() {
     let sources: Vec<(String, String)> = tree()
         .into_iter()
         .filter(|path| path.ends_with(".rs"))
@@ -122,17 +122,28 @@ fn what_is_public_is_used() {
 }
 
 #[test]
+fn names_and_comments_use_standard_terms() {
+    let files = Vec::from_iter(tree().into_iter().map(|path| {
+        // Other files may be binary, and only their names are checked.
+        let is_source = path.ends_with(".rs") || path.starts_with("tests/scenarios/");
+        let text = is_source.then(|| read(&path));
+        (path, text.unwrap_or_default())
+    }));
+    check("vocabulary", tidy::vocabulary(&files));
+}
+
+#[test]
 fn matches_over_the_boundary_are_closed() {
     each_source("closed enums", tidy::closed_enums);
 }
 
 #[test]
-fn files_introduce_themselves_and_are_finished() {
+fn files_have_a_header_and_no_stub() {
     each_source("finished", tidy::finished);
 }
 
 #[test]
-fn schemas_are_in_their_one_form() {
+fn schemas_are_formatted() {
     let paths = tree().into_iter().filter(|path| {
         (path.starts_with("core/wire/schema/messages/")
             || path.starts_with("core/wire/schema/records/"))
@@ -146,7 +157,7 @@ fn schemas_are_in_their_one_form() {
     check("schemas", complaints.collect());
 }
 
-/// Metrics, and any other rule for all responses, depend on there being one way out.
+/// Metrics, and any other rule for all responses, depend on a single completion path.
 #[test]
 fn responses_finish_at_one_call_site() {
     const COMPLETION: &str = "core/src/api/connection/completion.rs";
@@ -196,7 +207,7 @@ fn the_map_is_fresh() {
 }
 
 #[test]
-fn nothing_names_one_machine() {
+fn texts_are_portable() {
     let documents: BTreeSet<String> = tree()
         .into_iter()
         .filter(|path| path.ends_with(".md"))
@@ -225,7 +236,7 @@ fn nothing_names_one_machine() {
     );
 }
 
-/// How each banned function and macro is used: what follows its path, and the paths that it follows. Types are imported.
+/// How to call the banned functions and macros: an argument list, and the paths that take it. Banned types are imported.
 const CALLS: &[(&str, &[&str])] = &[
     (
         "()",
@@ -356,14 +367,14 @@ fn bans(clippy: &str) -> (BTreeSet<&str>, BTreeSet<&str>) {
 
 /// Runs clippy with the bans of `core` over a line of code for each of them.
 #[test]
-fn clippy_refuses_the_outside_world() {
+fn clippy_rejects_every_banned_path() {
     let clippy_toml = read("core/clippy.toml");
     let (called, types) = bans(&clippy_toml);
     let calls = CALLS
         .iter()
         .flat_map(|(call, paths)| paths.iter().map(move |path| (*path, *call)));
-    let shown: BTreeSet<&str> = calls.clone().map(|(path, _)| path).collect();
-    assert_eq!(shown, called, "what is shown, what is banned");
+    let sampled: BTreeSet<&str> = calls.clone().map(|(path, _)| path).collect();
+    assert_eq!(sampled, called, "the sample must call every banned path");
     let lines: Vec<(&str, String)> = calls
         .map(|(path, call)| (path, format!("{{ let _ = {path}{call}; }}")))
         .map(|(path, body)| match body.contains("static") {
@@ -415,9 +426,9 @@ fn clippy_refuses_the_outside_world() {
         .current_dir(sample.path())
         .output()
         .expect("cargo clippy runs");
-    let said = String::from_utf8_lossy(&clippy.stderr).into_owned();
-    let refused = |number: usize, path: &str| {
-        said.lines().any(|line| {
+    let stderr = String::from_utf8_lossy(&clippy.stderr).into_owned();
+    let is_rejected = |number: usize, path: &str| {
+        stderr.lines().any(|line| {
             line.starts_with(&format!("src/lib.rs:{number}:"))
                 && line.contains("disallowed")
                 && line.contains(path)
@@ -426,8 +437,8 @@ fn clippy_refuses_the_outside_world() {
     let missed: Vec<&str> = lines
         .iter()
         .enumerate()
-        .filter(|(n, (path, _))| !refused(n + 1, path))
+        .filter(|(n, (path, _))| !is_rejected(n + 1, path))
         .map(|(_, (_, line))| line.as_str())
         .collect();
-    assert!(missed.is_empty(), "{missed:#?}\nclippy said:\n{said}");
+    assert!(missed.is_empty(), "{missed:#?}\nclippy's output:\n{stderr}");
 }

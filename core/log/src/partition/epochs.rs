@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_goes_on_where_a_later_one_had_no_records() {
+    fn an_epoch_continues_where_a_later_one_had_no_records() {
         let mut known = epochs(&[(2, 10), (5, 30)]);
         assert!(known.assign(LeaderEpoch(2), Offset(30)));
         assert_eq!(known, epochs(&[(2, 10)]));

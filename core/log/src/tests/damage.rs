@@ -317,7 +317,7 @@ fn a_frontier_file_stays_until_a_checkpoint_says_as_much() {
 }
 
 fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
-    let mut rotted = 0;
+    let mut corrupted = 0;
     for seed in 0..400 {
         let config = StoreConfig {
             frontier_bytes: 100,
@@ -368,7 +368,7 @@ fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
         world.start();
         let view = world.store.view(world.find("u")).expect("there");
         assert!(!view.online, "seed {seed}: cut at {} of {proven}", view.end);
-        rotted += 1;
+        corrupted += 1;
     }
-    assert!(rotted > 100, "{rotted}");
+    assert!(corrupted > 100, "{corrupted}");
 }

@@ -169,7 +169,7 @@ fn an_acks_zero_produce_gets_no_response_and_its_failure_closes() {
     assert_eq!(world.closed(conn), Some(&CloseWhy::AcksZeroFailed));
 }
 
-/// Kafka takes 0 for the pauses between checkpoints.
+/// Kafka accepts 0 for the checkpoint intervals.
 #[test]
 fn a_node_without_a_pause_between_checkpoints_serves() {
     let mut world = World::with(&[("log.flush.offset.checkpoint.interval.ms", "0")]);
@@ -340,9 +340,9 @@ fn hostile_frames_close_their_connection_and_nothing_else() {
         b"\0",
         // An API that Kafka does not have.
         b"\x7f\xff\0\0\0\0\0\x01\xff\xff",
-        // Metadata that promises 2^31 - 1 topics.
+        // A Metadata request that declares 2^31 - 1 topics.
         b"\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff",
-        // Produce that promises 2^31 - 1 topics.
+        // A Produce request that declares 2^31 - 1 topics.
         b"\0\0\0\x03\0\0\0\x01\xff\xff\xff\xff\0\x01\0\0\0\0\x7f\xff\xff\xff",
     ];
     for frame in hostile {
@@ -380,7 +380,7 @@ fn an_idle_connection_is_closed_even_if_a_request_waits() {
 }
 
 #[test]
-fn a_flood_is_paused_and_goes_on() {
+fn a_flood_is_paused_and_resumes() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);

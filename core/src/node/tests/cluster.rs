@@ -44,7 +44,7 @@ pub(super) struct Member {
     pub(super) marks: Vec<MarkId>,
 }
 
-/// Something that comes over the network, to a node or to the client.
+/// A network event for a node or the client.
 #[derive(Debug)]
 pub(super) enum Message {
     Opened(ConnId, ListenerId),
@@ -303,7 +303,7 @@ impl Cluster {
         }
     }
 
-    /// Lets things happen until `done`, for so long at most.
+    /// Runs the cluster until `done`, up to a time limit.
     pub(super) fn until(
         &mut self,
         most: Duration,
@@ -503,7 +503,7 @@ impl Cluster {
         assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
     }
 
-    /// Waits until every node that is reached knows the same, and each partition on a node that runs has a leader.
+    /// Waits until all reachable nodes have the same metadata, and each partition on a running node has a leader.
     pub(super) fn all_led(&mut self) {
         let led = self.until(Duration::from_secs(20), |cluster| {
             let members = cluster.members.iter().enumerate();

@@ -1,4 +1,4 @@
-//! How many connections there may be, and what partitions say that are not open yet.
+//! Connection limits, request budgets, and the responses for partitions whose logs are not open yet.
 
 use trialog_base::io::{CloseWhy, Effect, Input};
 use trialog_wire::fetch_request::FetchPartition;
@@ -52,7 +52,7 @@ fn a_connection_beyond_the_limit_waits_for_a_free_slot() {
     let (first, second) = (world.connect(), world.connect());
     let (third, fourth) = (world.connect(), world.connect());
     assert!(!world.paused(second) && world.paused(third) && world.paused(fourth));
-    // More do not wait.
+    // Further connections are not queued.
     let fifth = world.connect();
     let (of, limit) = (None, 2);
     let too_many = CloseWhy::TooManyConnections { of, limit };
@@ -62,7 +62,7 @@ fn a_connection_beyond_the_limit_waits_for_a_free_slot() {
     world.hang_up(first);
     assert!(!world.paused(third) && world.paused(fourth));
     create_topic(&mut world, third, "t", 1);
-    // One that gives up leaves its place in the line.
+    // A queued connection that closes leaves the queue.
     let sixth = world.connect();
     world.hang_up(fourth);
     assert!(world.paused(sixth));
@@ -82,7 +82,7 @@ fn a_sender_is_paused_while_too_many_requests_wait() {
     let topic = create_topic(&mut world, conn, "t", 1);
     let busy = world.connect();
     for _ in 0..3 {
-        // A fetch that waits lets no further request of its connection begin.
+        // A waiting fetch blocks the later requests of its connection.
         world.send(busy, 17, &fetch(topic, 0));
     }
     assert!(!world.paused(busy), "one has begun, two wait");
@@ -93,7 +93,7 @@ fn a_sender_is_paused_while_too_many_requests_wait() {
     assert!(!world.paused(busy), "its requests have completed");
 }
 
-/// Two connections whose requests wait behind a long poll fill the queue of all, and keep it full.
+/// Two connections whose requests wait behind a long poll fill the shared request queue, and keep it full.
 #[test]
 fn who_has_one_request_at_a_time_is_served_though_the_queue_is_full() {
     let mut world = World::with(&[("queued.max.requests", "20")]);
@@ -148,7 +148,7 @@ fn a_request_that_starts_frees_queue_space() {
     assert!(!world.paused(other));
 }
 
-/// Three frames of large fetches that wait would spend the budget for as long as they like.
+/// The frames of three large waiting fetches could exhaust the budget indefinitely.
 #[test]
 fn who_has_one_request_at_a_time_is_served_though_the_budget_is_spent() {
     let mut world = World::with(&[
@@ -171,7 +171,7 @@ fn who_has_one_request_at_a_time_is_served_though_the_budget_is_spent() {
     }
 }
 
-/// A fetch that waits holds many times its frame: ten of them would hold gigabytes.
+/// A waiting fetch uses many times the memory of its frame: ten of them would use gigabytes.
 #[test]
 fn a_fetch_of_many_partitions_waits_only_if_it_fits_the_budget() {
     let mut world = World::with(&[
@@ -193,7 +193,7 @@ fn a_fetch_of_many_partitions_waits_only_if_it_fits_the_budget() {
     world.settle();
     assert!(!world.has_response(first));
     world.call(second, 17, &request);
-    // Others wait as ever.
+    // Other fetches still wait.
     let waits_too = world.send(second, 17, &small);
     world.settle();
     assert!(!world.has_response(second));
@@ -308,7 +308,7 @@ fn a_partition_that_opens_is_not_led_yet() {
     let mut world = World::ready();
     let conn = world.connect();
     let creating = world.send(conn, 7, &topic_request("t", 1));
-    // Everything of the new log's directory waits; its metadata record becomes durable.
+    // The operations on the new log's directory are held, while its metadata record becomes durable.
     let other = world.connect();
     let mut held = Vec::new();
     let topic = loop {

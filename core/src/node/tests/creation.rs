@@ -1,4 +1,4 @@
-//! Creations that take more than one batch of the metadata log: what others see meanwhile, and what is left when the node dies in the middle.
+//! Topic creations that span several metadata batches: what other clients see meanwhile, and what survives a crash in the middle.
 
 use trialog_log::Sizes;
 use trialog_wire::ids::ConnId;
@@ -10,7 +10,7 @@ use trialog_wire::{
 use super::clients::{create_topic, topic_request};
 use super::world::World;
 
-/// A node whose batches of metadata hold so many records.
+/// A node with this limit on the records in a metadata batch.
 fn batches_of(metadata_records: usize) -> World {
     let sizes = Sizes {
         metadata_records,

@@ -59,7 +59,7 @@ fn other_requests_complete_during_a_large_description() {
         world.call_now(few, 4, &ApiVersionsRequest::default());
         assert!(!world.has_response(many));
     }
-    // Two descriptions take turns.
+    // Two requests make progress alternately.
     let second = world.send(few, 4, &of(Resource::BROKER, &vec!["1".into(); 25]));
     let mut steps = 0;
     while !world.has_response(many) {

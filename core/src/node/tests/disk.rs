@@ -1,4 +1,4 @@
-//! A disk in memory for the tests of the core: every operation takes effect when it is issued.
+//! An in-memory disk for the node's tests. Every operation takes effect when it is issued.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ impl Disk {
         self.inodes.push(Inode::Dir(BTreeMap::new()));
     }
 
-    /// Forgets what the process had open; the roots stay.
+    /// Closes the process's handles, except those of the root directories.
     pub fn crash(&mut self, roots: &[DirId]) {
         self.files.clear();
         self.dirs.retain(|dir, _| roots.contains(dir));
@@ -57,7 +57,7 @@ impl Disk {
         self.add(at, name, Inode::File(content.to_vec())).unwrap();
     }
 
-    /// Takes over a directory of another machine, in the place of its own of that name.
+    /// Replaces a directory with the one of the same name on another machine.
     pub fn copy(&mut self, from: &mut Disk, root: DirId, name: &str) {
         let entry = Name::new(name).unwrap();
         let there = from.lookup(from.dirs[&root], &entry).unwrap();
@@ -71,7 +71,7 @@ impl Disk {
         }
     }
 
-    /// The last file of a directory whose name ends so, with its path.
+    /// The last file with this suffix in a directory, with its path.
     pub fn last_file(&mut self, root: DirId, dir: &str, ending: &str) -> Option<(String, Bytes)> {
         let at = self
             .lookup(self.dirs[&root], &Name::new(dir).unwrap())

@@ -316,7 +316,7 @@ fn a_topic_that_is_being_created_keeps_a_producers_batches_in_order() {
     world.hold_syncs = true;
     let request = topic_request("t", 1);
     let created = world.send(admin, 7, &request);
-    // The metadata log commits, the partition's directory and files are still on their way.
+    // The metadata log has committed, but the partition's directory and files are still being created.
     for _ in 0..1000 {
         let name = world.node.image().topics.id("t");
         if name.is_some() {
@@ -432,7 +432,7 @@ fn a_stop_does_not_wait_for_disk_space() {
     );
 }
 
-/// As with Kafka: what is appended and acknowledged by the leader alone never times out, or a plain producer would send it again.
+/// As in Kafka, an append with `acks=1` never times out. Otherwise a producer without idempotence would duplicate it.
 #[test]
 fn what_the_leader_acknowledges_alone_never_times_out() {
     let mut world = World::ready();

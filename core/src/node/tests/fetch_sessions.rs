@@ -76,7 +76,7 @@ fn quiet_session(world: &mut World, conn: ConnId, topic: Uuid, partitions: i32) 
     let count: usize = response.responses.iter().map(|t| t.partitions.len()).sum();
     assert_eq!(count, partitions.unsigned_abs() as usize);
     let id = response.session_id;
-    // Each is looked at once more; a request looks at a thousand.
+    // Each partition is read once more, up to 1,000 per request.
     let epochs = 1 + (partitions - 1) / 1000;
     for epoch in 1..=epochs {
         assert_eq!(world.call(conn, 17, &next(id, epoch)).responses, []);
@@ -149,7 +149,7 @@ fn what_a_lost_fetch_looked_at_is_due_for_the_next() {
     // The client retries over another connection.
     let response = world.call(other, 17, &patient(id, epoch + 1));
     assert_eq!(fetched(&response).partition_index, 1);
-    // The same after it hung up.
+    // The same after the client has disconnected.
     let last = FetchRequest {
         min_bytes: 100_000,
         ..patient(id, epoch + 2)
@@ -178,7 +178,7 @@ fn a_large_session_is_served_in_chunks() {
         .map(|partition| partition.partition_index)
         .collect();
     assert_eq!(indexes, [0, 600, 1099]);
-    // All of them fail at once: everyone has a turn.
+    // All partitions fail at once, and each is reported eventually.
     world.call(other, 6, &delete_topic(topic));
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..2 {
@@ -191,7 +191,7 @@ fn a_large_session_is_served_in_chunks() {
         seen.extend(returned.map(|partition| partition.partition_index));
     }
     assert_eq!(seen.len(), 1100);
-    // Another session in its place: the partitions forget the one that is gone.
+    // Another session replaces it, and the partitions forget the old one.
     let ends = FetchRequest {
         session_id: id,
         session_epoch: -1,

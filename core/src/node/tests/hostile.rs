@@ -16,7 +16,7 @@ use super::clients::{create_topic, fetch, produce};
 use super::world::World;
 use crate::node::api_table;
 
-/// Mutated frames in all. Each costs a few steps.
+/// The total number of mutated frames. Each costs a few steps.
 const FRAMES: u64 = 6000;
 
 fn frame<R: Request>(frames: &mut Vec<Bytes>, request: &R) {
@@ -28,7 +28,7 @@ fn frame<R: Request>(frames: &mut Vec<Bytes>, request: &R) {
     }
 }
 
-/// Requests that make sense, of every API that is served, in every version.
+/// Valid requests for every version of every served API.
 fn sensible(topic: Uuid) -> Vec<Bytes> {
     let mut frames = Vec::new();
     let all = &mut frames;
@@ -186,7 +186,7 @@ fn mutated(frame: &Bytes, nth: u64) -> Vec<u8> {
             1 => bytes.insert(at.min(bytes.len()), value),
             2 => bytes.extend_from_within(at.min(bytes.len())..),
             3 => {
-                // A number, as long as numbers are.
+                // Eight bytes, the width of the largest integer field.
                 let end = (at + 8).min(bytes.len());
                 bytes[at.min(end)..end].fill(value);
             }
@@ -270,7 +270,7 @@ fn a_small_batch_does_not_keep_a_large_frame_in_memory() {
     }
 }
 
-/// Nor does a small batch beside a large one, when that has left memory.
+/// A small batch must not keep its frame alive after a large batch of that frame has been evicted.
 #[test]
 fn a_small_batch_does_not_keep_the_large_one_beside_it() {
     let sizes = Sizes {
@@ -297,7 +297,7 @@ fn a_small_batch_does_not_keep_the_large_one_beside_it() {
     drop((parts, request));
     world.send_raw(conn, frame.clone());
     world.settle();
-    // The oldest batches leave memory when others come.
+    // New batches evict the oldest ones.
     world.send(conn, 13, &produce(1, topic, 0, &["a"]));
     world.settle();
     world.read_all(conn);
@@ -313,7 +313,7 @@ fn an_acks_zero_produce_is_in_flight_until_it_is_written() {
     world.send(conn, 13, &produce(0, topic, 0, &["a"]));
     let check = world.waiting.pop_front().expect("a check");
     world.happen(check);
-    // Whatever is no produce waits for those before it.
+    // A request other than Produce waits for the earlier requests.
     let next = world.send(conn, 9, &MetadataRequest::default());
     assert!(!world.has_response(conn));
     world.settle();

@@ -99,7 +99,7 @@ fn an_offline_partition_is_a_storage_error_to_producers_and_consumers() {
         },
         |response| response.responses[0].partitions[0].error_code,
     );
-    // Clients of that time do not know the code.
+    // Clients of these versions do not know the error code.
     check(fetches, |version| match version {
         ..=5 => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         6.. => OFFLINE,

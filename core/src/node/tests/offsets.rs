@@ -1,4 +1,4 @@
-//! The topic of consumers' offsets, with a node around it: it does not grow with the number of commits, and keeps what counts.
+//! The offsets topic on a node: it keeps the latest commits, and does not grow with their number.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use super::world::World;
 
 const PARTITIONS: i32 = 8;
 
-/// The commit of so many, by one of so many groups.
+/// The `nth` commit, by one of `groups` groups.
 fn commit(nth: i64, groups: i64) -> OffsetCommitRequest {
     let partition = |index| OffsetCommitRequestPartition {
         partition_index: index,
@@ -106,7 +106,7 @@ fn commits(world: &mut World, conn: ConnId, nths: std::ops::Range<i64>, groups: 
     }
 }
 
-/// Each commit takes 32 KB: the log keeps those that count, and little else.
+/// Each commit takes 32 KB. The log keeps the latest ones, and little else.
 fn stays_small(more: &[(&str, &str)], groups: i64, most: u64) {
     let (mut world, conn) = world(more, Sizes::default());
     commits(&mut world, conn, 0..300, groups);
@@ -179,7 +179,7 @@ fn a_new_topic_has_no_offsets_of_a_deleted_one() {
     assert_eq!(committed(&mut world, 0), [-1; PARTITIONS as usize]);
 }
 
-/// The next thing happens that needs no time.
+/// Runs the next step that needs no time.
 fn resume(world: &mut World) {
     let wakeup = world.node.next_wakeup();
     if wakeup.is_some_and(|(due, _)| due <= world.now.mono) {
@@ -202,7 +202,7 @@ fn lose(world: &mut World) {
     world.step(Input::Wakeup);
 }
 
-/// The disk may still be reading for the load that was given up.
+/// A read of the abandoned load may still be in flight.
 #[test]
 fn a_restarted_load_leaves_nothing_out() {
     let sizes = Sizes {
@@ -229,7 +229,7 @@ fn a_restarted_load_leaves_nothing_out() {
     }
 }
 
-/// Nothing is forgotten, and the node comes to rest.
+/// No offset is lost, and the node becomes idle.
 #[test]
 fn a_full_disk_rejects_commits_and_keeps_the_offsets() {
     let (mut world, conn) = world(&[], Sizes::default());

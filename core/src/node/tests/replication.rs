@@ -1,4 +1,4 @@
-//! Partitions with several replicas: what was acknowledged survives its leader, and who was away comes back.
+//! Replicated partitions: acknowledged records survive the leader, and a replica that was down catches up.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::instrumentation::Mark;
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Three nodes with a topic of one partition, which lies on all of them.
+/// Three nodes that each have a replica of a topic's only partition.
 fn replicated(more: &[(&str, &str)]) -> (Cluster, Uuid) {
     let mut cluster = Cluster::with(more);
     cluster.all_ready();
@@ -32,7 +32,7 @@ impl Cluster {
         image.topics.partition(topic, 0)
     }
 
-    /// Waits for a leader that is not `old`, and for so many replicas in sync. Returns who leads.
+    /// Waits for a leader other than `old`, and for an ISR of the given size. Returns the leader.
     fn led(&mut self, topic: Uuid, old: Option<usize>, in_sync: usize) -> usize {
         let node = old.map(|at| NodeId(at as i32 + 1));
         let led = self.until(SOON, |cluster| {
@@ -129,7 +129,7 @@ fn consumers_read_what_is_committed_from_any_replica() {
     let response = cluster.call(follower, 13, &early);
     let error_code = fetched(&response).error_code;
     assert_eq!(error_code, ErrorCode::UNKNOWN_LEADER_EPOCH);
-    // Older consumers know no other replica than the leader.
+    // Older consumers can fetch only from the leader.
     let mut old = fetch(topic, 0);
     old.topics[0].topic = "t".into();
     let response = cluster.call(follower, 10, &old);
@@ -200,7 +200,7 @@ fn a_replica_that_proves_that_it_has_everything_leads_after_a_power_cut() {
     assert_eq!(state.leader_recovery_state, 0);
 }
 
-/// A machine with a new disk copies everything, and leads nothing before.
+/// A broker with a new disk does not lead until it has replicated everything.
 #[test]
 fn a_new_disk_is_filled_from_the_others() {
     let (mut cluster, topic) = replicated(&[("min.insync.replicas", "2")]);

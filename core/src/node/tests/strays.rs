@@ -1,4 +1,4 @@
-//! Logs that the metadata knows nothing of.
+//! Logs of partitions that are not in the metadata.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use trialog_wire::ErrorCode;
 use super::clients::{create_topic, fetch, fetched, produce, produced};
 use super::world::{World, batch};
 
-/// A metadata log that is lost, or older than the topics, costs no records: their logs are set aside until the right one is back.
+/// A lost or outdated metadata log costs no records: the topics' logs are set aside until the right metadata log is back.
 #[test]
 fn records_outlive_the_loss_of_the_metadata_log() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    // The metadata log that is lost is longer than the one that takes its place for a while.
+    // The lost metadata log is longer than its temporary replacement.
     let _ = create_topic(&mut world, conn, "u", 10);
     let response = world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
@@ -52,7 +52,7 @@ fn records_outlive_the_loss_of_the_metadata_log() {
     );
 }
 
-/// A flipped bit in the small file that says whose log it is must not empty the partition.
+/// A flipped bit in the file that holds the log's topic id must not empty the partition.
 #[test]
 fn a_log_with_a_damaged_identity_is_offline_and_not_recreated() {
     for at in [3, 26, 30] {
@@ -82,7 +82,7 @@ fn a_log_with_a_damaged_identity_is_offline_and_not_recreated() {
     }
 }
 
-/// Neither may it let a partition begin at offset 0 again whose records have all gone by retention.
+/// Nor may it reset a partition to offset 0 after retention has deleted all its records.
 #[test]
 fn a_log_whose_records_are_all_deleted_keeps_its_offsets() {
     let mut world = World::with(&[

@@ -52,7 +52,7 @@ fn requests_of_a_connection_are_appended_one_after_the_other() {
             let results = &response.responses[0].partition_responses;
             assert_eq!(results.len(), PARTITIONS as usize);
             assert!(results.iter().all(|one| one.error_code == ErrorCode::NONE));
-            // Of one connection nothing of the second request stands before anything of the first.
+            // On one connection, every record of the first request precedes those of the second.
             if id == second {
                 assert!(results.iter().all(|one| one.base_offset >= 1));
             }

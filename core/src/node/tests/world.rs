@@ -1,4 +1,4 @@
-//! A node, its disk and its clients, driven by hand: disk operations and work wait until a test lets them happen.
+//! A node, its disk and its clients under a test's control. Disk operations and jobs wait until the test runs them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -26,20 +26,20 @@ use crate::node::{Comparison, Node};
 pub const ROUND_PAUSE: Duration = Duration::from_millis(25);
 const ROOT: DirId = DirId(1);
 
-/// A node with everything around it.
+/// A node and its environment.
 pub struct World {
     pub node: Node,
     pub now: Now,
     pub marks: Vec<MarkId>,
     pub events: Vec<Event>,
     pub halted: Option<Halt>,
-    /// Effects on the disk and work that have not happened yet.
+    /// The disk operations and jobs that have not run yet.
     pub waiting: VecDeque<Effect>,
-    /// The disk takes its time over syncs: they wait until this is false.
+    /// Syncs do not complete while this is true.
     pub hold_syncs: bool,
     /// The disk is full: no file grows while this is true.
     pub full: bool,
-    /// The directory of this name is not made while this is set.
+    /// The creation of the directory with this name does not complete while this is set.
     pub hold_directory: Option<&'static str>,
     config: Config,
     sizes: Sizes,
@@ -66,12 +66,12 @@ impl World {
         World::with(&[])
     }
 
-    /// As [`World::ready`], with properties of its own.
+    /// As [`World::ready`], with extra properties.
     pub fn with(properties: &[(&str, &str)]) -> World {
         World::sized(properties, Sizes::default())
     }
 
-    /// As [`World::with`], with sizes of its own.
+    /// As [`World::with`], with custom sizes.
     pub fn sized(properties: &[(&str, &str)], sizes: Sizes) -> World {
         let mut disk = Disk::default();
         disk.add_root(ROOT);
@@ -114,7 +114,7 @@ impl World {
         );
     }
 
-    /// The process dies, if it has not ended, and another one starts on the same disk.
+    /// Kills the process, if it still runs, and starts another on the same disk.
     pub fn restart(&mut self) {
         self.disk.crash(&[ROOT]);
         self.waiting.clear();
@@ -127,12 +127,12 @@ impl World {
         self.start();
     }
 
-    /// One bit of a file in the log directory turns.
+    /// Flips one bit of a file in the log directory.
     pub fn corrupt(&mut self, path: &str, at: usize) {
         self.disk.corrupt(ROOT, path, at);
     }
 
-    /// Gives an entry of the log directory another name.
+    /// Renames an entry of the log directory.
     pub fn rename(&mut self, from: &str, to: &str) {
         let [from, to] = [from, to].map(|name| Name::new(name).unwrap());
         let dir = ROOT;
@@ -168,7 +168,7 @@ impl World {
         Node::new(config.clone(), [incarnation; 32], boot)
     }
 
-    /// One step; its disk operations and work wait.
+    /// Steps the node once, and queues its disk operations and jobs.
     pub fn step(&mut self, input: Input) {
         let mut out = Effects::default();
         self.node.step(self.now, input, &mut out);
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    /// Lets one waiting effect happen.
+    /// Runs one queued effect.
     pub fn happen(&mut self, effect: Effect) {
         if let Effect::Disk { token, op } = effect {
             let grows = matches!(
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen that needs no time, syncs only if they are not held.
+    /// Runs all queued effects except held syncs, without advancing the clock.
     pub fn settle(&mut self) {
         for _ in 0..100_000 {
             let wakeup = self.node.next_wakeup();
@@ -262,7 +262,7 @@ impl World {
         self.hold_syncs && is_sync(effect)
     }
 
-    /// Time passes.
+    /// Advances the clock.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now.mono + time;
         while let Some((due, _)) = self.node.next_wakeup().filter(|(due, _)| *due <= end) {
@@ -298,7 +298,7 @@ impl World {
         conn
     }
 
-    /// A client hangs up.
+    /// A client disconnects.
     pub fn hang_up(&mut self, conn: ConnId) {
         let reason = CloseReason::PeerClosed;
         self.step(Input::Closed { conn, reason });

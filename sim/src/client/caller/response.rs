@@ -25,7 +25,7 @@ impl Caller {
         frame: Bytes,
     ) -> String {
         self.decode_to_text(cx, call, version, frame)
-            .unwrap_or_else(|| "an answer that cannot be read".to_owned())
+            .unwrap_or_else(|| "a response that cannot be decoded".to_owned())
     }
 
     fn decode_to_text(

@@ -64,7 +64,7 @@ impl World {
                 || *name == "controller.quorum.voters"
         };
         if let Some(name) = properties.keys().find(is_reserved) {
-            return Err(format!("{name} is not for a story to set"));
+            return Err(format!("{name} cannot be set in a scenario"));
         }
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();

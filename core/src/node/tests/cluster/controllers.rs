@@ -266,7 +266,7 @@ fn a_controller_that_is_far_behind_fetches_a_snapshot() {
         names(&mut cluster, behind),
         ["a", "b", "c", "d", "e", "f", "kept"]
     );
-    // It can lead with what it has.
+    // Its log is complete enough to lead.
     cluster.kill(other);
     cluster.create(behind, "last", 1);
     cluster.kill(behind);
@@ -286,7 +286,7 @@ fn a_node_that_stops_leaves_no_gap() {
     let other = (leader + 1) % 3;
     for at in [other, leader] {
         cluster.step(at, Input::Shutdown);
-        // Far less than a session of a broker, or a fetch timeout of a controller.
+        // Far less than a broker's session timeout or a controller's fetch timeout.
         let known = cluster.until(Duration::from_millis(1500), |cluster| {
             let controller = cluster
                 .leader()
@@ -302,7 +302,7 @@ fn a_node_that_stops_leaves_no_gap() {
     }
 }
 
-/// A wiped voter could elect a leader that lacks committed records: it has no vote before it has them itself.
+/// A wiped voter could elect a leader that lacks committed records, so it does not vote until it has them itself.
 #[test]
 fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     let mut cluster = Cluster::new();
@@ -314,7 +314,7 @@ fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     cluster.kill(full);
     cluster.kill(wiped);
     cluster.wipe(wiped);
-    // One lacks the topic, the other everything: together they would be a majority.
+    // One voter lacks the topic and the other is wiped. Together they would be a majority.
     cluster.start(behind);
     cluster.start(wiped);
     let elected = cluster.until(Duration::from_secs(30), |cluster| {
@@ -324,7 +324,7 @@ fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     cluster.start(full);
     cluster.all_ready();
     cluster.all_led();
-    // Now it has one.
+    // The wiped voter has caught up, and may vote.
     cluster.kill(full);
     let elected = cluster.until(Duration::from_secs(30), |cluster| {
         cluster.leader().is_some()
@@ -368,9 +368,9 @@ fn one_node_becomes_three_by_copies_of_its_metadata_log() {
     }
 }
 
-/// Power fails when the leader's snapshot is on disk, and the log that it replaces still there.
+/// Power fails after the leader's snapshot is on disk, and before the log that it replaces is deleted.
 #[test]
-fn a_start_goes_on_from_a_snapshot_beyond_the_end_of_the_log() {
+fn a_start_resumes_from_a_snapshot_beyond_the_end_of_the_log() {
     let mut cluster = Cluster::with(&[("metadata.log.max.record.bytes.between.snapshots", "400")]);
     cluster.all_ready();
     let behind = (cluster.leader().expect("an active controller") + 1) % 3;
