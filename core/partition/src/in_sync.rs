@@ -37,6 +37,13 @@ struct Progress {
     is_joining: bool,
 }
 
+impl Progress {
+    /// False if the follower has restarted since its last fetch, or its replica was emptied for a repair. It must then catch up again.
+    fn is_continued_by(&self, broker_epoch: i64, offset: Offset) -> bool {
+        self.state.broker_epoch == broker_epoch && self.state.end <= offset
+    }
+}
+
 /// The progress of the followers in the current leader epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InSync {
@@ -87,10 +94,8 @@ impl InSync {
             Some(progress) => progress.caught_up_at,
             None => self.epoch_started_at,
         };
-        let same_incarnation =
-            before.filter(|progress| progress.state.broker_epoch == state.broker_epoch);
-        // A replica that was emptied for a repair must catch up again too.
-        let same_log = same_incarnation.filter(|progress| progress.state.end <= state.end);
+        let same_log =
+            before.filter(|progress| progress.is_continued_by(state.broker_epoch, state.end));
         let has_caught_up = state.end >= end
             || same_log
                 .is_some_and(|progress| progress.has_caught_up || state.end >= progress.leader_end);
@@ -150,6 +155,17 @@ impl InSync {
     pub(super) fn joining_since(&self, follower: NodeId) -> Option<Instant> {
         let progress = self.progress.get(&follower)?;
         progress.is_joining.then_some(progress.caught_up_at)
+    }
+
+    /// True if `follower` is joining, and a fetch with this broker epoch and offset continues its recorded progress.
+    pub(super) fn stays_joining(
+        &self,
+        follower: NodeId,
+        broker_epoch: i64,
+        offset: Offset,
+    ) -> bool {
+        let progress = self.progress.get(&follower);
+        progress.is_some_and(|last| last.is_joining && last.is_continued_by(broker_epoch, offset))
     }
 
     /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.
@@ -370,6 +386,20 @@ mod tests {
         assert!(joins(20, 30, 30));
         assert!(joins(21, 35, 30), "it may be slower than the ISR");
         assert!(!joins(0, 35, 35), "its log was emptied");
+    }
+
+    #[test]
+    fn a_restarted_or_emptied_follower_stops_joining_before_its_fetch_is_recorded() {
+        let mut followers = InSync::default();
+        followers.on_fetch(NodeId(2), state(12), Offset(12), at(1));
+        assert!(!followers.stays_joining(NodeId(2), 7, Offset(12)));
+        followers.update_joining(at(1), LAG, |_, _| true);
+        assert!(followers.stays_joining(NodeId(2), 7, Offset(12)));
+        assert!(
+            !followers.stays_joining(NodeId(2), 8, Offset(12)),
+            "restarted"
+        );
+        assert!(!followers.stays_joining(NodeId(2), 7, Offset(0)), "emptied");
     }
 
     #[test]

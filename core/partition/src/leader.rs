@@ -428,12 +428,20 @@ impl Partition {
         self.advance()
     }
 
-    /// True if the high watermark waits for `follower`, or if the follower has all committed records, given its fetch offset.
+    /// True if the high watermark waits for `follower`, or if the follower has all committed records. A fetch is read before its
+    /// progress is recorded, so this takes the fetch's own broker epoch and offset.
     #[must_use]
-    pub fn is_in_sync(&self, follower: NodeId, offset: Offset) -> bool {
+    pub fn is_in_sync(
+        &self,
+        follower: NodeId,
+        broker_epoch: i64,
+        offset: Offset,
+        mutants: &mut Mutants,
+    ) -> bool {
         self.assignment.isr.contains(&follower)
-            || self.is_joining(follower)
+            || self.in_sync.stays_joining(follower, broker_epoch, offset)
             || offset >= self.high_watermark
+            || (self.is_joining(follower) && mutants.has(Mutant::ExemptRestartedFollower))
     }
 
     /// True if the high watermark waits for `follower`, although it is outside the ISR.

@@ -50,12 +50,13 @@ impl LeaderThrottle {
 
     /// The most bytes that `slot` may read now; `None` if the throttle does not limit it.
     pub fn limit(&self, cx: &mut Cx, logs: &LocalLogs, reader: Reader, slot: &Slot) -> Option<u64> {
-        let Reader::Follower(follower, _) = reader else {
+        let Reader::Follower(follower, broker_epoch) = reader else {
             return None;
         };
         self.throttle.rate()?;
         let partition = logs.partitions.of(slot.log?)?;
-        let is_in_sync = partition.is_in_sync(follower, slot.result.position.offset);
+        let offset = slot.result.position.offset;
+        let is_in_sync = partition.is_in_sync(follower, broker_epoch, offset, cx.mutants);
         let is_limited = match (self.throttle.applies_to(partition), is_in_sync) {
             (true, false) => !cx.mutants.has(Mutant::IgnoreLeaderThrottle),
             (true, true) => cx.mutants.has(Mutant::ThrottleInSyncOnLeader),
