@@ -46,6 +46,13 @@ impl History {
         Some(self.batches.len() - 1)
     }
 
+    /// Changes groups without a new batch in the log. The new version keeps the epoch and end of `version`, so that [`History::find`]
+    /// returns it for that log.
+    pub(super) fn amend(&mut self, version: Version, changed: Vec<(Str, Group)>) -> Version {
+        let Batch { epoch, end, .. } = self.batches[version?];
+        self.append(version, epoch, end, changed)
+    }
+
     /// Appends the marker of a transaction.
     pub(super) fn append_marker(
         &mut self,
@@ -100,5 +107,28 @@ impl History {
 
     fn ancestors(&self, version: Version) -> impl Iterator<Item = usize> {
         std::iter::successors(version, |index| self.batches[*index].previous)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_of_a_later_epoch_continues_from_the_amended_version() {
+        let group = |was_compacted_away| {
+            let group = Group {
+                was_compacted_away,
+                ..Group::default()
+            };
+            vec![(Str::from("g"), group)]
+        };
+        let mut history = History::default();
+        let loaded = history.append(None, LeaderEpoch(2), Offset(5), group(false));
+        history.amend(loaded, group(true));
+        let previous = history.find(LeaderEpoch(2), Offset(5)).expect("a version");
+        let marker = (LeaderEpoch(3), Offset(6));
+        let version = history.append_marker(previous, marker, ProducerId(1), true);
+        assert!(history.groups(version)[&Str::from("g")].was_compacted_away);
     }
 }

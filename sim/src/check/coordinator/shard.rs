@@ -191,20 +191,20 @@ impl Shard {
     /// replica to replica, so the model follows the coordinator. In Kafka too, `OffsetMetadataManager.replay` creates the group for any
     /// offset record, and the tombstone of an offset does not remove it.
     fn follow_compaction(&mut self, cx: &mut Context, history: &mut History) {
-        self.touched.clear();
+        let mut changed = Vec::new();
         for (name, group) in &mut self.groups {
             cx.group = name.clone();
             let may_return = group.was_compacted_away && matches!(group.kind, Kind::Absent);
             if group.has_no_records() && cx.description().is_none() {
                 (group.kind, group.was_compacted_away) = (Kind::Absent, true);
-                self.touched.push(name.clone());
+                changed.push((name.clone(), group.clone()));
             } else if may_return && cx.description().is_some() {
                 group.kind = Kind::Classic(Classic::default());
-                self.touched.push(name.clone());
+                changed.push((name.clone(), group.clone()));
             }
         }
-        if !self.touched.is_empty() {
-            self.appended(history, self.end);
+        if !changed.is_empty() {
+            self.version = history.amend(self.version, changed);
         }
     }
 
