@@ -135,6 +135,8 @@ pub(super) struct ResponseModel {
     silent_drop: Option<u64>,
     /// When the last response on each connection was sent. The next one cannot be sent earlier.
     last_response_at: BTreeMap<ConnId, u64>,
+    /// When each node last completed a move to another log directory, by the name of the partition's directory.
+    moved_at: BTreeMap<(MachineId, String), u64>,
     /// When each node first saw each topic, and the offset of its last observed image.
     first_seen: BTreeMap<(MachineId, Uuid), u64>,
     image_offsets: BTreeMap<MachineId, Offset>,

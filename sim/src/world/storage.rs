@@ -19,6 +19,7 @@ impl World {
                 self.checker.repaired(machine, tp)
             }
             (StorageEvent::Moved { log, .. }, subject) => {
+                self.checker.log_moved(machine, log);
                 // A fault may have changed the original after it was copied.
                 let is_damaged = matches!(subject, Subject::Partition(tp, _)
                     if self.checker.is_corrupt_on(machine, tp) || self.checker.has_corrupt_time_index(tp));

@@ -9,6 +9,7 @@ use super::followers::Fetched;
 use super::{Checker, InFlight, Log, NodeView, TopicRef};
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
+use crate::net::MachineId;
 
 /// No batch of a run is larger.
 const BATCH_MAX: i64 = 64 << 10;
@@ -128,6 +129,12 @@ fn first_batch(records: &Parts) -> i64 {
 }
 
 impl Checker {
+    /// The node of `machine` has switched the partition directory `dir` to its copy in another log directory.
+    pub fn log_moved(&mut self, machine: MachineId, dir: &str) {
+        let key = (machine, dir.to_owned());
+        self.responses.moved_at.insert(key, self.now);
+    }
+
     pub(super) fn check_fetch(
         &mut self,
         request: &InFlight,
@@ -148,6 +155,7 @@ impl Checker {
         let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
         let mut totals = Totals::default();
+        let moved_at = self.last_move(request, response, node_view);
         for topic in &response.responses {
             let named = (topic.topic.clone(), topic.topic_id);
             for data in &topic.partitions {
@@ -190,7 +198,7 @@ impl Checker {
                     continue;
                 };
                 if let Some(records) = records {
-                    self.check_wakeup(request, params, log, partition, node_view);
+                    self.check_wakeup(request, params, log, partition, moved_at, node_view);
                     self.check_no_redirect(
                         request,
                         log,
@@ -230,7 +238,7 @@ impl Checker {
         for (log, partition) in &all {
             let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
             if fits(partition) && !served_logs.contains(log) && topic_exists() {
-                self.check_wakeup(request, params, *log, *partition, node_view);
+                self.check_wakeup(request, params, *log, *partition, moved_at, node_view);
                 self.check_omission(request, params, *log, *partition, node_view);
             }
             if params.follower.is_some() {
@@ -269,13 +277,48 @@ impl Checker {
         );
     }
 
-    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available.
+    /// When the node last moved a log of which `response` has records; 0 if never. The whole fetch may have waited for the syncs of that
+    /// switch. In Kafka too: `Partition.maybeReplaceCurrentWithFutureReplica` syncs the renames and two checkpoint files under the write lock
+    /// of `leaderIsrUpdateLock`, and `Partition.fetchRecords` takes its read lock.
+    fn last_move(
+        &self,
+        request: &InFlight,
+        response: &FetchResponse,
+        node_view: &NodeView<'_>,
+    ) -> u64 {
+        if self.responses.moved_at.is_empty() {
+            return 0;
+        }
+        let mut last = 0;
+        for topic in &response.responses {
+            let named = (topic.topic.clone(), topic.topic_id);
+            for data in &topic.partitions {
+                if data
+                    .records
+                    .as_ref()
+                    .is_some_and(|records| !records.is_empty())
+                    && let Some(log) =
+                        self.log(request.arrived, &named, data.partition_index, node_view)
+                    && let Some(at) = self
+                        .responses
+                        .moved_at
+                        .get(&(node_view.machine, node_view.name(log)))
+                {
+                    last = last.max(*at);
+                }
+            }
+        }
+        last
+    }
+
+    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available, or at `moved_at` if that is later.
     fn check_wakeup(
         &mut self,
         request: &InFlight,
         params: &FetchParams,
         log: Log,
         partition: PartitionParams,
+        moved_at: u64,
         node_view: &NodeView<'_>,
     ) {
         let Some(since) = self
@@ -287,7 +330,7 @@ impl Checker {
         // Records that were available before the request may have to be read from disk.
         let waited = self
             .now
-            .saturating_sub(since.max(node_view.local_fault_free_since));
+            .saturating_sub(since.max(moved_at).max(node_view.local_fault_free_since));
         if since > request.arrived && waited > node_view.local_latency_max() {
             let (name, from) = (node_view.name(log), partition.offset);
             self.violate_of(

@@ -292,6 +292,26 @@ fn a_delayed_fetch_returns_a_new_record_at_once() {
 }
 
 #[test]
+fn a_fetch_may_wait_only_for_the_move_of_a_log_that_it_reads() {
+    for (moved, at, good) in [
+        ("topic-0-0", 590, true),
+        ("topic-0-0", 500, false),
+        ("topic-0-1", 590, false),
+    ] {
+        let mut node = Node::new();
+        node.fetches(0, 1, 1000);
+        let waiting = std::mem::take(&mut node.checker.responses.waiting);
+        node.appends(200 * MILLISECOND, 1);
+        node.checker.responses.waiting = waiting;
+        node.checker.at(at * MILLISECOND);
+        node.checker.log_moved(0, moved);
+        node.fetched(600 * MILLISECOND, 2, &[record(1)]);
+        let expected = (!good).then_some(Invariant::Late);
+        assert_eq!(violated(&node.checker), expected, "{moved} at {at} ms");
+    }
+}
+
+#[test]
 fn every_request_gets_a_response_in_time() {
     let mut node = Node::new();
     node.receives(0, &HeartbeatRequest::default());
