@@ -18,6 +18,11 @@ pub struct Clock {
     wall_base_ms: i64,
 }
 
+/// A millisecond of simulated time, in nanoseconds.
+pub const MILLISECOND: u64 = 1_000_000;
+/// A second of simulated time.
+pub const SECOND: u64 = 1_000_000_000;
+
 /// Simulated time 0 on a wall clock without skew: 2026-01-01T00:00:00Z.
 pub const EPOCH_MS: i64 = 1_767_225_600_000;
 

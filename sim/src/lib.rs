@@ -24,6 +24,8 @@ pub mod script;
 pub mod shrink;
 mod text;
 pub mod trace;
+mod users;
+mod voter_set;
 mod wakeup_check;
 mod world;
 
@@ -31,7 +33,7 @@ pub use check::{Invariant, Subject, Violation};
 pub use plan::{NODES_MAX, Plan, Template};
 pub use report::{Report, Verdict};
 pub use text::Nanos;
-pub use world::RunOptions;
+pub use world::{RunOptions, World};
 
 use trialog_core::mutant::Mutant;
 
@@ -99,15 +101,14 @@ pub fn run_plan(plan: &Plan) -> Report {
 /// [`run_plan`] with options.
 #[must_use]
 pub fn run_with(plan: &Plan, options: RunOptions) -> Report {
-    world::World::new(plan, options).run(plan)
+    World::new(plan, options).run()
 }
 
 /// [`run_plan`] with the events of the run. Those that rank below `detail` may be missing.
 #[must_use]
 pub fn trace_plan(plan: &Plan, detail: Rank) -> (Report, Trace) {
     let run = |watched: Option<&str>| {
-        world::World::new(plan, RunOptions::default())
-            .run_traced(plan, Tracer::of_simulation(detail, watched))
+        World::new(plan, RunOptions::default()).run_traced(Tracer::of_simulation(detail, watched))
     };
     let (report, trace) = run(None);
     // Reading files is too slow for all logs, and only the violation identifies the one that matters.

@@ -8,6 +8,7 @@ use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use serde::{Deserialize, Serialize};
 use trialog_core::config::{BrokerKey, Config, ConfigErrors, Roles};
 use trialog_core::coordinator::Trace;
 use trialog_core::format::{Format, InitialController, InitialVoters};
@@ -18,19 +19,16 @@ use trialog_core::keyring::Keyring;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
-use trialog_core::time::Instant;
+use trialog_core::time::{Instant, Now};
 
-use crate::capture::Incarnation;
-use crate::check::voters::{Replica, VoterSet};
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
 use crate::disk::stall::Stall;
 use crate::hardware::{Hardware, Pace};
 use crate::net::{MachineId, PORTS};
-use crate::plan::DynamicQuorum;
-use crate::plan::sasl::scram_credentials;
-use crate::trace::node_id;
+use crate::users::scram_credentials;
+use crate::voter_set::{Replica, VoterSet};
 
 /// The id of every simulated cluster.
 pub const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1jbHVzdA";
@@ -94,6 +92,12 @@ pub fn machine_of(node: i32) -> Option<MachineId> {
     usize::try_from(node).ok()?.checked_sub(1)
 }
 
+/// The node id of a machine.
+#[must_use]
+pub fn node_id(machine: MachineId) -> i32 {
+    i32::try_from(machine + 1).unwrap_or(i32::MAX)
+}
+
 /// The names that `count` machines have in the network: one alone is `broker`, others are `node-1` and so on.
 #[must_use]
 pub fn names(count: usize) -> Vec<String> {
@@ -112,7 +116,7 @@ pub fn controller_host(config: &Config) -> &str {
 }
 
 /// A machine and its process.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Machine {
     /// Its own random choices.
     pub choices: Choices,
@@ -182,6 +186,35 @@ pub struct Machine {
 
 /// Feature levels that differ from those of a new cluster.
 pub type Features = &'static [(&'static str, i16)];
+
+/// One node process, from its start to its end.
+#[derive(Clone, Debug)]
+pub struct Incarnation {
+    /// Its configuration.
+    pub config: Config,
+    /// The seed of its random choices.
+    pub seed: [u8; 32],
+    /// The log directories, listeners and boot id that it started with.
+    pub boot: Boot,
+    /// The sizes of its caches and batches.
+    pub sizes: Sizes,
+    /// Its inputs, in order.
+    pub inputs: Vec<(Now, Input)>,
+}
+
+/// A quorum whose voters can change (KIP-853).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DynamicQuorum {
+    /// The first so many controllers are the initial voters, and the others start as observers. A single one is formatted as standalone.
+    pub voters: usize,
+    /// The quorum is static until it is upgraded.
+    pub starts_static: bool,
+    /// The operator sends half of its requests to brokers, which forward them.
+    pub via_brokers: bool,
+    /// Controllers add themselves, and replace the voter that had their previous disk.
+    pub auto_join: bool,
+}
 
 /// A machine's address, roles and quorum.
 #[derive(Clone, Debug)]

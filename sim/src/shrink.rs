@@ -202,7 +202,7 @@ fn attempt(best: &Failing, edit: &Edit, invariant: Invariant) -> Option<Failing>
             ..RunOptions::default()
         },
     )
-    .run(&plan);
+    .run();
     let is_same = report.violation.as_ref()?.invariant == invariant
         && (report.mattered > 0) == (best.report.mattered > 0);
     is_same.then_some(Failing { plan, report })

@@ -137,3 +137,9 @@ named_values!(
         ("zstd", Compression::Zstd),
     ]
 );
+
+/// Escapes control and invisible characters, so that a name can neither forge a line nor command a terminal.
+#[must_use]
+pub fn printable(text: String) -> String {
+    trialog_core::escape::line(&text).into_owned()
+}

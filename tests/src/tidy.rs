@@ -31,7 +31,7 @@ pub(crate) fn complaint(location: impl Into<String>, message: impl Into<String>)
     }
 }
 
-/// The packages whose modules are layers, top layer first. A module imports only from lower layers. Cargo orders the packages.
+/// The packages and directories whose modules are layers, top layer first. A module imports only from lower layers. Cargo orders the packages.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "core/src/",
@@ -63,6 +63,37 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "metadata_log",
             ],
         ],
+    ),
+    (
+        "sim/src/",
+        &[
+            &["script", "shrink", "capture", "mutants"],
+            &["world"],
+            &["trace"],
+            &["report"],
+            &["plan"],
+            &["client", "faults"],
+            &["check"],
+            // The environment.
+            &["machine"],
+            &["disk", "hardware"],
+            &["hash"],
+            &["net"],
+            &[
+                "choice",
+                "clock",
+                "coverage",
+                "limits",
+                "text",
+                "users",
+                "voter_set",
+                "wakeup_check",
+            ],
+        ],
+    ),
+    (
+        "sim/src/world/",
+        &[&["tests"], &["scenario"], &["actors"], &["env"]],
     ),
 ];
 
@@ -117,14 +148,21 @@ fn group_heads(group: &str) -> Vec<String> {
 
 /// A file of a layered package imports only from the layers below its own module.
 pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
-    let Some((inside, layers)) = LAYERS
-        .iter()
-        .find_map(|(root, layers)| Some((path.strip_prefix(root)?.strip_suffix(".rs")?, layers)))
+    let roots = LAYERS.iter();
+    roots
+        .flat_map(|(root, layers)| direction_below(root, layers, path, source))
+        .collect()
+}
+
+fn direction_below(root: &str, layers: &[&[&str]], path: &str, source: &str) -> Vec<Complaint> {
+    let Some(inside) = path
+        .strip_prefix(root)
+        .and_then(|inside| inside.strip_suffix(".rs"))
     else {
         return Vec::new();
     };
     let layer = |module: &str| layers.iter().position(|modules| modules.contains(&module));
-    if inside == "lib" {
+    if inside == "lib" || inside == "mod" {
         return Vec::new();
     }
     let module_path: Vec<&str> = inside.trim_end_matches("/mod").split('/').collect();
@@ -132,10 +170,13 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
     let Some(module_layer) = layer(module) else {
         return vec![complaint(
             path,
-            format!("the module {module} is in no layer of its package"),
+            format!("the module {module} is in no layer of {root}"),
         )];
     };
-    let code = code_only(source);
+    // Paths into a directory such as `src/world/` count from there.
+    let directory = root.split_once("src/").map_or("", |(_, below)| below);
+    let prefix = format!("crate::{}", directory.replace('/', "::"));
+    let code = code_only(source).replace(&prefix, "crate::");
     let code = without_tests(&code);
     let mut complaints = Vec::new();
     for (at, target) in root_segments(code, &module_path) {
@@ -407,7 +448,7 @@ const RESTRICTED: &[Restricted] = &[
             "core/src/api/authorization/gate.rs",
             "core/src/api/context.rs",
             "core/base/src/keyring.rs",
-            "sim/src/world/sasl.rs",
+            "sim/src/world/env/sasl.rs",
             "core/group/src/consumer/assignors/mod.rs",
             "core/group/src/consumer/expressions.rs",
             "core/group/src/consumer/heartbeat.rs",
@@ -618,6 +659,12 @@ mod tests {
             1
         );
         assert_eq!(count("core/src/attic/mod.rs", ""), 1);
+        assert_eq!(count("sim/src/machine.rs", "use crate::check::x;"), 1);
+        let path = "sim/src/world/env/node.rs";
+        assert_eq!(count(path, "use crate::{check::x, world::RunOptions};"), 0);
+        assert_eq!(count(path, "use crate::world::actors::x;"), 1);
+        assert_eq!(count(path, "use super::super::actors::x;"), 1);
+        assert_eq!(count(path, "use crate::script::x;"), 1);
     }
 
     #[test]

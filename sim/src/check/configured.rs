@@ -8,8 +8,12 @@ use std::collections::BTreeMap;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Checker, Invariant, NodeView, medium};
-use crate::client::SECOND;
+use super::invariant::Invariant;
+use super::medium;
+use super::model::Model;
+use super::observation::{Check, NodeAudit};
+use super::view::NodeView;
+use crate::clock::SECOND;
 use crate::net::MachineId;
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
@@ -18,7 +22,7 @@ const SETTLE_TIME: u64 = 8 * SECOND;
 
 /// The segment size limit of a log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limit {
+struct Limit {
     segment_bytes: usize,
     /// The number of changes to the topic's configuration. It may change and change back between two audits.
     altered: u64,
@@ -27,15 +31,30 @@ pub(super) struct Limit {
     known_from: Option<i64>,
 }
 
-/// The limits, by machine and partition directory name.
-pub(super) type Limits = BTreeMap<MachineId, BTreeMap<String, Limit>>;
+/// The checker of segment sizes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SegmentSizes {
+    /// By machine and partition directory name.
+    limits: BTreeMap<MachineId, BTreeMap<String, Limit>>,
+}
 
-impl Checker {
+impl Check for SegmentSizes {
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        self.audit_segments(audit.logs, audit.view, model);
+    }
+}
+
+impl SegmentSizes {
     /// Checks that no batch was appended to a segment in which it did not fit.
-    pub fn audit_segments(&mut self, dirs: &[(usize, String)], node_view: &NodeView<'_>) {
+    fn audit_segments(
+        &mut self,
+        dirs: &[(usize, String)],
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
         let mut before = self.limits.remove(&node_view.machine).unwrap_or_default();
         for (root, dir) in dirs {
-            let Some((segment_bytes, altered)) = self.segment_bytes(dir, node_view) else {
+            let Some((segment_bytes, altered)) = self.segment_bytes(dir, node_view, model) else {
                 continue;
             };
             let files = node_view.disk.durable_files(*root, dir);
@@ -46,7 +65,7 @@ impl Checker {
             let fresh = Limit {
                 segment_bytes,
                 altered,
-                since: self.now,
+                since: model.now,
                 known_from: None,
             };
             let known = before
@@ -57,13 +76,13 @@ impl Checker {
                 && last > base
                 && content.len() > segment_bytes
             {
-                self.violate_of(
-                    self.subject_of_dir(dir, Some(last)),
+                model.violate_of(
+                    model.subject_of_dir(dir, Some(last)),
                     Invariant::Configured,
                     format!("a batch appended at {last} grew segment {base} of {dir} to {} bytes, but internal.segment.bytes is {segment_bytes}", content.len()),
                 );
             }
-            if limit.since + SETTLE_TIME < self.now {
+            if limit.since + SETTLE_TIME < model.now {
                 limit.known_from.get_or_insert(end);
             }
             let limits = self.limits.entry(node_view.machine).or_default();
@@ -71,20 +90,25 @@ impl Checker {
         }
     }
 
-    fn segment_bytes(&self, dir: &str, node_view: &NodeView<'_>) -> Option<(usize, u64)> {
+    fn segment_bytes(
+        &self,
+        dir: &str,
+        node_view: &NodeView<'_>,
+        model: &Model,
+    ) -> Option<(usize, u64)> {
         let (name, _) = dir.rsplit_once('-')?;
         let topic = node_view.image.topics.id(name)?;
-        let properties = self.topic_properties(topic)?;
+        let properties = model.admin.properties(topic)?;
         let bytes = properties.get(SEGMENT_BYTES)?;
         // A broker of a cluster may lag behind the metadata.
         let known = node_view
             .image
             .config(&Resource::topic(name.to_owned().into()));
-        if self.spread.is_some() && known.get(SEGMENT_BYTES) != Some(bytes) {
+        if model.is_cluster() && known.get(SEGMENT_BYTES) != Some(bytes) {
             return None;
         }
         let bytes = bytes.parse().ok()?;
-        (bytes > 0).then(|| (bytes, self.topic_altered(topic)))
+        (bytes > 0).then(|| (bytes, model.admin.altered(topic)))
     }
 }
 

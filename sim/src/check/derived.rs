@@ -314,7 +314,7 @@ fn producers_agree(
 mod tests {
     use super::*;
     use crate::check::RecordId;
-    use crate::client::records::{self, Outgoing, ProducerSequence};
+    use crate::check::records::{self, Outgoing, ProducerSequence};
     use trialog_core::wire::batch::Compression;
 
     /// Two batches of producer 7, each with one record, with the timestamps 100 and 200.

@@ -2,28 +2,27 @@
 //!
 //! A node that accepts an outdated request loses records only after several more faults. So the checker notes on arrival which requests a node
 //! must reject: a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or is shutting down (KIP-903, KIP-841),
-//! a second candidate in one epoch. It also checks Raft's commit rule, check-quorum, and that an unclean start ends a broker's eligibility
-//! (KIP-966).
+//! a second candidate in one epoch. It also checks Raft's commit rule and check-quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use trialog_core::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::quorum::{QuorumState, state_file};
 use trialog_core::wire::alter_partition_request::BrokerState;
 use trialog_core::wire::{
-    AlterPartitionRequest, ApiKey, BrokerRegistrationRequest, ErrorCode, FetchRequest,
-    FetchSnapshotRequest, Message, Parts, Reader, RequestHeader, VoteRequest,
-    response_correlation_id,
+    AlterPartitionRequest, ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, Message, Parts,
+    Reader, RequestHeader, VoteRequest, response_correlation_id,
 };
 
 use super::image::METADATA_LOG;
-use super::quorum::response_body;
-use super::voters::{Replica, State, VoterHistory};
-use super::{Checker, Invariant};
-use crate::client::SECOND;
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::{Check, PeerRequest};
+use super::traffic::response_body;
+use super::voters::{Replica, State};
+use crate::clock::SECOND;
 use crate::disk::Disk;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -43,7 +42,7 @@ enum Watched {
 
 /// The requests and votes that nodes have exchanged.
 #[derive(Clone, Debug, Default)]
-pub struct Fencing {
+pub(super) struct Fencing {
     /// Requests and their versions, by connection and correlation id.
     watched: BTreeMap<ConnId, BTreeMap<i32, (i16, Watched)>>,
     /// The candidate that each voter voted for in each epoch.
@@ -52,36 +51,44 @@ pub struct Fencing {
     fetched: BTreeMap<(MachineId, Replica), u64>,
     /// When each quorum epoch first had a leader, and that leader's high watermark.
     epochs: BTreeMap<LeaderEpoch, (u64, Offset)>,
-    /// Incarnations that requested a registration without a previous broker epoch.
-    unclean: BTreeSet<Uuid>,
-    /// Incarnations that have appeared in the metadata.
-    registered: BTreeSet<Uuid>,
 }
 
-impl Fencing {
-    /// The node of `machine` is about to receive a request from another node.
-    pub fn request_received(
-        &mut self,
-        (machine, node): (MachineId, &Node),
-        conn: ConnId,
-        frame: &Bytes,
-        checker: &mut Checker,
-    ) {
-        let mut body = Reader::new(frame.clone());
-        if let Ok(header) = RequestHeader::decode(&mut body)
-            && let Some(watched) = self.watch((machine, node), &header, &mut body, checker)
-        {
-            let of_conn = self.watched.entry(conn).or_default();
+impl Check for Fencing {
+    fn on_peer_request(&mut self, request: &PeerRequest<'_>, model: &mut Model) {
+        let (receiver, header) = ((request.machine, request.node), &request.header);
+        if let Some(watched) = self.watch(receiver, header, &mut request.body.clone(), model) {
+            let of_conn = self.watched.entry(request.conn).or_default();
             of_conn.insert(header.correlation_id, (header.version, watched));
         }
     }
 
+    fn on_peer_response(
+        &mut self,
+        machine: MachineId,
+        disk: &Disk,
+        conn: ConnId,
+        parts: &Parts,
+        model: &mut Model,
+    ) {
+        self.response_sent((machine, disk), conn, parts, model);
+    }
+
+    fn on_step_end(&mut self, _: MachineId, node: &Node, model: &mut Model) {
+        self.stepped(node, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        self.audit(machines, model);
+    }
+}
+
+impl Fencing {
     fn watch(
         &mut self,
         (machine, node): (MachineId, &Node),
         header: &RequestHeader,
         body: &mut Reader,
-        checker: &mut Checker,
+        model: &mut Model,
     ) -> Option<Watched> {
         let version = header.version;
         match header.api {
@@ -97,7 +104,7 @@ impl Fencing {
                             .first()?
                             .replica_directory_id,
                     };
-                    self.fetched.insert((machine, from), checker.now);
+                    self.fetched.insert((machine, from), model.now);
                 }
                 let outdated = outdated_fetches(node, &request);
                 (!outdated.is_empty()).then_some(Watched::Fetch(outdated))
@@ -113,7 +120,7 @@ impl Fencing {
                         .first()?
                         .replica_directory_id,
                 };
-                self.fetched.insert((machine, from), checker.now);
+                self.fetched.insert((machine, from), model.now);
                 None
             }
             ApiKey::AlterPartition => {
@@ -132,39 +139,31 @@ impl Fencing {
                     .first()
                     .filter(|vote| !vote.pre_vote)?;
                 let (epoch, candidate) = (vote.replica_epoch, vote.replica_id);
-                self.record_vote(machine_of(candidate)?, epoch, candidate, checker);
+                self.record_vote(machine_of(candidate)?, epoch, candidate, model);
                 Some(Watched::Vote { epoch, candidate })
-            }
-            ApiKey::BrokerRegistration => {
-                let request = BrokerRegistrationRequest::decode(body, version).ok()?;
-                match request.previous_broker_epoch {
-                    -1 => self.unclean.insert(request.incarnation_id),
-                    _ => self.unclean.remove(&request.incarnation_id),
-                };
-                None
             }
             _ => None,
         }
     }
 
-    fn record_vote(&mut self, voter: MachineId, epoch: i32, candidate: i32, checker: &mut Checker) {
+    fn record_vote(&mut self, voter: MachineId, epoch: i32, candidate: i32, model: &mut Model) {
         let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if first != candidate {
             let message = format!(
                 "node {} voted for both {first} and {candidate} in epoch {epoch}",
                 voter + 1
             );
-            checker.violate(Invariant::Fencing, message);
+            model.violate(Invariant::Fencing, message);
         }
     }
 
     /// The node of `machine` responds to another node.
-    pub fn response_sent(
+    fn response_sent(
         &mut self,
         (machine, disk): (MachineId, &Disk),
         conn: ConnId,
         parts: &Parts,
-        checker: &mut Checker,
+        model: &mut Model,
     ) {
         let of_conn = self
             .watched
@@ -177,7 +176,7 @@ impl Fencing {
         let id = machine + 1;
         let mut check = |outdated: &Outdated, partition, code| {
             if let Some(why) = outdated.get(&partition).filter(|_| code == ErrorCode::NONE) {
-                checker.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
+                model.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
             }
         };
         match watched {
@@ -221,55 +220,39 @@ impl Fencing {
                 {
                     return;
                 }
-                self.record_vote(machine, epoch, candidate, checker);
+                self.record_vote(machine, epoch, candidate, model);
                 if !is_saved(disk, epoch, candidate) {
                     let message = format!(
                         "node {id} voted for {candidate} in epoch {epoch} before quorum-state was synced"
                     );
-                    checker.violate(Invariant::Unsynced, message);
+                    model.violate(Invariant::Unsynced, message);
                 }
             }
         }
     }
 
-    /// Checks `image`, the newest metadata image that any node has.
-    pub fn observe_metadata(&mut self, image: &Image, checker: &mut Checker) {
-        for (id, broker) in &image.brokers {
-            let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
-            let mut partitions = image.topics.partitions_after(None);
-            if is_new
-                && self.unclean.contains(&broker.incarnation_id)
-                && partitions.any(|(.., partition)| partition.elr.contains(id))
-            {
-                let message =
-                    format!("broker {id} registered after an unclean start and is still in an ELR");
-                checker.violate(Invariant::Fencing, message);
-            }
-        }
-    }
-
     /// A node has made a step. A quorum leader moves its high watermark only to a record of its own epoch (Raft, figure 8).
-    pub fn stepped(&mut self, node: &Node, checker: &mut Checker) {
+    fn stepped(&mut self, node: &Node, model: &mut Model) {
         let quorum = node.quorum();
         let Some(log) = quorum.log().filter(|_| quorum.is_leading()) else {
             return;
         };
         let (epoch, end) = (quorum.epoch(), quorum.high_watermark());
-        let (_, before) = self.epochs.entry(epoch).or_insert((checker.now, end));
+        let (_, before) = self.epochs.entry(epoch).or_insert((model.now, end));
         if std::mem::replace(before, end) < end {
             let last = node.store().epoch_at(log, Offset(end.0 - 1));
             if last != epoch && last != LeaderEpoch::NONE {
                 let message = format!(
                     "the leader of epoch {epoch} committed the metadata up to {end} by a record of epoch {last}"
                 );
-                checker.violate(Invariant::LeaderEpoch, message);
+                model.violate(Invariant::LeaderEpoch, message);
             }
         }
     }
 
     /// Checks that no quorum leader keeps leading after it has lost its majority, or after its removal is committed.
-    pub fn audit(&self, machines: &[Machine], history: &VoterHistory, checker: &mut Checker) {
-        let now = checker.now;
+    fn audit(&self, machines: &[Machine], model: &mut Model) {
+        let now = model.now;
         let is_recent = |at: &u64| at + RESIGN_TIMEOUT > now;
         for (at, machine) in machines.iter().enumerate() {
             let quorum = machine
@@ -280,7 +263,8 @@ impl Fencing {
             else {
                 continue;
             };
-            let (voters, record) = (history.in_force(machine), history.record_in_force(machine));
+            let voters = model.voters.in_force(machine).clone();
+            let record = model.voters.record_in_force(machine);
             let fetches = self
                 .fetched
                 .iter()
@@ -297,7 +281,7 @@ impl Fencing {
                     "node {} still leads the quorum, though its removal is committed",
                     at + 1
                 );
-                checker.violate(Invariant::VoterSet, message);
+                model.violate(Invariant::VoterSet, message);
             }
             if !voters.is_majority(following)
                 && !is_recent(&changed_at.max(*since).max(machine.paused_until))
@@ -307,7 +291,7 @@ impl Fencing {
                     at + 1,
                     RESIGN_TIMEOUT / SECOND
                 );
-                checker.violate(Invariant::Progress, message);
+                model.violate(Invariant::Progress, message);
             }
         }
     }

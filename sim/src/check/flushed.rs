@@ -6,19 +6,34 @@ use std::collections::BTreeMap;
 use trialog_core::ids::{LeaderEpoch, LogId};
 use trialog_core::node::Node;
 
+use super::invariant::Invariant;
 use super::medium::Cursor;
-use super::{Checker, Invariant, NodeView};
-use crate::client::MILLISECOND;
+use super::model::Model;
+use super::observation::{Check, NodeAudit};
+use super::view::NodeView;
+use crate::clock::MILLISECOND;
 use crate::net::MachineId;
 
-/// For each replica in a leader epoch: a time, and its high watermark at that time.
-pub(super) type Unflushed = BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>;
+/// The checker of delayed flushes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Flushes {
+    /// For each replica in a leader epoch: a time, and its high watermark at that time.
+    unflushed: BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>,
+}
 
-impl Checker {
+impl Check for Flushes {
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        if let Some(node) = audit.view.node() {
+            self.audit_flushes(node, audit.view, model);
+        }
+    }
+}
+
+impl Flushes {
     /// Checks that the broker has synced the records that were committed at an earlier audit.
-    pub fn audit_flushes(&mut self, node: &Node, node_view: &NodeView<'_>) {
+    fn audit_flushes(&mut self, node: &Node, node_view: &NodeView<'_>, model: &mut Model) {
         for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
-            let properties = self.topic_properties(replica.topic_id);
+            let properties = model.admin.properties(replica.topic_id);
             let value = |name| properties?.get(name)?.parse::<u32>().ok();
             let (ms, records) = match (value("flush.ms"), value("flush.messages")) {
                 (Some(ms), _) => (ms, 0),
@@ -30,11 +45,11 @@ impl Checker {
                 replica.log,
                 replica.assignment().leader_epoch,
             );
-            let now = (self.now, replica.high_watermark().0);
+            let now = (model.now, replica.high_watermark().0);
             let (since, end) = *self.unflushed.entry(key).or_insert(now);
             let is_fault_free = since >= node_view.fault_free_since;
             if is_fault_free
-                && self.now < since + u64::from(ms) * MILLISECOND + node_view.response_timeout
+                && model.now < since + u64::from(ms) * MILLISECOND + node_view.response_timeout
             {
                 continue;
             }
@@ -42,17 +57,17 @@ impl Checker {
             let dir = format!("{}-{}", replica.topic, replica.index);
             let due = end.min(now.1) - i64::from(records);
             if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
-                && !self.is_dir_corrupt(&dir)
-                && let Err(why) = match view.config.compact || self.was_compacted(&dir) {
+                && !model.is_dir_corrupt(&dir)
+                && let Err(why) = match view.config.compact || model.was_compacted(&dir) {
                     true => {
                         Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)
                     }
                     false => Cursor::default().reach(node_view.disk, (view.dir, &dir), due),
                 }
             {
-                let ago = (self.now - since) / MILLISECOND;
-                self.violate_of(
-                    self.subject_of_dir(&dir, Some(due - 1)),
+                let ago = (model.now - since) / MILLISECOND;
+                model.violate_of(
+                    model.subject_of_dir(&dir, Some(due - 1)),
                     Invariant::Unsynced,
                     format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
                 );

@@ -6,17 +6,19 @@
 //! been applied later. A previous owner's commit has no effect once the next owner has received the assignment.
 //! - *Nothing is skipped.* The next owner resumes at an offset that the group has reached, or at the log start if none is committed.
 //!
-//! The members' [`is_done`](crate::client::Client::is_done) and [`Checker::is_fully_assigned`] check that a group stabilizes after the faults.
+//! The members, with [`Groups::is_fully_assigned`], check that a group stabilizes after the faults.
 //! [`offsets_log`](super::offsets_log) checks that its state equals the replay of its log. Owns the model of every group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use super::{Checker, Invariant, Subject, TopicNo, TopicPartition, TopicState};
-use crate::client::SECOND;
+use super::ids::{GroupNo, TopicNo, TopicPartition};
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::Check;
+use super::subject::Subject;
+use crate::clock::SECOND;
 use crate::net::ClientId;
-
-/// The number of a group in the run.
-pub type GroupNo = u32;
 
 /// A client as the member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub struct Member {
     pub incarnation: u32,
 }
 
-/// A commit of one offset, for [`Checker::commit_ended`].
+/// A commit of one offset, for `commit_ended`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommitNo(usize);
 
@@ -78,10 +80,12 @@ struct Progress {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct GroupModel {
+struct GroupModel {
     owners: BTreeMap<TopicPartition, Owner>,
     /// The owner of each partition in each generation.
     assigned: BTreeMap<(i32, TopicPartition), ClientId>,
+    /// How often the group had expired when `assigned` last grew. Each expiry restarts the generations.
+    expirations: u64,
     /// The period in which each member is known to have been in the group.
     members: BTreeMap<(ClientId, u32), (u64, u64)>,
     /// Assignments that arrived after the member's session may have expired. They prove nothing until its next successful response.
@@ -124,7 +128,15 @@ impl GroupModel {
     }
 }
 
-impl Checker {
+/// The checker of all groups. It needs only the reports of their members.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Groups {
+    groups: BTreeMap<GroupNo, GroupModel>,
+}
+
+impl Check for Groups {}
+
+impl Groups {
     fn group(&mut self, group: GroupNo) -> &mut GroupModel {
         self.groups.entry(group).or_default()
     }
@@ -134,49 +146,43 @@ impl Checker {
         self.group(group).rules = rules;
     }
 
-    /// A group without members and offsets was deleted, as by Kafka's `GroupCoordinatorShard.cleanupGroupMetadata`. The next group
-    /// of this name counts its generations from the start.
-    pub(super) fn group_expired(&mut self, group: GroupNo) {
-        self.group(group).assigned.clear();
-    }
-
-    /// A broker's wall clock jumps.
-    pub fn clock_is_set(&mut self) {
-        self.clock_set.push(self.now);
-        self.due.clear();
-    }
-
     /// Whether an offset that was committed at `sent` may have expired.
-    fn may_have_expired(&self, group: GroupNo, sent: u64) -> bool {
-        let Some(model) = self.groups.get(&group).filter(|model| model.rules.expires) else {
+    fn may_have_expired(&self, group: GroupNo, sent: u64, model: &Model) -> bool {
+        let Some(state) = self.groups.get(&group).filter(|state| state.rules.expires) else {
             return false;
         };
-        let is_old = self.now.saturating_sub(sent) >= RETENTION;
-        let mut jumps = self.clock_set.iter().filter(|at| **at >= sent);
-        match model.rules.uses_consumer_protocol {
+        let is_old = model.now.saturating_sub(sent) >= RETENTION;
+        let mut jumps = model.clock_set.iter().filter(|at| **at >= sent);
+        match state.rules.uses_consumer_protocol {
             true => is_old || jumps.next().is_some(),
             // The retention period of a classic group starts when its last member leaves.
             false => {
-                model.was_empty_for(RETENTION, sent, self.now)
-                    || jumps.any(|at| !model.had_members(*at))
+                state.was_empty_for(RETENTION, sent, model.now)
+                    || jumps.any(|at| !state.had_members(*at))
             }
         }
     }
 
     /// The coordinator has accepted a request that the member sent at `requested_at`, so its session lasts at least until `until`.
-    pub fn session_renewed(&mut self, member: Member, requested_at: u64, until: u64) {
-        let now = self.now;
-        let model = self.group(member.group);
+    pub fn session_renewed(
+        &mut self,
+        member: Member,
+        requested_at: u64,
+        until: u64,
+        model: &mut Model,
+    ) {
+        let now = model.now;
+        let state = self.group(member.group);
         let key = (member.client, member.incarnation);
-        let known = model.members.entry(key).or_insert((now, now));
+        let known = state.members.entry(key).or_insert((now, now));
         known.1 = known.1.max(requested_at);
         // Expired ownerships are not extended: another member may have the partition without having received its assignment yet.
-        let owners = model.owners.values_mut();
+        let owners = state.owners.values_mut();
         for owner in owners.filter(|owner| owner.client == member.client && owner.until > now) {
             owner.until = owner.until.max(until);
         }
-        if let Some((epoch, partitions)) = model.late.remove(&member.client) {
-            self.assigned(member, epoch, &partitions, until);
+        if let Some((epoch, partitions)) = state.late.remove(&member.client) {
+            self.assigned(member, epoch, &partitions, until, model);
         }
     }
 
@@ -187,34 +193,41 @@ impl Checker {
         epoch: i32,
         partitions: &BTreeSet<TopicPartition>,
         until: u64,
+        model: &mut Model,
     ) {
         let Member { group, client, .. } = member;
-        let now = self.now;
-        let model = self.group(group);
+        let now = model.now;
+        let expirations = model.group_expirations.get(&group).copied().unwrap_or(0);
+        let state = self.group(group);
+        if std::mem::replace(&mut state.expirations, expirations) != expirations {
+            state.assigned.clear();
+        }
         // A group that has lost its offsets and members is deleted, and its generations start again.
-        let is_monotonic = !model.rules.expires && !model.rules.is_mixed;
-        model.late.remove(&client);
+        let is_monotonic = !state.rules.expires && !state.rules.is_mixed;
+        state.late.remove(&client);
         // The member may have been evicted meanwhile.
         if until <= now {
-            model.late.insert(client, (epoch, partitions.clone()));
-            model
+            state.late.insert(client, (epoch, partitions.clone()));
+            state
                 .unsure
                 .extend(partitions.iter().map(|tp| (client, *tp)));
             return;
         }
         let mut wrong = None;
         for tp in partitions {
-            model.unsure.remove(&(client, *tp));
-            let same = model.assigned.insert((epoch, *tp), client);
+            state.unsure.remove(&(client, *tp));
+            let same = state.assigned.insert((epoch, *tp), client);
             if let Some(other) = same.filter(|other| *other != client && is_monotonic) {
                 let message = format!(
-                    "group-{group}: {tp} belongs to client-{other} and to client-{client} in generation {epoch}"
+                    "{name}: {tp} belongs to client-{other} and to client-{client} in generation {epoch}",
+                    tp = model.label(*tp),
+                    name = model.names().group(group)
                 );
                 wrong = Some((*tp, message));
             }
-            let owner = model.owners.get(tp).filter(|owner| owner.client == client);
+            let owner = state.owners.get(tp).filter(|owner| owner.client == client);
             let since = owner.map_or(now, |owner| owner.since);
-            let before = model.owners.insert(
+            let before = state.owners.insert(
                 *tp,
                 Owner {
                     client,
@@ -226,13 +239,15 @@ impl Checker {
                 Some(before) if before.client == client => {}
                 Some(before) if before.until > now => {
                     let message = format!(
-                        "group-{group}: client-{client} was assigned {tp} in generation {epoch} before client-{} revoked it",
-                        before.client
+                        "{name}: client-{client} was assigned {tp} in generation {epoch} before client-{} revoked it",
+                        before.client,
+                        tp = model.label(*tp),
+                        name = model.names().group(group)
                     );
                     wrong = wrong.or(Some((*tp, message)));
                 }
                 Some(_) | None => {
-                    let progress = model.progress.entry(*tp).or_default();
+                    let progress = state.progress.entry(*tp).or_default();
                     for commit in &mut progress.commits {
                         commit.closed = commit.closed.min(now);
                     }
@@ -241,7 +256,7 @@ impl Checker {
         }
         if let Some((tp, message)) = wrong {
             let subject = Subject::Group(group, Some(tp));
-            self.violate_of(subject, Invariant::GroupOwner, message);
+            model.violate_of(subject, Invariant::GroupOwner, message);
         }
     }
 
@@ -251,11 +266,11 @@ impl Checker {
         member: Member,
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) {
-        let model = self.group(member.group);
-        let owners = &mut model.owners;
+        let state = self.group(member.group);
+        let owners = &mut state.owners;
         for tp in partitions {
-            model.unsure.remove(&(member.client, tp));
-            if let Some((_, late)) = model.late.get_mut(&member.client) {
+            state.unsure.remove(&(member.client, tp));
+            if let Some((_, late)) = state.late.get_mut(&member.client) {
                 late.remove(&tp);
             }
             if owners
@@ -268,8 +283,14 @@ impl Checker {
     }
 
     /// A member sends a commit.
-    pub fn commits(&mut self, group: GroupNo, tp: TopicPartition, offset: i64) -> CommitNo {
-        let sent = self.now;
+    pub fn commits(
+        &mut self,
+        group: GroupNo,
+        tp: TopicPartition,
+        offset: i64,
+        model: &Model,
+    ) -> CommitNo {
+        let sent = model.now;
         let commits = &mut self.group(group).progress.entry(tp).or_default().commits;
         commits.push(Commit {
             offset,
@@ -288,12 +309,13 @@ impl Checker {
         tp: TopicPartition,
         commit: CommitNo,
         end: CommitEnd,
+        model: &mut Model,
     ) {
-        let now = self.now;
+        let now = model.now;
         let Member { group, client, .. } = member;
-        let model = self.group(group);
-        let owner = model.owners.get(&tp).copied();
-        let progress = model.progress.entry(tp).or_default();
+        let state = self.group(group);
+        let owner = state.owners.get(&tp).copied();
+        let progress = state.progress.entry(tp).or_default();
         let Some(commit) = progress.commits.get_mut(commit.0) else {
             return;
         };
@@ -304,16 +326,18 @@ impl Checker {
         commit.acked = Some(now);
         let (offset, sent) = (commit.offset, commit.sent);
         // A member whose assignment arrived late may still own the partition.
-        let is_sure = !model.unsure.contains(&(client, tp));
+        let is_sure = !state.unsure.contains(&(client, tp));
         if let Some(owner) =
             owner.filter(|owner| is_sure && owner.client != client && owner.since < sent)
         {
             let message = format!(
-                "group-{group}: client-{client} committed offset {offset} for {tp}, which client-{} owned by then",
-                owner.client
+                "{name}: client-{client} committed offset {offset} for {tp}, which client-{} owned by then",
+                owner.client,
+                tp = model.label(tp),
+                name = model.names().group(group)
             );
             let subject = Subject::Group(group, Some(tp));
-            self.violate_of(subject, Invariant::CommittedOffset, message);
+            model.violate_of(subject, Invariant::CommittedOffset, message);
         }
     }
 
@@ -324,8 +348,9 @@ impl Checker {
         tp: TopicPartition,
         fetched: Option<i64>,
         requested_at: u64,
+        model: &mut Model,
     ) {
-        let now = self.now;
+        let now = model.now;
         let progress = self.group(group).progress.entry(tp).or_default();
         let known = progress
             .commits
@@ -353,7 +378,7 @@ impl Checker {
             Some(_) => {}
             None if fetched.is_none() && last.is_none() => {}
             None if fetched.is_none()
-                && last.is_some_and(|last| self.may_have_expired(group, last.sent)) =>
+                && last.is_some_and(|last| self.may_have_expired(group, last.sent, model)) =>
             {
                 let commits = &mut self.group(group).progress.entry(tp).or_default().commits;
                 for commit in commits.iter_mut().filter(|commit| commit.acked.is_some()) {
@@ -364,23 +389,27 @@ impl Checker {
             None => {
                 let fetched = fetched.map_or("nothing".to_owned(), |offset| offset.to_string());
                 let last = last.map_or("nothing".to_owned(), |last| last.offset.to_string());
-                self.violate_of(
+                model.violate_of(
                     Subject::Group(group, Some(tp)),
                     Invariant::CommittedOffset,
-                    format!("group-{group}: OffsetFetch returned {fetched} for {tp}, but the last acknowledged commit is {last}"),
+                    format!("{name}: OffsetFetch returned {fetched} for {tp}, but the last acknowledged commit is {last}", tp = model.label(tp), name = model.names().group(group)),
                 );
             }
         }
     }
 
     /// A member resumes at `offset`, the group's committed offset.
-    pub fn resumes(&mut self, group: GroupNo, tp: TopicPartition, offset: i64) {
+    pub fn resumes(&mut self, group: GroupNo, tp: TopicPartition, offset: i64, model: &mut Model) {
         let read_to = self.group(group).progress.entry(tp).or_default().read_to;
         if offset > read_to {
-            self.violate_of(
+            model.violate_of(
                 Subject::Group(group, Some(tp)),
                 Invariant::GroupSkip,
-                format!("group-{group} resumes {tp} at {offset}, but has read up to {read_to}"),
+                format!(
+                    "{name} resumes {tp} at {offset}, but has read up to {read_to}",
+                    tp = model.label(tp),
+                    name = model.names().group(group)
+                ),
             );
         }
     }
@@ -391,18 +420,10 @@ impl Checker {
         progress.read_to = progress.read_to.max(offset);
     }
 
-    /// A member receives `offsets`. Those that its group has received before are redeliveries.
-    pub fn count_redeliveries(
-        &mut self,
-        group: GroupNo,
-        tp: TopicPartition,
-        offsets: std::ops::Range<i64>,
-    ) {
+    /// A member receives `offsets`. Returns how many of them its group has received before.
+    pub fn redeliveries(&mut self, group: GroupNo, tp: TopicPartition, offsets: Range<i64>) -> u64 {
         let read_to = self.group(group).progress.entry(tp).or_default().read_to;
-        if !self.is_rolled_back(tp) {
-            self.ledger.risk.redeliveries +=
-                u64::try_from(read_to.min(offsets.end) - offsets.start).unwrap_or(0);
-        }
+        u64::try_from(read_to.min(offsets.end) - offsets.start).unwrap_or(0)
     }
 
     /// A member has read everything up to `next`.
@@ -412,22 +433,20 @@ impl Checker {
     }
 
     /// Whether every partition of these topics has an owner in the group.
-    #[must_use]
-    pub fn is_fully_assigned(&self, group: GroupNo, topics: &[TopicNo]) -> bool {
-        let Some(model) = self.groups.get(&group) else {
+    pub fn is_fully_assigned(&self, group: GroupNo, topics: &[TopicNo], model: &Model) -> bool {
+        let Some(state) = self.groups.get(&group) else {
             return false;
         };
-        let existing = topics.iter().filter_map(|topic| {
-            let known = self.topics.get(topic)?;
-            (known.state == TopicState::Exists).then_some((*topic, known.partitions))
-        });
+        let existing = topics
+            .iter()
+            .filter_map(|topic| Some((*topic, model.partition_count(*topic)?)));
         let mut all = existing.flat_map(|(topic, partitions)| {
             (0..partitions).map(move |index| TopicPartition { topic, index })
         });
         // In a cluster a member may have nothing to commit, and so no later response that confirms a late assignment.
-        let is_late = |tp: &TopicPartition| model.late.values().any(|(_, late)| late.contains(tp));
-        let late_too = self.spread.is_some();
-        all.all(|tp| model.owners.contains_key(&tp) || (late_too && is_late(&tp)))
+        let is_late = |tp: &TopicPartition| state.late.values().any(|(_, late)| late.contains(tp));
+        let late_too = model.is_cluster();
+        all.all(|tp| state.owners.contains_key(&tp) || (late_too && is_late(&tp)))
     }
 }
 

@@ -10,9 +10,9 @@ use trialog_core::quorum::records::{Content, decode};
 use trialog_core::quorum::{Checkpoint, SnapshotId};
 use trialog_core::wire::{MetadataRecord, batch};
 
-use super::Subject;
 use super::leadership::Leadership;
-use crate::client::topic_number;
+use super::names::Names;
+use super::subject::Subject;
 use crate::disk::Disk;
 
 pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -22,12 +22,17 @@ pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
 ///
 /// # Errors
 /// The first difference and its subject, or why the log cannot be replayed.
-pub fn equals_replay(disk: &Disk, image: &Image, lags: bool) -> Result<(), (Subject, String)> {
+pub fn equals_replay(
+    disk: &Disk,
+    image: &Image,
+    lags: bool,
+    names: &Names,
+) -> Result<(), (Subject, String)> {
     let replayed = replayed(disk, image, lags).map_err(|why| (Subject::Node, why))?;
     let Some(replayed) = replayed.filter(|replayed| replayed != image) else {
         return Ok(());
     };
-    let (subject, difference) = difference(&replayed, image);
+    let (subject, difference) = difference(&replayed, image, names);
     let message = format!(
         "the metadata image at offset {} differs from a replay of its log: {difference}",
         image.offset
@@ -143,7 +148,7 @@ fn complete_batches(segment: &Bytes) -> Result<Vec<trialog_core::quorum::records
 }
 
 /// The first part that differs, in a few words.
-fn difference(replayed: &Image, image: &Image) -> (Subject, String) {
+fn difference(replayed: &Image, image: &Image, names: &Names) -> (Subject, String) {
     let mut topics = replayed.topics.iter().chain(image.topics.iter());
     let topic =
         topics.find(|topic| replayed.topics.by_id(topic.id) != image.topics.by_id(topic.id));
@@ -152,7 +157,7 @@ fn difference(replayed: &Image, image: &Image) -> (Subject, String) {
             let topic = image.topics.by_id(topic.id);
             topic.map_or("nothing".to_owned(), |topic| format!("{topic:?}"))
         };
-        let number = topic_number(&topic.name);
+        let number = names.topic_number(&topic.name);
         let difference = first_difference(&of(replayed), &of(image));
         return (
             number.map_or(Subject::Node, Subject::Topic),

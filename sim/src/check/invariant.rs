@@ -1,6 +1,6 @@
 //! The invariants that the checkers verify, with their names and rules.
 
-use super::Subject;
+use super::subject::Subject;
 
 /// A property that every run must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

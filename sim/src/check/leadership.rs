@@ -11,7 +11,7 @@ use trialog_core::wire::MetadataRecord;
 const SAME_LEADER: i32 = -2;
 
 /// Leader, leader epoch and ISR, by topic and partition.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Leadership(BTreeMap<(Uuid, i32), (i32, i32, Vec<i32>)>);
 
 impl Leadership {

@@ -14,15 +14,15 @@ use trialog_core::node::Node;
 use trialog_core::wire::{GroupRecordKey, Reader, batch};
 use trialog_core::work::{self, Job, JobResult};
 
-use super::Subject;
-use crate::client::group_number;
+use super::names::Names;
+use super::subject::Subject;
 use crate::disk::Disk;
 
 /// Compares each active coordinator with the log of its partition, if all its records are written.
 ///
 /// # Errors
 /// The group whose state differs and the difference, or why the log cannot be replayed.
-pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (Subject, String)> {
+pub fn equals_replay(disk: &Disk, node: &Node, names: &Names) -> Result<(), (Subject, String)> {
     for (partition, end, groups) in node.groups().machines() {
         let topic = node.image().topics.id(OFFSETS_TOPIC);
         let replica = topic.and_then(|topic| node.partitions().find(topic, partition));
@@ -30,7 +30,12 @@ pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (Subject, String)> 
         let log = log(disk, view.map(|view| view.dir), partition, end);
         let start = view.map_or(Offset(0), |view| view.start);
         if let Some(replayed) = replay(log, start, end).map_err(|why| (Subject::Node, why))? {
-            compare(partition, &persistent(&replayed), &persistent(groups))?;
+            compare(
+                partition,
+                &persistent(&replayed),
+                &persistent(groups),
+                names,
+            )?;
         }
     }
     Ok(())
@@ -111,6 +116,7 @@ fn compare(
     partition: PartitionIndex,
     replayed: &BTreeMap<Bytes, Option<Bytes>>,
     state: &BTreeMap<Bytes, Option<Bytes>>,
+    names: &Names,
 ) -> Result<(), (Subject, String)> {
     let mut keys = replayed.keys().chain(state.keys());
     let differs = keys.find(|key| replayed.get(*key) != state.get(*key));
@@ -127,17 +133,17 @@ fn compare(
             describe_key(key),
             sides.join(", ")
         );
-        Err((group_of(key), message))
+        Err((group_of(key, names), message))
     })
 }
 
 /// Every key starts with a version, followed by the group id.
-fn group_of(key: &Bytes) -> Subject {
+fn group_of(key: &Bytes, names: &Names) -> Subject {
     let mut reader = Reader::new(key.clone());
     let name = reader
         .int16("the version")
         .and_then(|_| reader.string(false, "the group"));
-    let number = name.ok().and_then(|name| group_number(&name));
+    let number = name.ok().and_then(|name| names.group_number(&name));
     number.map_or(Subject::Node, |group| Subject::Group(group, None))
 }
 

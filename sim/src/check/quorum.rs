@@ -13,19 +13,20 @@ use trialog_core::quorum::{Checkpoint, SnapshotId};
 use trialog_core::wire::batch::{self, BatchView};
 use trialog_core::wire::{
     ApiKey, BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, FetchRequest,
-    FetchSnapshotRequest, Message, Reader, Request, RequestHeader, VoteRequest, decode_response,
+    FetchSnapshotRequest, Message, Reader, RequestHeader, VoteRequest,
 };
 
 use super::image::{METADATA_LOG, segments};
-use super::{Checker, Invariant};
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::{Check, PeerRequest};
+use super::traffic::response_body;
 use crate::disk::Disk;
-use crate::machine::machine_of;
+use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 
 /// The topic of the metadata log, for requests that name topics.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The size of a frame's length prefix.
-const LENGTH: usize = 4;
 
 /// A request that has no response yet.
 #[derive(Clone, Debug)]
@@ -45,7 +46,7 @@ struct Fingerprint {
 
 /// The model of the quorum.
 #[derive(Clone, Debug, Default)]
-pub struct Quorum {
+pub(super) struct Quorum {
     in_flight: BTreeMap<ConnId, VecDeque<InFlight>>,
     /// The leader of each epoch, and the message or log that first named it.
     leaders: BTreeMap<i32, (i32, String)>,
@@ -55,23 +56,50 @@ pub struct Quorum {
     committed: BTreeMap<Offset, Fingerprint>,
 }
 
-pub(super) fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
-    let frame = parts.to_bytes().slice(LENGTH..);
-    let response = decode_response::<R>(frame, version).ok();
-    response.map(|(_, body)| body)
+impl Check for Quorum {
+    fn on_peer_request(&mut self, request: &PeerRequest<'_>, model: &mut Model) {
+        self.request_received(
+            request.conn,
+            request.header.clone(),
+            request.body.clone(),
+            model,
+        );
+    }
+
+    fn on_peer_response(
+        &mut self,
+        machine: MachineId,
+        _: &Disk,
+        conn: ConnId,
+        parts: &Parts,
+        model: &mut Model,
+    ) {
+        self.response_sent(machine, conn, parts, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        let disks = Vec::from_iter(machines.iter().map(|machine| &machine.disk));
+        // A pending voter set can commit the records before it, so a majority of that set is enough too.
+        let possible = Vec::from_iter(model.voters.possible().cloned());
+        let is_majority = |having: &[MachineId]| {
+            let replicas = having.iter().map(|at| machines[*at].replica());
+            possible
+                .iter()
+                .any(|voters| voters.is_majority(replicas.clone()))
+        };
+        self.audit(&disks, &is_majority, model);
+    }
 }
 
 impl Quorum {
-    /// A node receives a request from another node. Returns the request's API.
-    pub fn request_received(
+    /// A node receives a request from another node.
+    fn request_received(
         &mut self,
         conn: ConnId,
-        frame: &Bytes,
-        checker: &mut Checker,
-    ) -> Option<ApiKey> {
-        let mut reader = Reader::new(frame.clone());
-        let header = RequestHeader::decode(&mut reader).ok()?;
-        let api = header.api;
+        header: RequestHeader,
+        mut reader: Reader,
+        model: &mut Model,
+    ) {
         let version = header.version;
         let mut fetches = None;
         match header.api {
@@ -92,7 +120,7 @@ impl Quorum {
                         partition.leader_epoch,
                         partition.leader_id,
                         "BeginQuorumEpoch",
-                        checker,
+                        model,
                     );
                 }
             }
@@ -104,7 +132,7 @@ impl Quorum {
                         partition.leader_epoch,
                         partition.leader_id,
                         "EndQuorumEpoch",
-                        checker,
+                        model,
                     );
                 }
             }
@@ -112,16 +140,15 @@ impl Quorum {
         }
         let in_flight = self.in_flight.entry(conn).or_default();
         in_flight.push_back(InFlight { header, fetches });
-        Some(api)
     }
 
     /// The node of `machine` responds to another node.
-    pub fn response_sent(
+    fn response_sent(
         &mut self,
         machine: MachineId,
         conn: ConnId,
         parts: &Parts,
-        checker: &mut Checker,
+        model: &mut Model,
     ) {
         let in_flight = self.in_flight.get_mut(&conn).and_then(VecDeque::pop_front);
         let Some(InFlight { header, fetches }) = in_flight else {
@@ -192,7 +219,7 @@ impl Quorum {
                 epoch,
                 leader,
                 &format!("a response to {:?}", header.api),
-                checker,
+                model,
             );
         }
     }
@@ -203,7 +230,7 @@ impl Quorum {
     }
 
     /// `source` names the leader of an epoch. A negative id means that it knows none.
-    fn note_leader(&mut self, epoch: i32, leader: i32, source: &str, checker: &mut Checker) {
+    fn note_leader(&mut self, epoch: i32, leader: i32, source: &str, model: &mut Model) {
         if leader < 0 {
             return;
         }
@@ -213,16 +240,16 @@ impl Quorum {
             let message = format!(
                 "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {source}"
             );
-            checker.violate(Invariant::LeaderEpoch, message);
+            model.violate(Invariant::LeaderEpoch, message);
         }
     }
 
     /// Compares the metadata logs of all machines with the messages, and with each other. `is_majority` takes the machines that have a batch.
-    pub fn audit(
+    fn audit(
         &mut self,
         disks: &[&Disk],
         is_majority: &dyn Fn(&[MachineId]) -> bool,
-        checker: &mut Checker,
+        model: &mut Model,
     ) {
         let logs: Vec<Vec<BatchView>> = disks.iter().map(|disk| log(disk)).collect();
         for (machine, log) in logs.iter().enumerate() {
@@ -230,7 +257,7 @@ impl Quorum {
             for view in log {
                 if let Some(leader) = leader_in(view) {
                     let source = format!("the log of node {node}");
-                    self.note_leader(view.header.leader_epoch.0, leader, &source, checker);
+                    self.note_leader(view.header.leader_epoch.0, leader, &source, model);
                 }
             }
             let end = self.known.get(&machine).copied().unwrap_or(0);
@@ -238,7 +265,7 @@ impl Quorum {
                 .iter()
                 .take_while(|view| view.header.last_offset().0 < end);
             for view in known {
-                self.check_unchanged(node, view, checker);
+                self.check_unchanged(node, view, model);
             }
         }
         let Some((base, fingerprint)) = self.committed.last_key_value() else {
@@ -255,7 +282,7 @@ impl Quorum {
             let message = format!(
                 "the metadata up to offset {last} was committed, but only the nodes {nodes:?} have it, which are no majority of the voters"
             );
-            checker.violate(Invariant::Lost, message);
+            model.violate(Invariant::Lost, message);
         }
     }
 
@@ -269,7 +296,7 @@ impl Quorum {
     }
 
     /// Checks that a committed batch equals the one first seen at its offsets, in any node's log.
-    fn check_unchanged(&mut self, node: usize, view: &BatchView, checker: &mut Checker) {
+    fn check_unchanged(&mut self, node: usize, view: &BatchView, model: &mut Model) {
         let (base, fingerprint) = (view.header.base_offset, fingerprint_of(view));
         let before = self.committed.range(..=fingerprint.last).next_back();
         match before.filter(|(_, before)| before.last >= base) {
@@ -281,7 +308,7 @@ impl Quorum {
                     "the committed metadata at offset {base} has changed: it was a batch of epoch {} at offset {at}, and node {node} now has a different one of epoch {}",
                     before.epoch, fingerprint.epoch
                 );
-                checker.violate(Invariant::InconsistentOffset, message);
+                model.violate(Invariant::InconsistentOffset, message);
             }
             Some(_) => {}
         }

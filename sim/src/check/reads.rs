@@ -1,167 +1,178 @@
 //! Checks what readers observe: records, high watermarks, log start and end offsets, and lookups.
 //!
-//! Owns the rules for a single response, and adds its contents to the model.
+//! The rules follow the public Jepsen workload for Kafka. Adds the contents of each response to the model, and never inspects a node.
 
-use trialog_core::wire::batch::Compression;
+use std::collections::BTreeMap;
 
-use super::{Bounds, Checker, Invariant, Lookup, RecordId, SendState, TopicPartition};
+use super::ids::{Bounds, TopicPartition};
+use super::invariant::Invariant;
+use super::lookup::{Lookup, Target};
+use super::model::Model;
+use super::model::history::SendState;
+use super::observation::{Check, Poll};
+use super::records::{Polled, RecordId};
 
-/// A record as a consumer received it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Polled {
-    /// Its offset.
-    pub offset: i64,
-    /// Its id; `None` if no simulated producer could have written its value.
-    pub id: Option<RecordId>,
-    /// Its timestamp in milliseconds.
-    pub timestamp: i64,
-    /// How its batch is compressed.
-    pub codec: Compression,
-    /// Its batch has the timestamp type LogAppendTime.
-    pub log_append_time: bool,
-    /// The leader epoch that its batch was appended in.
-    pub leader_epoch: i32,
+/// What readers have observed in one partition since its last rollback.
+#[derive(Clone, Debug, Default)]
+struct Observed {
+    /// [`Model::rollback_count`] at the time of the observations.
+    rollbacks: u32,
+    /// The first and the last offset that was read of each leader epoch.
+    epochs: BTreeMap<i32, (i64, i64)>,
+    /// Lookups to check again when more records are known.
+    lookups: Vec<Lookup>,
 }
 
-/// The Fetch response for one partition.
-#[derive(Clone, Debug)]
-pub struct Poll {
-    /// The partition.
-    pub tp: TopicPartition,
-    /// The fetch offset.
-    pub from: i64,
-    /// The bounds when the request was sent.
-    pub bounds: Bounds,
-    /// The high watermark in the response.
-    pub high_watermark: i64,
-    /// The records at and above the fetch offset.
-    pub records: Vec<Polled>,
+/// The checker of reads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reads {
+    observed: BTreeMap<TopicPartition, Observed>,
 }
 
-impl Checker {
+impl Check for Reads {
+    fn on_poll(&mut self, consumer: &str, poll: &Poll, model: &mut Model) {
+        self.polled(consumer, poll, model);
+    }
+
+    fn on_history_audit(&mut self, model: &mut Model) {
+        self.audit_lookups(model);
+    }
+}
+
+impl Reads {
     /// Checks a successful Fetch response for one partition. `consumer` names the client in violation messages.
-    pub fn polled(&mut self, consumer: &str, poll: &Poll) {
+    fn polled(&mut self, consumer: &str, poll: &Poll, model: &mut Model) {
         let tp = poll.tp;
-        self.ledger.polled(poll);
-        if self.is_rolled_back(tp) {
+
+        if model.is_rolled_back(tp) {
             return;
         }
-        if self.is_gone(tp.topic) {
+        if model.is_gone(tp.topic) {
             return;
         }
         // A new leader may start with a lower high watermark. `check_high_watermark` covers replicated partitions within a leader epoch.
-        if poll.high_watermark < poll.bounds.committed && !self.is_replicated(tp) {
-            self.violate_of(
+        if poll.high_watermark < poll.bounds.committed && !model.is_replicated(tp) {
+            model.violate_of(
                 tp.at_both(poll.high_watermark, poll.bounds.committed - 1),
                 Invariant::Lost,
                 format!(
                     "{tp} ends at {} for {consumer}, but everything below {} was acknowledged by acks=all or read before the request",
-                    poll.high_watermark, poll.bounds.committed
-                ),
+                    poll.high_watermark, poll.bounds.committed, tp = model.label(tp)),
             );
             return;
         }
         let deleted = poll.bounds.deleted;
         if let Some(first) = poll.records.first().filter(|r| r.offset < deleted) {
-            return self.undeleted(consumer, tp, first.offset, deleted);
+            return self.undeleted(consumer, tp, first.offset, deleted, model);
         }
         if !poll.records.is_empty() {
-            self.operations += 1;
+            model.acknowledged();
         }
         let mut expected = poll.from;
         for record in &poll.records {
             if record.offset < expected {
                 let message = format!(
                     "{consumer} fetched {tp} at offset {expected} and got offset {}",
-                    record.offset
+                    record.offset,
+                    tp = model.label(tp)
                 );
-                return self.violate_of(
+                return model.violate_of(
                     tp.at_both(expected, record.offset),
                     Invariant::PollSkip,
                     message,
                 );
             }
-            self.skipped(consumer, tp, expected..record.offset);
+            model.skipped(consumer, tp, expected..record.offset);
             expected = record.offset + 1;
             if record.offset >= poll.high_watermark {
-                self.violate_of(
+                model.violate_of(
                     tp.at(record.offset),
                     Invariant::AboveHighWatermark,
                     format!(
                         "{consumer} read {tp} at {}, but the high watermark in the response is {}",
-                        record.offset, poll.high_watermark
+                        record.offset,
+                        poll.high_watermark,
+                        tp = model.label(tp)
                     ),
                 );
                 return;
             }
-            if !self.check_record(consumer, tp, record) {
+            if !self.check_record(consumer, tp, record, model) {
                 return;
             }
         }
         // The high watermark covers every record that was read. The fetch offset proves nothing: a consumer may seek above it.
-        let partition = self.partitions.entry(tp).or_default();
+        let partition = model.partitions.entry(tp).or_default();
         partition.committed_end = partition.committed_end.max(poll.high_watermark);
     }
 
-    /// As [`Checker::polled`], for a consumer that continues at `next`.
-    pub fn polled_up_to(&mut self, consumer: &str, poll: &Poll, next: i64) {
-        self.polled(consumer, poll);
-        let end = poll
-            .records
-            .last()
-            .map_or(poll.from, |last| last.offset + 1);
-        self.skipped(consumer, poll.tp, end..next);
-    }
-
-    fn check_record(&mut self, consumer: &str, tp: TopicPartition, record: &Polled) -> bool {
+    fn check_record(
+        &mut self,
+        consumer: &str,
+        tp: TopicPartition,
+        record: &Polled,
+        model: &mut Model,
+    ) -> bool {
         let known = record.id.filter(|id| {
-            let producer = self.producers.get(id.producer as usize);
+            let producer = model.producers.get(id.producer as usize);
             producer.is_some_and(|producer| (id.nth as usize) < producer.sends.len())
         });
         let Some(id) = known else {
-            self.violate_of(
+            model.violate_of(
                 tp.at(record.offset),
                 Invariant::Altered,
                 format!(
                     "{consumer} read {tp} at {}: a value that no producer sent",
-                    record.offset
+                    record.offset,
+                    tp = model.label(tp)
                 ),
             );
             return false;
         };
-        let send = *self.send(id);
-        if let Some(what) = self.alteration(tp, record, id) {
-            self.violate_of(
+        let send = *model.send(id);
+        if let Some(what) = self.alteration(tp, record, id, model) {
+            model.violate_of(
                 tp.at(record.offset),
                 Invariant::Altered,
-                format!("{consumer} read {id} in {tp} at {}: {what}", record.offset),
-            );
-            return false;
-        }
-        if send.state == SendState::Rejected {
-            self.violate_of(
-                tp.at(record.offset),
-                Invariant::RefusedRead,
                 format!(
-                    "{consumer} read {id} in {tp} at {}, although its produce was rejected",
-                    record.offset
+                    "{consumer} read {id} in {tp} at {}: {what}",
+                    record.offset,
+                    tp = model.label(tp)
                 ),
             );
             return false;
         }
-        self.observe_record(tp, record.offset, id);
-        self.check_leader_ack(tp, record, id);
-        self.read_in_epoch(consumer, tp, record);
-        if record.log_append_time && send.to == tp {
-            self.stamped(id, record.timestamp);
+        if send.state == SendState::Rejected {
+            model.violate_of(
+                tp.at(record.offset),
+                Invariant::RefusedRead,
+                format!(
+                    "{consumer} read {id} in {tp} at {}, although its produce was rejected",
+                    record.offset,
+                    tp = model.label(tp)
+                ),
+            );
+            return false;
         }
-        self.violation.is_none()
+        model.observe_record(tp, record.offset, id);
+        self.check_leader_ack(tp, record, id, model);
+        self.read_in_epoch(consumer, tp, record, model);
+        if record.log_append_time && send.to == tp {
+            model.stamped(id, record.timestamp);
+        }
+        model.violation().is_none()
     }
 
     /// Leader epochs ascend along a log. KIP-101.
-    fn read_in_epoch(&mut self, consumer: &str, tp: TopicPartition, record: &Polled) {
+    fn read_in_epoch(
+        &mut self,
+        consumer: &str,
+        tp: TopicPartition,
+        record: &Polled,
+        model: &mut Model,
+    ) {
         let (offset, epoch) = (record.offset, record.leader_epoch);
-        let epochs = &mut self.partitions.entry(tp).or_default().epochs;
+        let epochs = &mut self.observed_mut(tp, model).epochs;
         let (first, last) = epochs.entry(epoch).or_insert((offset, offset));
         (*first, *last) = ((*first).min(offset), (*last).max(offset));
         let before = epochs.range(..epoch).next_back();
@@ -170,18 +181,17 @@ impl Checker {
             || after.is_some_and(|(_, (first, _))| *first < offset);
         if overlaps {
             let epochs = epochs.clone();
-            self.violate_of(
+            model.violate_of(
                 tp.at(offset),
                 Invariant::LeaderEpoch,
-                format!("{consumer} read {tp} at {offset} in leader epoch {epoch}; epochs and their offsets are {epochs:?}"),
+                format!("{consumer} read {tp} at {offset} in leader epoch {epoch}; epochs and their offsets are {epochs:?}", tp = model.label(tp)),
             );
         }
     }
 
     /// The leader epochs of the records that were read from a partition, each with the last offset read.
-    #[must_use]
-    pub fn leader_epochs(&self, tp: TopicPartition) -> Vec<(i32, i64)> {
-        let epochs = self.partitions.get(&tp).map(|partition| &partition.epochs);
+    pub fn leader_epochs(&self, tp: TopicPartition, model: &Model) -> Vec<(i32, i64)> {
+        let epochs = self.observed(tp, model).map(|observed| &observed.epochs);
         let epochs = epochs.into_iter().flatten();
         epochs.map(|(epoch, (_, last))| (*epoch, *last)).collect()
     }
@@ -194,42 +204,54 @@ impl Checker {
         tp: TopicPartition,
         (requested, last): (i32, i64),
         (returned, end): (i32, i64),
+        model: &mut Model,
     ) {
-        self.operations += 1;
-        let Some(partition) = self.partitions.get(&tp).filter(|_| !self.is_gone(tp.topic)) else {
+        model.acknowledged();
+        let Some(partition) = model
+            .partitions
+            .get(&tp)
+            .filter(|_| !model.is_gone(tp.topic))
+        else {
             return;
         };
         // An epoch whose records are all deleted is dropped: the first remaining epoch begins at the log start offset.
-        let deleted = |offset: i64| offset <= partition.delete_limit || self.has_retention(tp);
-        let next = partition.epochs.range(requested + 1..).next();
+        let deleted = |offset: i64| offset <= partition.delete_limit || model.has_retention(tp);
+        let epochs = self.observed(tp, model).map(|observed| &observed.epochs);
+        let next = epochs.and_then(|epochs| epochs.range(requested + 1..).next());
         let too_far = next.is_some_and(|(_, (first, _))| end > *first) && !deleted(end);
         let right = match returned == requested {
             true => end > last && !too_far,
             false => returned < requested && deleted(last + 1),
         };
         if !right {
-            let epochs = partition.epochs.clone();
-            self.violate_of(
+            let epochs = epochs.cloned().unwrap_or_default();
+            model.violate_of(
                 tp.at(last),
                 Invariant::LeaderEpoch,
-                format!("{reader} requested the end of leader epoch {requested} of {tp} and got epoch {returned}, offset {end}, but records up to {last} were read in it, and later {epochs:?}"),
+                format!("{reader} requested the end of leader epoch {requested} of {tp} and got epoch {returned}, offset {end}, but records up to {last} were read in it, and later {epochs:?}", tp = model.label(tp)),
             );
         }
     }
 
     /// Describes how a record differs from the one sent, allowing for the topic's compression and timestamp type.
-    fn alteration(&self, tp: TopicPartition, record: &Polled, id: RecordId) -> Option<String> {
-        let producer = &self.producers[id.producer as usize];
+    fn alteration(
+        &self,
+        tp: TopicPartition,
+        record: &Polled,
+        id: RecordId,
+        model: &Model,
+    ) -> Option<String> {
+        let producer = &model.producers[id.producer as usize];
         let send = &producer.sends[id.nth as usize];
-        let rules = self.rules(tp.topic);
+        let rules = model.rules(tp.topic);
         if send.attempts == 0 {
             return Some("it was never sent".to_owned());
         }
         if send.to != tp {
             // A record sent by name to an earlier topic of this name may arrive late, unless its only attempt was acknowledged.
             let settled = matches!(send.state, SendState::Acked { .. }) && send.attempts == 1;
-            if settled || !send.by_name || !self.may_reach_successor(send.to, tp) {
-                return Some(format!("it was sent to {}", send.to));
+            if settled || !send.by_name || !model.may_reach_successor(send.to, tp) {
+                return Some(format!("it was sent to {}", model.label(send.to)));
             }
         }
         let codec = rules.compression.unwrap_or(producer.codec);
@@ -243,25 +265,11 @@ impl Checker {
             ));
         }
         let timestamp = match rules.log_append_time {
-            true => self.timestamp(tp, id)?,
+            true => model.timestamp(tp, id)?,
             false => send.timestamp,
         };
         (record.timestamp != timestamp)
             .then(|| format!("it has the timestamp {}, not {timestamp}", record.timestamp))
-    }
-
-    /// A Produce response or a fetched batch reports this LogAppendTime for a record.
-    pub fn stamped(&mut self, id: RecordId, timestamp: i64) {
-        let send = self.send(id);
-        let before = *send.stamped.get_or_insert(timestamp);
-        if before != timestamp && send.attempts == 1 {
-            let (to, first_offset) = (send.to, send.first_offset);
-            self.violate_of(
-                first_offset.map_or(to.into(), |first_offset| to.at(first_offset)),
-                Invariant::Altered,
-                format!("{id} got the append time {before}, and now {timestamp}"),
-            );
-        }
     }
 
     /// Checks a reported log start offset. DeleteRecords or retention must explain the deletion of the records below it.
@@ -271,135 +279,169 @@ impl Checker {
         tp: TopicPartition,
         start: i64,
         bounds: Bounds,
+        model: &mut Model,
     ) {
-        let limit = self.kept_from(tp);
-        if self.is_gone(tp.topic) {
+        let limit = model.kept_from(tp);
+        if model.is_gone(tp.topic) {
             return;
         }
         if start < bounds.deleted {
-            return self.undeleted(reader, tp, start, bounds.deleted);
+            return self.undeleted(reader, tp, start, bounds.deleted, model);
         }
         if start <= limit {
             return;
         }
-        match self.premature_deletion(tp, limit, start) {
-            Some(why) => self.violate_of(
+        match model.premature_deletion(tp, limit, start) {
+            Some(why) => model.violate_of(
                 tp.at(start - 1),
                 Invariant::Lost,
-                format!("{tp} starts at {start} for {reader}, but no request deleted records beyond {limit}{why}"),
+                format!("{tp} starts at {start} for {reader}, but no request deleted records beyond {limit}{why}", tp = model.label(tp)),
             ),
-            None => self.may_delete(tp, start),
+            None => model.may_delete(tp, start),
         }
     }
 
-    fn undeleted(&mut self, reader: &str, tp: TopicPartition, offset: i64, deleted: i64) {
-        self.violate_of(
+    fn undeleted(
+        &mut self,
+        reader: &str,
+        tp: TopicPartition,
+        offset: i64,
+        deleted: i64,
+        model: &mut Model,
+    ) {
+        model.violate_of(
             tp.at(offset),
             Invariant::Undeleted,
-            format!("{reader} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before the request"),
+            format!("{reader} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before the request", tp = model.label(tp)),
         );
     }
 
-    /// Whether the next leader may lack the producer state of the record at `offset`. As in Kafka, a follower that replicates a log after the
-    /// record was deleted learns only of the remaining batches.
-    pub(super) fn may_be_forgotten(&self, tp: TopicPartition, offset: i64) -> bool {
-        let kept = self.kept_from(tp);
-        let is_deleted = offset < kept || self.premature_deletion(tp, kept, offset + 1).is_none();
-        self.is_replicated(tp) && is_deleted
-    }
-
-    /// Explains why retention cannot have deleted all of `from..to`: its last unexpired record is followed by less than `retention.bytes`.
-    fn premature_deletion(&self, tp: TopicPartition, from: i64, to: i64) -> Option<String> {
-        let rules = self.rules(tp.topic);
-        if !rules.has_retention() {
-            return Some(String::new());
-        }
-        if self.now < self.due.first_check {
-            return Some(", and no retention check was due yet".to_owned());
-        }
-        let partition = self.partitions.get(&tp)?;
-        let old = |id: RecordId| {
-            rules.retention_ms.is_some_and(|kept| {
-                let age = self.timestamp(tp, id).map(|at| self.broker_wall_ms - at);
-                age.is_none_or(|age| age > kept)
-            })
-        };
-        let young = partition
-            .known()
-            .filter(|(offset, id)| (from..to).contains(offset) && !old(*id))
-            .filter(|(offset, id)| !self.may_be_compacted(tp, *offset, *id))
-            .last();
-        let (offset, id) = young?;
-        let behind = self.bytes_after(tp, offset);
-        if rules.retention_bytes.is_some_and(|kept| behind >= kept) {
-            return None;
-        }
-        Some(format!(
-            ", and {id} at {offset} is neither older than {:?} ms nor are more than {behind} of {:?} bytes behind it",
-            rules.retention_ms, rules.retention_bytes
-        ))
-    }
-
-    /// An upper bound of the bytes that the log can ever have had after `offset`.
-    fn bytes_after(&self, tp: TopicPartition, offset: i64) -> u64 {
-        let sends = self.producers.iter().flat_map(|producer| &producer.sends);
-        sends
-            .filter(|send| {
-                send.to.index == tp.index
-                    && (send.to == tp || self.may_reach_successor(send.to, tp))
-            })
-            .filter(|send| {
-                send.attempts > 1
-                    || send
-                        .first_offset
-                        .is_none_or(|first_offset| first_offset > offset)
-            })
-            .map(|send| send.bytes * u64::from(send.attempts))
-            .sum()
-    }
-
-    /// The timestamp of a record in the log, as far as it is known.
-    pub(super) fn timestamp(&self, tp: TopicPartition, id: RecordId) -> Option<i64> {
-        let producer = self.producers.get(id.producer as usize)?;
-        let send = producer.sends.get(id.nth as usize)?;
-        match self.rules(tp.topic).log_append_time {
-            // A retried record may be in the log twice, with two timestamps, if its producer is plain or a new leader has lost its state.
-            true => send.stamped.filter(|_| {
-                send.to == tp
-                    && (send.attempts == 1 || producer.idempotent && !self.is_replicated(tp))
-            }),
-            false => Some(send.timestamp),
-        }
-    }
-
     /// Checks the high watermarks in two consecutive responses to one consumer.
-    pub fn high_watermarks(&mut self, consumer: &str, tp: TopicPartition, before: i64, after: i64) {
-        if after < before && !self.is_gone(tp.topic) && !self.is_replicated(tp) {
-            self.violate_of(
+    pub fn high_watermarks(
+        &mut self,
+        consumer: &str,
+        tp: TopicPartition,
+        before: i64,
+        after: i64,
+        model: &mut Model,
+    ) {
+        if after < before && !model.is_gone(tp.topic) && !model.is_replicated(tp) {
+            model.violate_of(
                 tp.at_both(after, before - 1),
                 Invariant::HighWatermarkRegressed,
                 format!(
-                    "{consumer} saw the high watermark of {tp} go from {before} back to {after}"
+                    "{consumer} saw the high watermark of {tp} go from {before} back to {after}",
+                    tp = model.label(tp)
                 ),
             );
         }
     }
 
     /// Checks the response to a lookup by timestamp.
-    pub fn looked_up(&mut self, mut lookup: Lookup) {
-        self.operations += 1;
-        if self.is_gone(lookup.tp.topic) {
+    pub fn looked_up(&mut self, mut lookup: Lookup, model: &mut Model) {
+        model.acknowledged();
+        if model.is_gone(lookup.tp.topic) {
             return;
         }
-        if self.has_retention(lookup.tp) {
+        if model.has_retention(lookup.tp) {
             // Retention may have deleted any record before the returned one.
             lookup.delete_limit = i64::MAX;
         }
-        let violation = self.check_lookup(&lookup);
-        let partition = self.partitions.entry(lookup.tp).or_default();
-        partition.lookups.push(lookup);
+        let violation = self.check_lookup(&lookup, model);
+        // The final read covers every partition in the model.
+        model.partitions.entry(lookup.tp).or_default();
+        self.observed_mut(lookup.tp, model).lookups.push(lookup);
         if let Some(message) = violation {
-            self.violate_of(lookup.tp, Invariant::TimestampLookup, message);
+            model.violate_of(lookup.tp, Invariant::TimestampLookup, message);
         }
+    }
+
+    /// Checks that only a record of another leader epoch reuses the offset of an `acks=1` write.
+    fn check_leader_ack(
+        &mut self,
+        tp: TopicPartition,
+        record: &Polled,
+        read: RecordId,
+        model: &mut Model,
+    ) {
+        let (epoch, offset) = (record.leader_epoch, record.offset);
+        if let Some(id) = model
+            .leader_acks
+            .remove(&(tp, epoch, offset))
+            .filter(|id| *id != read)
+        {
+            model.violate_of(
+                tp.at(offset),
+                Invariant::InconsistentOffset,
+                format!("{tp} acknowledged {id} at offset {offset} with acks=1, but holds {read} there in the same leader epoch {epoch}", tp = model.label(tp)),
+            );
+        }
+    }
+
+    fn check_lookup(&self, lookup: &Lookup, model: &Model) -> Option<String> {
+        let partition = model
+            .partitions
+            .get(&lookup.tp)
+            .filter(|_| !model.has_corrupt_time_index(lookup.tp))?;
+        // An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then finds no record either.
+        if (lookup.target, lookup.response) == (Target::Greatest, None)
+            && (partition.known()).any(|(offset, id)| model.may_be_compacted(lookup.tp, offset, id))
+        {
+            return None;
+        }
+        let known = partition
+            .known()
+            .filter(|(offset, id)| !model.may_be_compacted(lookup.tp, *offset, *id))
+            .filter_map(|(offset, id)| Some((offset, model.timestamp(lookup.tp, id)?)));
+        lookup.violation(|| model.label(lookup.tp), known)
+    }
+
+    /// The final consumer has read one partition from its log start offset to its end.
+    pub fn read_to_end(&mut self, tp: TopicPartition, start: i64, end: i64, model: &mut Model) {
+        self.check_log_start("the final consumer", tp, start, model.bounds(tp), model);
+        let partition = model.partitions.entry(tp).or_default();
+        let committed = partition.committed_end;
+        partition.final_range = Some((start, end));
+        if end < committed {
+            model.violate_of(
+                tp.at_both(end, committed - 1),
+                Invariant::Lost,
+                format!(
+                    "the final end offset of {tp} is {end}, but everything below {committed} was committed", tp = model.label(tp)),
+            );
+        }
+    }
+
+    /// Checks the earlier lookups again, against the records that are known by now.
+    fn audit_lookups(&self, model: &mut Model) {
+        let observed = self
+            .observed
+            .keys()
+            .filter_map(|tp| self.observed(*tp, model));
+        let wrong = observed
+            .flat_map(|observed| &observed.lookups)
+            .find_map(|lookup| Some((lookup.tp, self.check_lookup(lookup, model)?)));
+        if let Some((tp, message)) = wrong {
+            model.violate_of(tp, Invariant::TimestampLookup, message);
+        }
+    }
+
+    fn observed(&self, tp: TopicPartition, model: &Model) -> Option<&Observed> {
+        let observed = self.observed.get(&tp);
+        observed.filter(|observed| observed.rollbacks == model.rollback_count(tp))
+    }
+
+    fn observed_mut(&mut self, tp: TopicPartition, model: &Model) -> &mut Observed {
+        let (observed, rollbacks) = (
+            self.observed.entry(tp).or_default(),
+            model.rollback_count(tp),
+        );
+        if observed.rollbacks != rollbacks {
+            *observed = Observed {
+                rollbacks,
+                ..Observed::default()
+            };
+        }
+        observed
     }
 }

@@ -12,8 +12,14 @@ use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{Cause, Checker, Invariant, Subject, TopicPartition};
-use crate::client::SECOND;
+use super::ids::TopicPartition;
+use super::invariant::Invariant;
+use super::model::Model;
+use super::model::rollback::Cause;
+use super::observation::Check;
+use super::replica_changes::{ReplicaChange, ReplicaState};
+use super::subject::Subject;
+use crate::clock::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 
@@ -21,17 +27,6 @@ use crate::net::MachineId;
 const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
-
-/// The last observed state of one replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Seen {
-    incarnation: u64,
-    high_watermark: Offset,
-    written: Offset,
-    durable: Offset,
-    epoch: LeaderEpoch,
-    is_truncating: bool,
-}
 
 #[derive(Clone, Debug, Default)]
 struct History {
@@ -52,18 +47,18 @@ struct History {
 
 /// The committed history of each partition.
 #[derive(Clone, Debug, Default)]
-pub struct Replicas {
+pub(super) struct Replicas {
     histories: BTreeMap<Key, History>,
-    /// By machine and log.
-    seen: BTreeMap<MachineId, Vec<Option<Seen>>>,
+    /// A scenario may request unclean elections, so it keeps no histories.
+    is_scenario: bool,
     /// Since when each machine has held a replica that its own image assigns to other brokers.
     moved: BTreeMap<(MachineId, Key), u64>,
 }
 
-fn violate(checker: &mut Checker, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
+fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
-    let subject = checker.subject_of_dir(&dir, Some(end.0 - 1));
-    checker.violate_of(subject, invariant, format!("{dir}: {what}"));
+    let subject = model.subject_of_dir(&dir, Some(end.0 - 1));
+    model.violate_of(subject, invariant, format!("{dir}: {what}"));
 }
 
 /// The log of a replica that is open and not being truncated.
@@ -88,14 +83,14 @@ impl History {
             .is_none_or(|epoch| actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE))
     }
 
-    fn check_electable(&mut self, key: Key, machines: &[Machine], checker: &mut Checker) {
+    fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
         if !self.is_rolled_back
             && self.loose_flush
             && electable.all(|at| self.unflushed.contains(&at))
         {
             self.is_rolled_back = true;
-            checker.roll_back(&self.name, Cause::Flush);
+            model.roll_back(&self.name, Cause::Flush);
         }
         if self.is_rolled_back {
             return;
@@ -117,21 +112,46 @@ impl History {
                     },
                     view.durable
                 );
-                violate(checker, replica, end, Invariant::Lost, &what);
+                violate(model, replica, end, Invariant::Lost, &what);
             }
         }
     }
 }
 
+impl Check for Replicas {
+    fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
+        if !self.is_scenario {
+            self.observe_metadata(image, machines, model);
+        }
+    }
+
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        self.replica_changed(change, model);
+    }
+
+    fn on_power_loss(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
+        self.power_failed(machine, machines, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        self.audit(machines, model);
+    }
+}
+
 impl Replicas {
+    /// Compares no replicas, because the run is a scenario.
+    pub fn exempt_scenario(&mut self) {
+        self.is_scenario = true;
+    }
+
     /// Updates the electable replicas from `image`, the newest metadata image that any node has.
-    pub fn observe_metadata(&mut self, image: &Image, machines: &[Machine], checker: &mut Checker) {
+    fn observe_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.histories
             .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
             let history = self.histories.entry(key).or_insert_with(|| History {
-                loose_flush: checker.rules_in(image, topic).loose_flush,
+                loose_flush: model.rules_in(image, topic).loose_flush,
                 name: image
                     .topics
                     .by_id(topic)
@@ -143,34 +163,29 @@ impl Replicas {
             let is_unclean = partition.leader_epoch.0 > 0
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
-            if is_unclean && checker.rules_in(image, topic).unclean {
+            if is_unclean && model.rules_in(image, topic).unclean {
                 history.is_rolled_back = true;
-                checker.roll_back(&history.name, Cause::UncleanElection);
+                model.roll_back(&history.name, Cause::UncleanElection);
             }
             history.electable = electable;
-            history.check_electable(key, machines, checker);
+            history.check_electable(key, machines, model);
         }
     }
 
     /// The power of `machine` has failed.
-    pub fn power_failed(
-        &mut self,
-        machine: MachineId,
-        machines: &[Machine],
-        checker: &mut Checker,
-    ) {
+    fn power_failed(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
         for (key, history) in self
             .histories
             .iter_mut()
             .filter(|(_, history)| history.loose_flush)
         {
             history.unflushed.insert(machine);
-            history.check_electable(*key, machines, checker);
+            history.check_electable(*key, machines, model);
         }
     }
 
     /// Checks that no broker keeps a replica that was reassigned.
-    pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
+    fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         let before = std::mem::take(&mut self.moved);
         for (at, machine) in machines.iter().enumerate() {
             let Some(node) = machine.node() else { continue };
@@ -185,12 +200,12 @@ impl Replicas {
                     continue;
                 }
                 let key = (at, (replica.topic_id, replica.index));
-                let since = before.get(&key).copied().unwrap_or(checker.now);
+                let since = before.get(&key).copied().unwrap_or(model.now);
                 self.moved.insert(key, since);
-                if since + REMOVAL_TIMEOUT <= checker.now {
+                if since + REMOVAL_TIMEOUT <= model.now {
                     let what = format!("node {} keeps a replica that was reassigned", at + 1);
                     violate(
-                        checker,
+                        model,
                         replica,
                         replica.high_watermark(),
                         Invariant::Replay,
@@ -201,89 +216,68 @@ impl Replicas {
         }
     }
 
-    /// The node of `machine` has made a step.
-    pub fn stepped(&mut self, machine: MachineId, machines: &[Machine], checker: &mut Checker) {
-        let Some(node) = machines[machine].node() else {
+    fn replica_changed(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        let ReplicaChange {
+            machine,
+            machines,
+            node,
+            replica,
+            before,
+            after,
+        } = *change;
+        let (id, high_watermark, epoch) = (machine + 1, after.high_watermark, after.epoch);
+        let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
+        if before.map(committed) == Some(committed(after)) {
+            return;
+        }
+        let key = (replica.topic_id, replica.index);
+        let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica)) else {
             return;
         };
-        let (id, incarnation) = (machine + 1, machines[machine].incarnation);
-        checker.observe_image(machine, node.image());
-        let seen = self.seen.entry(machine).or_default();
-        for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
-            let (high_watermark, epoch) =
-                (replica.high_watermark(), replica.assignment().leader_epoch);
-            let now = Seen {
-                is_truncating: replica.is_truncating(),
-                written: replica.written(),
-                durable: replica.durable(),
-                incarnation,
-                high_watermark,
-                epoch,
-            };
-            let at = replica.log.0 as usize;
-            seen.resize(seen.len().max(at + 1), None);
-            let before = seen[at]
-                .replace(now)
-                .filter(|before| before.incarnation == incarnation);
-            if before == Some(now) {
-                continue;
-            }
-            checker.replica_changed(machine, node, replica);
-            let committed = |seen: Seen| (seen.high_watermark, seen.epoch, seen.is_truncating);
-            if before.map(committed) == Some(committed(now)) {
-                continue;
-            }
-            let key = (replica.topic_id, replica.index);
-            let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica))
-            else {
-                continue;
-            };
-            if history.is_rolled_back {
-                continue;
-            }
-            if high_watermark >= history.end() {
-                history.unflushed.remove(&machine);
-            }
-            let mut fail = |invariant, what: String| {
-                violate(checker, replica, high_watermark, invariant, &what)
-            };
-            // An empty replica steps back to the start of the batch in which its leader's log begins.
-            if let Some(before) = before.filter(|_| view.start < view.end)
-                && before.high_watermark > high_watermark
-            {
-                let before = before.high_watermark;
-                fail(
-                    Invariant::HighWatermarkRegressed,
-                    format!(
-                        "node {id} truncated to {high_watermark}, below its high watermark {before}"
-                    ),
-                );
-            }
-            if !history.agrees(node, replica, high_watermark.min(history.end())) {
-                fail(
-                    Invariant::InconsistentOffset,
-                    format!(
-                        "the log of node {id} differs from the committed records below its high watermark {high_watermark}"
-                    ),
-                );
-            }
-            if replica.leads() {
-                if view.last_epoch != epoch {
-                    let last = view.last_epoch;
-                    fail(
-                        Invariant::LeaderEpoch,
-                        format!(
-                            "node {id} leads in epoch {epoch}, and the last epoch of its log is {last}"
-                        ),
-                    );
-                }
-                let new = (history.end().0..high_watermark.0).map(Offset);
-                history
-                    .epochs
-                    .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
-            }
-            history.check_electable(key, machines, checker);
+        if history.is_rolled_back {
+            return;
         }
+        if high_watermark >= history.end() {
+            history.unflushed.remove(&machine);
+        }
+        let mut fail =
+            |invariant, what: String| violate(model, replica, high_watermark, invariant, &what);
+        // An empty replica steps back to the start of the batch in which its leader's log begins.
+        if let Some(before) = before.filter(|_| view.start < view.end)
+            && before.high_watermark > high_watermark
+        {
+            let before = before.high_watermark;
+            fail(
+                Invariant::HighWatermarkRegressed,
+                format!(
+                    "node {id} truncated to {high_watermark}, below its high watermark {before}"
+                ),
+            );
+        }
+        if !history.agrees(node, replica, high_watermark.min(history.end())) {
+            fail(
+                Invariant::InconsistentOffset,
+                format!(
+                    "the log of node {id} differs from the committed records below its high watermark {high_watermark}"
+                ),
+            );
+        }
+        if replica.leads() {
+            if view.last_epoch != epoch {
+                let last = view.last_epoch;
+                fail(
+                    Invariant::LeaderEpoch,
+                    format!(
+                        "node {id} leads in epoch {epoch}, and the last epoch of its log is {last}"
+                    ),
+                );
+            }
+            let new = (history.end().0..high_watermark.0).map(Offset);
+            history
+                .epochs
+                .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
+        }
+        history.check_electable(key, machines, model);
     }
 }
 
@@ -291,7 +285,7 @@ impl Replicas {
 ///
 /// Every replica must be in sync, unless [`is_beyond_repair`]. Then a leader must serve if an intact replica is in sync.
 #[must_use]
-pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) -> Option<String> {
+pub fn under_replicated(image: &Image, machines: &[Machine], model: &Model) -> Option<String> {
     let stuck = image
         .topics
         .partitions_after(None)
@@ -304,13 +298,11 @@ pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) 
                 return None;
             }
             let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
-            match checker.subject_of_dir(&dir, None) {
-                Subject::Partition(tp, _) if is_beyond_repair(image, state, tp, checker) => {
+            match model.subject_of_dir(&dir, None) {
+                Subject::Partition(tp, _) if is_beyond_repair(image, state, tp, model) => {
                     let mut isr = state.isr.iter().filter_map(|id| machine_of(*id));
-                    (!is_served
-                        && can_report(image)
-                        && isr.any(|at| !checker.is_corrupt_on(at, tp)))
-                    .then_some(dir)
+                    (!is_served && can_report(image) && isr.any(|at| !model.is_corrupt_on(at, tp)))
+                        .then_some(dir)
                 }
                 _ => Some(dir),
             }
@@ -324,11 +316,11 @@ pub fn is_beyond_repair(
     image: &Image,
     state: &metadata::Partition,
     tp: TopicPartition,
-    checker: &Checker,
+    model: &Model,
 ) -> bool {
     let has_intact_leader =
-        machine_of(state.leader.0).is_some_and(|at| !checker.is_corrupt_on(at, tp));
-    checker.is_corrupt(tp) && !(has_intact_leader && can_report(image))
+        machine_of(state.leader.0).is_some_and(|at| !model.is_corrupt_on(at, tp));
+    model.is_corrupt(tp) && !(has_intact_leader && can_report(image))
 }
 
 /// Without directory ids a broker cannot report a corrupt replica.

@@ -12,7 +12,6 @@ mod produce;
 mod quotas;
 mod selection;
 mod timeline;
-mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,49 +23,21 @@ use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_core::wire::{
-    ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, Message,
-    Parts, ProduceRequest, Reader, Request, RequestHeader, Str, decode_response,
+    AddPartitionsToTxnRequest, ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest,
+    ListOffsetsRequest, Parts, ProduceRequest, Reader, RequestHeader, Str,
 };
 
+use super::invariant::Invariant;
 use super::medium::{self, Cursor};
-
-use super::{Checker, Invariant, Subject, TopicNo, TopicPartition, name_of};
-use crate::client::{MILLISECOND, SECOND, topic_number};
-use crate::disk::Disk;
-use crate::machine::Machine;
+use super::model::{Model, admin};
+use super::observation::{Check, NodeAudit, PeerRequest};
+use super::replica_changes::ReplicaChange;
+use super::subject::Subject;
+use super::traffic::{LENGTH, body, response_body};
+use super::view::NodeView;
+use crate::clock::{MILLISECOND, SECOND};
 use crate::net::MachineId;
 use timeline::{Term, Timeline};
-
-/// The size of a frame's length prefix.
-const LENGTH: usize = 4;
-
-/// A broker keeps forwarding a client's request to the controller for this many nanoseconds.
-pub const FORWARDED: u64 = 60 * SECOND;
-
-/// The state of a node that the checker reads when it sends a response.
-#[derive(Clone, Copy, Debug)]
-pub struct NodeView<'a> {
-    /// The disk of the node.
-    pub disk: &'a Disk,
-    /// The node's metadata image, which maps topic names to ids.
-    pub image: &'a Image,
-    /// The newest image of any node.
-    pub newest: &'a Image,
-    /// The machine of the node.
-    pub machine: MachineId,
-    /// All machines.
-    pub machines: &'a [Machine],
-    /// No fault of this node's own process or disk has delayed it since this time.
-    pub local_fault_free_since: u64,
-    /// No fault on any node has delayed this node since this time.
-    pub fault_free_since: u64,
-    /// The most nanoseconds that the node needs for work without a sync.
-    pub latency_max: u64,
-    /// The most nanoseconds that the node needs for a request that waits for no other client.
-    pub response_timeout: u64,
-    /// `fetch.max.bytes`: no Fetch response has more bytes, apart from its first batch.
-    pub fetch_max_bytes: i64,
-}
 
 /// A partition by topic id, because a recreated topic reuses the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,14 +56,14 @@ enum RequestKind {
     Offsets(ListOffsetsRequest),
     DeleteRecords(DeleteRecordsRequest),
     /// The changes of topics that an admin requests.
-    Topics(Vec<topics::Change>),
+    Topics(Vec<admin::Change>),
     /// InitProducerId with a transactional id.
     InitTransactions,
     Other,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct InFlight {
+struct InFlight {
     machine: MachineId,
     conn: ConnId,
     api: ApiKey,
@@ -113,15 +84,13 @@ struct LogProgress {
     stable: Timeline,
 }
 
-/// The model of the requests and responses of all nodes.
+/// The checker of the responses of all nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ResponseModel {
-    pub(super) waiting: BTreeMap<ConnId, VecDeque<InFlight>>,
+pub(super) struct Responses {
+    waiting: BTreeMap<ConnId, VecDeque<InFlight>>,
     sessions: BTreeMap<MachineId, fetch::Sessions>,
     logs: BTreeMap<Log, LogProgress>,
-    topics: topics::Topics,
-    /// How many processes of each machine have ended.
-    ended: BTreeMap<MachineId, u64>,
+
     terms: BTreeMap<(MachineId, Log), Term>,
     peers: followers::Peers,
     quotas: quotas::Quotas,
@@ -140,15 +109,14 @@ pub(super) struct ResponseModel {
     /// When each node first saw each topic, and the offset of its last observed image.
     first_seen: BTreeMap<(MachineId, Uuid), u64>,
     image_offsets: BTreeMap<MachineId, Offset>,
-    /// The machine of each single-replica partition, by [`name_of`] its topic, and the offset of the image that this is from.
-    hosts: BTreeMap<(TopicNo, i32), MachineId>,
-    hosts_offset: Option<Offset>,
+    /// The topics that transactions have used, as their requests identified them.
+    transactional: BTreeSet<TopicRef>,
     /// Topics that have or had a partition with several replicas.
     replicated: BTreeSet<Uuid>,
 }
 
 impl InFlight {
-    fn changes(&self) -> &[topics::Change] {
+    fn changes(&self) -> &[admin::Change] {
         match &self.kind {
             RequestKind::Topics(changes) => changes,
             _ => &[],
@@ -156,49 +124,7 @@ impl InFlight {
     }
 }
 
-impl ResponseModel {
-    /// Records new topics: a topic may be recreated under the same name while a request waits.
-    fn observe_image(&mut self, machine: MachineId, image: &Image, now: u64) {
-        if self.image_offsets.insert(machine, image.offset) != Some(image.offset) {
-            self.peers.image_changed(machine, image, now);
-            self.selection.image_changed(machine, image, now);
-            self.quotas.image_changed(machine, image, now);
-            for topic in image.topics.iter() {
-                self.first_seen.entry((machine, topic.id)).or_insert(now);
-                if topic
-                    .partitions
-                    .values()
-                    .any(|partition| partition.replicas.len() > 1)
-                {
-                    self.replicated.insert(topic.id);
-                }
-            }
-            if self.hosts_offset < Some(image.offset) {
-                self.hosts_offset = Some(image.offset);
-                self.hosts = hosts(image);
-            }
-        }
-    }
-
-    /// Two brokers that forward changes of one topic may respond in a different order than the controller applied them.
-    fn note_overlap(&mut self, changes: &[topics::Change], now: u64) {
-        for other in self.waiting.values().flatten().flat_map(InFlight::changes) {
-            for change in changes
-                .iter()
-                .filter(|change| change.topic() == other.topic())
-            {
-                self.topics.abandon(change, now);
-                self.topics.abandon(other, now);
-            }
-        }
-    }
-}
-
 impl<'a> NodeView<'a> {
-    fn node(&self) -> Option<&'a Node> {
-        self.machines.get(self.machine)?.node()
-    }
-
     fn replica(&self, log: Log) -> Option<&'a Partition> {
         self.node()?
             .partitions()
@@ -259,33 +185,54 @@ impl<'a> NodeView<'a> {
     }
 }
 
-/// The machine of each single-replica partition. Node ids count from 1, machines from 0.
-fn hosts(image: &Image) -> BTreeMap<(TopicNo, i32), MachineId> {
-    let topics = image.topics.iter();
-    let numbered = topics.filter_map(|topic| Some((topic_number(&topic.name)?, topic)));
-    let hosts = numbered.flat_map(|(number, topic)| {
-        let partitions = topic.partitions.iter();
-        let single = partitions.filter(|(_, partition)| partition.replicas.len() == 1);
-        single.filter_map(move |(index, partition)| {
-            let node = usize::try_from(*partition.replicas.first()?).ok()?;
-            Some(((number, *index), node.checked_sub(1)?))
-        })
-    });
-    hosts.collect()
+impl Check for Responses {
+    fn on_client_request(
+        &mut self,
+        machine: MachineId,
+        conn: ConnId,
+        frame: &Bytes,
+        image: &Image,
+        model: &mut Model,
+    ) {
+        self.request_received(machine, conn, frame, image, model);
+    }
+
+    fn on_peer_request(&mut self, request: &PeerRequest<'_>, model: &mut Model) {
+        self.peer_request_received(request, model);
+    }
+
+    fn on_response(
+        &mut self,
+        conn: ConnId,
+        parts: &Parts,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        self.response_sent(conn, parts, node_view, model);
+    }
+
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        self.replica_changed(change.machine, change.node, change.replica, model);
+    }
+
+    fn on_step_end(&mut self, machine: MachineId, node: &Node, model: &mut Model) {
+        self.observe_image(machine, node.image(), model);
+    }
+
+    fn on_close(&mut self, conn: ConnId, model: &mut Model) {
+        self.connection_ends(conn, model);
+    }
+
+    fn on_process_end(&mut self, machine: MachineId, model: &mut Model) {
+        self.process_ended(machine, model);
+    }
+
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        self.audit_waiting(audit.view, model);
+    }
 }
 
-fn body<M: Message>(reader: &mut Reader, version: i16) -> Option<M> {
-    M::decode(reader, version).ok()
-}
-
-fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
-    let frame = parts.to_bytes().slice(LENGTH..);
-    decode_response::<R>(frame, version)
-        .ok()
-        .map(|(_, body)| body)
-}
-
-impl Checker {
+impl Responses {
     /// The log that a request that arrived at `since` refers to; `None` if the node learned of the topic only later.
     fn log(
         &self,
@@ -298,7 +245,7 @@ impl Checker {
             true => node_view.image.topics.id(name)?,
             false => node_view.image.topics.by_id(*id)?.id,
         };
-        let first_seen = self.responses.first_seen.get(&(node_view.machine, topic));
+        let first_seen = self.first_seen.get(&(node_view.machine, topic));
         first_seen
             .is_some_and(|first_seen| *first_seen <= since)
             .then_some(Log { topic, index })
@@ -311,34 +258,50 @@ impl Checker {
         invariant: Invariant,
         message: &str,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let name = node_view.name(log);
-        self.violate_of(
-            self.subject_of_dir(&name, Some(offset)),
+        model.violate_of(
+            model.subject_of_dir(&name, Some(offset)),
             invariant,
             format!("{name}: {message}"),
         );
     }
 
-    /// Records the image of the node of `machine` after a step.
-    pub(super) fn observe_image(&mut self, machine: MachineId, image: &Image) {
-        self.responses.observe_image(machine, image, self.now);
+    /// Records new topics: a topic may be recreated under the same name while a request waits.
+    fn observe_image(&mut self, machine: MachineId, image: &Image, model: &mut Model) {
+        let now = model.now;
+        if self.image_offsets.insert(machine, image.offset) != Some(image.offset) {
+            self.peers.image_changed(machine, image, now);
+            self.selection.image_changed(machine, image, now);
+            self.quotas.image_changed(machine, image, now);
+            for topic in image.topics.iter() {
+                self.first_seen.entry((machine, topic.id)).or_insert(now);
+                if topic
+                    .partitions
+                    .values()
+                    .any(|partition| partition.replicas.len() > 1)
+                {
+                    self.replicated.insert(topic.id);
+                }
+            }
+            model.observe_hosts(image);
+        }
     }
 
     /// The node of `machine` receives a request from another node. The fetches of followers are checked like those of consumers.
-    pub fn peer_request_received(&mut self, machine: MachineId, conn: ConnId, frame: &Bytes) {
-        if self.responses.quorum_conns.contains(&conn) {
+    fn peer_request_received(&mut self, request: &PeerRequest<'_>, model: &Model) {
+        let (machine, conn, header) = (request.machine, request.conn, &request.header);
+        if self.quorum_conns.contains(&conn) {
             return;
         }
-        let mut reader = Reader::new(frame.clone());
-        if let Ok(header) = RequestHeader::decode(&mut reader)
-            && header.api == ApiKey::Fetch
-            && let Some(request) = body::<FetchRequest>(&mut reader, header.version)
+        if header.api == ApiKey::Fetch
+            && let Some(request) = body::<FetchRequest>(&mut request.body.clone(), header.version)
         {
             let from = request.replica_state.replica_id;
             for topic in &request.topics {
                 if topic.topic_id == Uuid::METADATA_TOPIC {
-                    self.responses.quorum_conns.insert(conn);
+                    self.quorum_conns.insert(conn);
                     return;
                 }
                 for partition in &topic.partitions {
@@ -346,44 +309,38 @@ impl Checker {
                         topic: topic.topic_id,
                         index: partition.partition,
                     };
-                    let start = self
-                        .responses
-                        .follower_starts
-                        .entry((log, from))
-                        .or_default();
+                    let start = self.follower_starts.entry((log, from)).or_default();
                     *start = partition.log_start_offset.max(*start);
                 }
             }
-            self.responses
-                .peers
-                .fetch_arrives(machine, from, conn, self.now);
+            self.peers.fetch_arrives(machine, from, conn, model.now);
             self.enqueue(
                 machine,
                 conn,
-                &header,
+                header,
                 RequestKind::Fetch(fetch::FetchParams::of(&request)),
+                model,
             );
         }
     }
 
     /// True if a request on `conn` waits for a response that must be checked.
-    #[must_use]
     pub fn awaits_response(&self, conn: ConnId) -> bool {
-        self.responses
-            .waiting
+        self.waiting
             .get(&conn)
             .is_some_and(|waiting| !waiting.is_empty())
     }
 
     /// The node of `machine` receives a request from a client.
-    pub fn request_received(
+    fn request_received(
         &mut self,
         machine: MachineId,
         conn: ConnId,
         frame: &Bytes,
         image: &Image,
+        model: &mut Model,
     ) {
-        self.responses.observe_image(machine, image, self.now);
+        self.observe_image(machine, image, model);
         let mut reader = Reader::new(frame.clone());
         let Ok(header) = RequestHeader::decode(&mut reader) else {
             return;
@@ -402,13 +359,31 @@ impl Checker {
             ApiKey::InitProducerId => body::<InitProducerIdRequest>(&mut reader, version)
                 .and_then(|body| body.transactional_id)
                 .map(|_| RequestKind::InitTransactions),
-            api => topics::changes(api, &mut reader, version, &self.responses.topics)
-                .map(RequestKind::Topics),
+            ApiKey::AddPartitionsToTxn => {
+                let topics = body::<AddPartitionsToTxnRequest>(&mut reader, version)
+                    .into_iter()
+                    .flat_map(|body| body.v3_and_below_topics);
+                self.transactional
+                    .extend(topics.map(|topic| (topic.name, Uuid::ZERO)));
+                None
+            }
+            api => admin::changes(api, &mut reader, version, &model.admin).map(RequestKind::Topics),
         };
         if let Some(RequestKind::Topics(changes)) = &kind {
-            self.responses.note_overlap(changes, self.now);
+            self.note_overlap(changes, model);
         }
-        self.enqueue(machine, conn, &header, kind.unwrap_or(RequestKind::Other));
+        if let Some(RequestKind::Produce(produce)) = &kind
+            && produce.is_transactional
+        {
+            self.transactional.extend(produce.topics().cloned());
+        }
+        self.enqueue(
+            machine,
+            conn,
+            &header,
+            kind.unwrap_or(RequestKind::Other),
+            model,
+        );
     }
 
     fn enqueue(
@@ -417,91 +392,61 @@ impl Checker {
         conn: ConnId,
         header: &RequestHeader,
         kind: RequestKind,
+        model: &Model,
     ) {
-        self.responses
-            .waiting
-            .entry(conn)
-            .or_default()
-            .push_back(InFlight {
-                machine,
-                conn,
-                api: header.api,
-                version: header.version,
-                correlation: header.correlation_id,
-                client_id: header.client_id.clone(),
-                arrived: self.now,
-                kind,
-            });
+        self.waiting.entry(conn).or_default().push_back(InFlight {
+            machine,
+            conn,
+            api: header.api,
+            version: header.version,
+            correlation: header.correlation_id,
+            client_id: header.client_id.clone(),
+            arrived: model.now,
+            kind,
+        });
     }
 
     /// A connection has closed, so its requests in flight get no response.
-    pub fn connection_ends(&mut self, conn: ConnId) {
-        self.responses.last_response_at.remove(&conn);
-        self.responses.quotas.pauses.remove(&conn);
-        let waiting = self.responses.waiting.remove(&conn);
+    fn connection_ends(&mut self, conn: ConnId, model: &mut Model) {
+        self.last_response_at.remove(&conn);
+        self.quotas.pauses.remove(&conn);
+        let waiting = self.waiting.remove(&conn);
         for change in waiting.iter().flatten().flat_map(InFlight::changes) {
-            self.responses.topics.abandon(change, self.now);
+            model.admin.abandon(change, model.now);
         }
     }
 
     /// The process of a machine has ended, and its connections and fetch sessions with it.
-    pub(super) fn process_ended(&mut self, machine: MachineId) {
-        let waiting = self.responses.waiting.iter();
+    fn process_ended(&mut self, machine: MachineId, model: &mut Model) {
+        let waiting = self.waiting.iter();
         let hosted = waiting.filter(|(_, waiting)| {
             let first = waiting.front();
             first.is_none_or(|first| first.machine == machine)
         });
         for conn in hosted.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.connection_ends(conn);
+            self.connection_ends(conn, model);
         }
-        self.responses.sessions.remove(&machine);
-        self.responses
-            .terms
-            .retain(|(leader, _), _| *leader != machine);
-        self.responses.acks.process_ended(machine);
-        *self.responses.ended.entry(machine).or_default() += 1;
-        self.due.remove(&machine);
-    }
-
-    /// True if an abandoned request may still create or delete a topic of this name.
-    pub(super) fn is_unclear(&self, name: &str) -> bool {
-        self.responses.topics.may_be_created(name) || self.responses.topics.may_be_deleted(name)
-    }
-
-    /// True if an abandoned request may still create a topic of this name.
-    pub(super) fn may_be_created(&self, name: &str) -> bool {
-        self.responses.topics.may_be_created(name)
-    }
-
-    /// The partition counts that abandoned requests may still give a topic of this name.
-    pub(super) fn may_grow_to(&self, name: &str) -> BTreeSet<i32> {
-        self.responses.topics.may_grow_to(name)
-    }
-
-    /// How many processes of a node have ended so far.
-    #[must_use]
-    pub fn ended(&self, node: i32) -> u64 {
-        let machine = usize::try_from(node).unwrap_or(0).wrapping_sub(1);
-        self.responses.ended.get(&machine).copied().unwrap_or(0)
-    }
-
-    /// Whether the partition is on this machine, or not known to be on another one.
-    pub(super) fn is_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
-        let host = self.responses.hosts.get(&(name_of(tp.topic), tp.index));
-        host.is_none_or(|home| *home == machine)
+        self.sessions.remove(&machine);
+        self.terms.retain(|(leader, _), _| *leader != machine);
+        self.acks.process_ended(machine);
     }
 
     /// Checks a response that the node sends.
-    pub fn response_sent(&mut self, conn: ConnId, parts: &Parts, node_view: &NodeView<'_>) {
-        self.responses
-            .observe_image(node_view.machine, node_view.image, self.now);
+    fn response_sent(
+        &mut self,
+        conn: ConnId,
+        parts: &Parts,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        self.observe_image(node_view.machine, node_view.image, model);
         // A forwarded response is in a separate slice after the length prefix.
         let bytes = parts.slices().iter().flat_map(|slice| slice.iter());
         let correlation = bytes
             .skip(LENGTH)
             .take(4)
             .fold(0, |id, byte| id << 8 | i32::from(*byte));
-        let waiting = self.responses.waiting.get_mut(&conn).filter(|waiting| {
+        let waiting = self.waiting.get_mut(&conn).filter(|waiting| {
             waiting
                 .front()
                 .is_some_and(|first| first.correlation == correlation)
@@ -510,69 +455,59 @@ impl Checker {
             return;
         };
         let node_view = &self.after_throttling(conn, node_view);
-        self.check_deadline(&request, node_view);
+        self.check_deadline(&request, node_view, model);
         let version = request.version;
         match &request.kind {
             RequestKind::Fetch(params) => {
                 if let Some(response) = response_body::<FetchRequest>(parts, version) {
-                    let had_no_violation = self.violation.is_none();
-                    self.check_fetch(&request, params, &response, node_view);
+                    let had_no_violation = model.violation().is_none();
+                    self.check_fetch(&request, params, &response, node_view, model);
                     if had_no_violation {
-                        self.set_subject(Subject::Conn(conn));
+                        model.set_subject(Subject::Conn(conn));
                     }
                 }
             }
             RequestKind::Produce(produce) => {
                 if let Some(response) = response_body::<ProduceRequest>(parts, version) {
-                    self.check_produce(&request, produce, &response, node_view);
+                    self.check_produce(&request, produce, &response, node_view, model);
                 }
             }
             RequestKind::Offsets(body) => {
                 if let Some(response) = response_body::<ListOffsetsRequest>(parts, version) {
-                    self.check_list_offsets(&request, body, &response, node_view);
+                    self.check_list_offsets(&request, body, &response, node_view, model);
                 }
             }
             RequestKind::DeleteRecords(body) => {
                 if let Some(response) = response_body::<DeleteRecordsRequest>(parts, version) {
-                    self.check_delete_records(&request, body, &response, node_view);
+                    self.check_delete_records(&request, body, &response, node_view, model);
                 }
             }
             RequestKind::Topics(changes) => {
-                let results = topics::results(request.api, parts, version).unwrap_or_default();
+                let results = admin::results(request.api, parts, version).unwrap_or_default();
                 for change in changes {
                     let error = results.get(change.topic()).copied();
-                    self.responses
-                        .topics
-                        .complete(change, error, node_view.newest, self.now);
+                    model
+                        .admin
+                        .complete(change, error, node_view.newest, model.now);
                 }
             }
             RequestKind::InitTransactions | RequestKind::Other => {}
         }
-        self.responses.last_response_at.insert(conn, self.now);
-    }
-
-    /// Those properties of a topic that no abandoned request can still change.
-    pub(super) fn topic_properties(&self, topic: Uuid) -> Option<&BTreeMap<String, String>> {
-        self.responses.topics.properties(topic)
-    }
-
-    /// How often the properties of a topic were set.
-    pub(super) fn topic_altered(&self, topic: Uuid) -> u64 {
-        self.responses.topics.altered(topic)
+        self.last_response_at.insert(conn, model.now);
     }
 
     /// Compares the responses to admins with the newest image of the metadata.
-    pub fn audit_topics(&mut self, node_view: &NodeView<'_>) {
-        let waiting = self.responses.waiting.values().flatten();
+    pub fn audit_topics(&mut self, node_view: &NodeView<'_>, model: &mut Model) {
+        let waiting = self.waiting.values().flatten();
         let changing = waiting
             .flat_map(InFlight::changes)
-            .map(topics::Change::topic);
+            .map(admin::Change::topic);
         let changing: BTreeSet<&str> = changing.collect();
-        if let Some(difference) = self.responses.topics.difference(node_view.image, &changing) {
-            return self.violate(Invariant::Replay, difference);
+        if let Some(difference) = model.admin.difference(node_view.image, &changing) {
+            return model.violate(Invariant::Replay, difference);
         }
-        self.responses.topics.settle(node_view, &changing, self.now);
-        self.settle_deleted_topics(node_view.image);
+        model.admin.settle(node_view, &changing, model.now);
+        model.settle_deleted_topics(node_view.image);
     }
 
     /// A response reports that a log is committed up to `end`. Checks that it is synced that far.
@@ -582,26 +517,27 @@ impl Checker {
         log: Option<Log>,
         end: i64,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let Some(log) = log else {
             return;
         };
-        let now = self.now;
-        let known = self.responses.logs.entry(log).or_default();
+        let now = model.now;
+        let known = self.logs.entry(log).or_default();
         if known.ends.last() >= end {
             return;
         }
-        let rules = self.rules_in(node_view.image, log.topic);
+        let rules = model.rules_in(node_view.image, log.topic);
         if rules.loose_flush {
             return;
         }
-        let known = self.responses.logs.entry(log).or_default();
+        let known = self.logs.entry(log).or_default();
         known.ends.advance(now, end);
         let Some((root, dir)) = node_view.location(log) else {
             return;
         };
-        let was_compacted = rules.compact || self.was_compacted(&dir);
-        let known = self.responses.logs.entry(log).or_default();
+        let was_compacted = rules.compact || model.was_compacted(&dir);
+        let known = self.logs.entry(log).or_default();
         let cursor = known.cursors.entry(node_view.machine).or_default();
         let mut reached = cursor.reach(node_view.disk, (root, &dir), end);
         if reached.is_err() && was_compacted {
@@ -612,23 +548,36 @@ impl Checker {
             reached = cursor.reach(node_view.disk, (root, &dir), end);
         }
         if let Err(why) = reached
-            && !self.is_dir_corrupt(&dir)
+            && !model.is_dir_corrupt(&dir)
         {
-            self.violate_of(
-                self.subject_of_dir(&dir, Some(end - 1)),
+            model.violate_of(
+                model.subject_of_dir(&dir, Some(end - 1)),
                 Invariant::Unsynced,
                 format!("{what} implies that {dir} is committed up to {end}, but {why}"),
             );
         }
     }
 
-    /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
-    pub(super) fn was_compacted(&self, dir: &str) -> bool {
-        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
+    /// Two brokers that forward changes of one topic may respond in a different order than the controller applied them.
+    fn note_overlap(&mut self, changes: &[admin::Change], model: &mut Model) {
+        for other in self.waiting.values().flatten().flat_map(InFlight::changes) {
+            for change in changes
+                .iter()
+                .filter(|change| change.topic() == other.topic())
+            {
+                model.admin.abandon(change, model.now);
+                model.admin.abandon(other, model.now);
+            }
+        }
     }
 
-    /// Whether the partition with this directory name has a corrupt file.
-    pub(super) fn is_dir_corrupt(&self, dir: &str) -> bool {
-        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.is_corrupt(tp))
+    /// Whether a producer has tried to use the topic in a transaction.
+    fn has_transactions(&self, topic: Uuid, image: &Image) -> bool {
+        let by_name = |name: &Str| self.transactional.contains(&(name.clone(), Uuid::ZERO));
+        self.transactional.contains(&(Str::default(), topic))
+            || image
+                .topics
+                .by_id(topic)
+                .is_some_and(|topic| by_name(&topic.name))
     }
 }

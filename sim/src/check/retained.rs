@@ -7,83 +7,69 @@ use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Checker, Invariant, NodeView, medium};
-use crate::client::SECOND;
+use super::invariant::Invariant;
+use super::medium;
+use super::model::Model;
+use super::observation::{Check, Checks, NodeAudit};
+use super::view::NodeView;
+use crate::clock::SECOND;
 use crate::net::MachineId;
 
-/// When retention is due.
+/// The checker of retention.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Due {
+pub(super) struct Retention {
     /// For each machine and log: its first segment, and since when that has been expired.
     segments: BTreeMap<MachineId, BTreeMap<String, (i64, u64)>>,
-    /// No node checks retention before this time.
-    pub(super) first_check: u64,
 }
 
-impl Due {
-    /// Forgets the expired segments of a machine.
-    pub(super) fn remove(&mut self, machine: &MachineId) {
-        self.segments.remove(machine);
+impl Check for Retention {
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        self.segments.remove(&machine);
     }
 
-    /// Forgets the expired segments of all machines.
-    pub(super) fn clear(&mut self) {
+    fn on_clock_jump(&mut self, _: &mut Model) {
         self.segments.clear();
     }
-}
 
-/// How a node checks retention.
-#[derive(Clone, Copy, Debug)]
-pub struct Checks {
-    /// `log.retention.check.interval.ms`, in nanoseconds.
-    pub every: u64,
-    /// The node's wall-clock time, in milliseconds.
-    pub wall_ms: i64,
-}
-
-impl Checker {
-    /// Sets the nodes' `log.retention.check.interval.ms`, in nanoseconds.
-    pub fn set_retention_interval(&mut self, interval: u64) {
-        // A node's clock may run fast.
-        self.due.first_check = interval - interval / 100;
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        self.audit_retention(audit.open_logs, audit.checks, audit.view, model);
     }
+}
 
+impl Retention {
     /// Checks that no first segment has been due for deletion for more than three retention checks.
-    pub fn audit_retention(
+    fn audit_retention(
         &mut self,
         dirs: &[(usize, String)],
         checks: Checks,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
-        let before = self
-            .due
-            .segments
-            .remove(&node_view.machine)
-            .unwrap_or_default();
+        let before = self.segments.remove(&node_view.machine).unwrap_or_default();
         let mut due = BTreeMap::new();
         for (root, dir) in dirs {
-            let Some(base) = self.due_segment((*root, dir), checks, node_view) else {
+            let Some(base) = self.due_segment((*root, dir), checks, node_view, model) else {
                 continue;
             };
             let known = before.get(dir).filter(|(known, _)| *known == base);
-            let since = known.map_or(self.now, |(_, since)| {
+            let since = known.map_or(model.now, |(_, since)| {
                 (*since).max(node_view.fault_free_since)
             });
             due.insert(dir.clone(), (base, since));
-            if self.now.saturating_sub(since)
+            if model.now.saturating_sub(since)
                 > checks
                     .every
                     .saturating_mul(3)
                     .saturating_add(4 * SECOND + node_view.latency_max)
             {
-                self.violate_of(
-                    self.subject_of_dir(dir, None),
+                model.violate_of(
+                    model.subject_of_dir(dir, None),
                     Invariant::Retained,
-                    format!("the first segment of {dir}, {base}, has been past its retention for {} s, and it is still there", (self.now - since) / SECOND),
+                    format!("the first segment of {dir}, {base}, has been past its retention for {} s, and it is still there", (model.now - since) / SECOND),
                 );
             }
         }
-        self.due.segments.insert(node_view.machine, due);
+        self.segments.insert(node_view.machine, due);
     }
 
     fn due_segment(
@@ -91,9 +77,10 @@ impl Checker {
         (root, dir): (usize, &str),
         checks: Checks,
         node_view: &NodeView<'_>,
+        model: &Model,
     ) -> Option<i64> {
         let (name, _) = dir.rsplit_once('-')?;
-        let properties = self.topic_properties(node_view.image.topics.id(name)?)?;
+        let properties = model.admin.properties(node_view.image.topics.id(name)?)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (age, size) = (value("retention.ms"), value("retention.bytes"));
         let deletes =

@@ -4,31 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checker, Invariant, Poll, RecordId, TopicPartition};
-use crate::client::MILLISECOND;
-
-/// The setting that permits a loss.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
-    /// The producer did not wait for the commit.
-    AcksOne,
-    /// `flush.ms` or `flush.messages` commits records before they are synced.
-    Flush,
-    /// `unclean.leader.election.enable` let a lagging replica lead.
-    UncleanElection,
-}
-
-impl Cause {
-    /// Its name in reports.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Cause::AcksOne => "acks=1",
-            Cause::Flush => "loose-flush",
-            Cause::UncleanElection => "unclean-election",
-        }
-    }
-}
+use super::ids::TopicPartition;
+use super::invariant::Invariant;
+use super::model::Model;
+use super::model::rollback::Cause;
+use super::observation::{Check, Poll};
+use super::records::RecordId;
+use crate::clock::MILLISECOND;
 
 /// A period in which a producer had records for a partition, and no write to it was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,23 +58,18 @@ struct Writes {
 /// The evidence for [`Risk`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
-    pub(super) risk: Risk,
+    risk: Risk,
     acks: Vec<Ack>,
     writes: BTreeMap<TopicPartition, Writes>,
-    /// The leaders' log end offsets at the start of the final read; empty until then.
-    final_ends: BTreeMap<TopicPartition, i64>,
+
     /// The records of the final read, each with the first offset at which it was seen.
     survivors: BTreeMap<RecordId, i64>,
     duplicates: BTreeSet<RecordId>,
 }
 
-impl Ledger {
-    pub(super) fn final_end(&self, tp: TopicPartition) -> i64 {
-        self.final_ends.get(&tp).copied().unwrap_or(0)
-    }
-
-    pub(super) fn polled(&mut self, poll: &Poll) {
-        if !self.final_ends.contains_key(&poll.tp) {
+impl Check for Ledger {
+    fn on_poll(&mut self, _: &str, poll: &Poll, model: &mut Model) {
+        if !model.final_ends.contains_key(&poll.tp) {
             return;
         }
         for (id, offset) in poll
@@ -105,6 +82,104 @@ impl Ledger {
             }
         }
     }
+}
+
+impl Ledger {
+    /// The measurements so far. Losses and duplicates are known after [`Self::count_losses`].
+    pub fn risk(&self) -> &Risk {
+        &self.risk
+    }
+
+    /// A producer of the plan received an acknowledgement for `records`, the first at offset `base`.
+    pub fn track_ack(
+        &mut self,
+        records: &[RecordId],
+        partition: TopicPartition,
+        base: i64,
+        acks: i16,
+        model: &mut Model,
+    ) {
+        model.partitions.entry(partition).or_default();
+        self.risk.acknowledged += records.len() as u64;
+        let at = model.now;
+        self.acks
+            .extend((base..).zip(records).map(|(offset, &record)| Ack {
+                record,
+                partition,
+                offset,
+                acks,
+                at,
+            }));
+    }
+
+    /// A batch that has waited since `created` is acknowledged.
+    pub fn write_succeeded(&mut self, tp: TopicPartition, created: u64, model: &Model) {
+        self.waited(tp, created, model.now);
+        self.writes.insert(
+            tp,
+            Writes {
+                last_ack: model.now,
+                stalled_since: u64::MAX,
+            },
+        );
+    }
+
+    /// A batch that has waited since `created` reaches its delivery timeout.
+    pub fn write_timed_out(&mut self, tp: TopicPartition, created: u64, model: &Model) {
+        if model.topic_exists(tp.topic) {
+            self.waited(tp, created, model.now);
+        }
+    }
+
+    /// Compares the acknowledgements with the final read. With `is_failure`, a loss is a violation.
+    pub fn count_losses(&mut self, is_failure: bool, model: &mut Model) {
+        self.risk.duplicates = self.duplicates.len() as u64;
+        let losses: Vec<(Ack, Cause)> = self
+            .acks
+            .iter()
+            .filter_map(|ack| Some((*ack, self.cause_of_loss(ack, model)?)))
+            .collect();
+        for (_, cause) in &losses {
+            *self.risk.lost.entry(*cause).or_default() += 1;
+        }
+        if let Some((ack, cause)) = losses.first().filter(|_| is_failure) {
+            let Ack {
+                record,
+                partition,
+                offset,
+                ..
+            } = ack;
+            let (ms, cause, count) = (ack.at / MILLISECOND, cause.name(), losses.len());
+            let label = model.label(*partition);
+            let message = format!(
+                "{record} was acknowledged in {label} at offset {offset} after {ms} ms, but is missing from the final read, as {cause} permits; lost records: {count}"
+            );
+            model.violate_of(partition.at(*offset), Invariant::PermittedLoss, message);
+        }
+    }
+
+    /// `None` if the record survived, or if no setting permits its loss: that violates [`Invariant::Lost`].
+    fn cause_of_loss(&self, ack: &Ack, model: &Model) -> Option<Cause> {
+        let tp = ack.partition;
+        let (start, _) = model.partitions.get(&tp)?.final_range?;
+        // Retention may delete records during the final read.
+        if ack.offset < start.max(model.kept_from(tp))
+            || self.survivors.contains_key(&ack.record)
+            || model.may_be_compacted(tp, ack.offset, ack.record)
+        {
+            return None;
+        }
+        let flush = model.rules(tp.topic).loose_flush.then_some(Cause::Flush);
+        (ack.acks == 1)
+            .then_some(Cause::AcksOne)
+            .or(model.rollback_cause(tp))
+            .or(flush)
+    }
+
+    /// A group has received `count` records again.
+    pub fn add_redeliveries(&mut self, count: u64) {
+        self.risk.redeliveries += count;
+    }
 
     fn waited(&mut self, partition: TopicPartition, created: u64, now: u64) {
         if let Some(writes) = self.writes.get_mut(&partition) {
@@ -116,104 +191,5 @@ impl Ledger {
                 partition,
             }));
         }
-    }
-}
-
-impl Checker {
-    /// The measurements so far. Losses and duplicates are known after [`Checker::count_losses`].
-    #[must_use]
-    pub fn risk(&self) -> &Risk {
-        &self.ledger.risk
-    }
-
-    /// A producer of the plan received an acknowledgement for `records`, the first at offset `base`.
-    pub fn track_ack(
-        &mut self,
-        records: &[RecordId],
-        partition: TopicPartition,
-        base: i64,
-        acks: i16,
-    ) {
-        self.partitions.entry(partition).or_default();
-        self.ledger.risk.acknowledged += records.len() as u64;
-        let at = self.now;
-        self.ledger
-            .acks
-            .extend((base..).zip(records).map(|(offset, &record)| Ack {
-                record,
-                partition,
-                offset,
-                acks,
-                at,
-            }));
-    }
-
-    /// A batch that has waited since `created` is acknowledged.
-    pub fn write_succeeded(&mut self, tp: TopicPartition, created: u64) {
-        self.ledger.waited(tp, created, self.now);
-        self.ledger.writes.insert(
-            tp,
-            Writes {
-                last_ack: self.now,
-                stalled_since: u64::MAX,
-            },
-        );
-    }
-
-    /// A batch that has waited since `created` reaches its delivery timeout.
-    pub fn write_timed_out(&mut self, tp: TopicPartition, created: u64) {
-        if self.topic_exists(tp.topic) {
-            self.ledger.waited(tp, created, self.now);
-        }
-    }
-
-    /// The final read of `tp` begins. It waits for the records below `log_end`, so that a late commit is not taken for a loss.
-    pub fn begin_final_read(&mut self, tp: TopicPartition, log_end: i64) {
-        self.ledger.final_ends.insert(tp, log_end);
-    }
-
-    /// Compares the acknowledgements with the final read. With `is_failure`, a loss is a violation.
-    pub fn count_losses(&mut self, is_failure: bool) {
-        self.ledger.risk.duplicates = self.ledger.duplicates.len() as u64;
-        let losses: Vec<(Ack, Cause)> = self
-            .ledger
-            .acks
-            .iter()
-            .filter_map(|ack| Some((*ack, self.cause_of_loss(ack)?)))
-            .collect();
-        for (_, cause) in &losses {
-            *self.ledger.risk.lost.entry(*cause).or_default() += 1;
-        }
-        if let Some((ack, cause)) = losses.first().filter(|_| is_failure) {
-            let Ack {
-                record,
-                partition,
-                offset,
-                ..
-            } = ack;
-            let (ms, cause, count) = (ack.at / MILLISECOND, cause.name(), losses.len());
-            let message = format!(
-                "{record} was acknowledged in {partition} at offset {offset} after {ms} ms, but is missing from the final read, as {cause} permits; lost records: {count}"
-            );
-            self.violate_of(partition.at(*offset), Invariant::PermittedLoss, message);
-        }
-    }
-
-    /// `None` if the record survived, or if no setting permits its loss: that violates [`Invariant::Lost`].
-    fn cause_of_loss(&self, ack: &Ack) -> Option<Cause> {
-        let tp = ack.partition;
-        let (start, _) = self.partitions.get(&tp)?.final_range?;
-        // Retention may delete records during the final read.
-        if ack.offset < start.max(self.kept_from(tp))
-            || self.ledger.survivors.contains_key(&ack.record)
-            || self.may_be_compacted(tp, ack.offset, ack.record)
-        {
-            return None;
-        }
-        let flush = self.rules(tp.topic).loose_flush.then_some(Cause::Flush);
-        (ack.acks == 1)
-            .then_some(Cause::AcksOne)
-            .or(self.rollbacks.cause(tp))
-            .or(flush)
     }
 }

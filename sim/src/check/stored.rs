@@ -89,7 +89,7 @@ fn segment_end(
 mod tests {
     use super::*;
     use crate::check::RecordId;
-    use crate::client::records::{self, Outgoing};
+    use crate::check::records::{self, Outgoing};
     use trialog_core::io::Name;
     use trialog_core::wire::batch::Compression;
 

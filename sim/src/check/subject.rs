@@ -2,8 +2,7 @@
 
 use trialog_core::ids::ConnId;
 
-use super::{Checker, GroupNo, Invariant, TopicNo, TopicPartition, Violation};
-use crate::client::topic_number;
+use super::ids::{GroupNo, TopicNo, TopicPartition};
 use crate::net::ClientId;
 
 /// The entity that a violation concerns.
@@ -41,46 +40,5 @@ impl TopicPartition {
     #[must_use]
     pub fn at_both(self, first: i64, second: i64) -> Subject {
         Subject::Partition(self, Some([first, second]))
-    }
-}
-
-impl Checker {
-    /// Records a violation that concerns `subject`. Only the first violation of a run is kept.
-    pub fn violate_of(
-        &mut self,
-        subject: impl Into<Subject>,
-        invariant: Invariant,
-        message: String,
-    ) {
-        let subject = subject.into();
-        if self.violation.is_none() && !self.rollbacks.exempt(subject, invariant) {
-            self.violation = Some(Violation {
-                invariant,
-                at: self.now,
-                message,
-                subject,
-            });
-        }
-    }
-
-    /// Sets the subject of the violation that was just recorded, unless it already has a specific one.
-    pub fn set_subject(&mut self, subject: Subject) {
-        if let Some(violation) = &mut self.violation
-            && violation.subject == Subject::Node
-        {
-            violation.subject = subject;
-        }
-    }
-
-    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Node`] if it is not a workload partition.
-    pub(crate) fn subject_of_dir(&self, dir: &str, offset: Option<i64>) -> Subject {
-        let tp = dir.rsplit_once('-').and_then(|(name, index)| {
-            let topic = self.newest_of_name(topic_number(name)?)?;
-            let index = index.parse().ok()?;
-            Some(TopicPartition { topic, index })
-        });
-        tp.map_or(Subject::Node, |tp| {
-            Subject::Partition(tp, offset.map(|offset| [offset; 2]))
-        })
     }
 }

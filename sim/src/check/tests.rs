@@ -1,5 +1,9 @@
 //! Each rule of the checker fires on a small bad history, and stays silent on the good one beside it.
 
+use std::collections::BTreeMap;
+
+use trialog_core::wire::batch::Compression;
+
 use super::*;
 
 const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
@@ -7,7 +11,7 @@ const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
 /// A checker with one producer and `count` records of it, each sent once, with timestamps 100, 101, …
 fn with_records(idempotent: bool, count: i64) -> (Checker, Vec<RecordId>) {
     let mut checker = Checker::new();
-    checker.creating(0, 1, TopicRules::default());
+    checker.creating(0, "orders", 1, TopicRules::default());
     checker.created(0, 1);
     let producer = checker.add_producer(idempotent, true, Compression::None);
     let ids: Vec<RecordId> = (0..count)
@@ -52,6 +56,17 @@ fn poll(checker: &mut Checker, from: i64, high_watermark: i64, ids: &[RecordId])
 
 fn violated(checker: &Checker) -> Option<Invariant> {
     checker.violation().map(|violation| violation.invariant)
+}
+
+#[test]
+fn a_topic_may_have_any_name() {
+    let mut checker = Checker::new();
+    checker.creating(0, "topic-7.eu-2", 1, TopicRules::default());
+    assert_eq!(checker.subject_of_dir("topic-7.eu-2-0", None), T.into());
+    assert_eq!(checker.subject_of_dir("topic-0-0", None), Subject::Node);
+    checker.high_watermarks("c0", T, 5, 4);
+    let message = &checker.violation().expect("it went back").message;
+    assert!(message.contains("of topic-7.eu-2-0 go"), "{message}");
 }
 
 #[test]
@@ -318,8 +333,9 @@ fn records_stay_deleted_after_a_confirmed_deletion() {
 #[test]
 fn topics_are_listed_as_they_were_acknowledged() {
     let mut checker = Checker::new();
-    checker.creating(1, 2, TopicRules::default());
-    checker.listed("a0", &BTreeMap::from([(1, 2)]), &checker.expected_topics());
+    checker.creating(1, "payments", 2, TopicRules::default());
+    let expected = checker.expected_topics();
+    checker.listed("a0", &BTreeMap::from([(1, 2)]), &expected);
     assert_eq!(
         checker.violation(),
         None,
@@ -339,14 +355,15 @@ fn topics_are_listed_as_they_were_acknowledged() {
     checker.listed("a0", &BTreeMap::new(), &expected);
     assert_eq!(checker.violation(), None, "its deletion may have happened");
     checker.deleted(1);
-    checker.listed("a0", &BTreeMap::from([(1, 2)]), &checker.expected_topics());
+    let expected = checker.expected_topics();
+    checker.listed("a0", &BTreeMap::from([(1, 2)]), &expected);
     assert_eq!(violated(&checker), Some(Invariant::Replay));
 }
 
 /// A checker whose topic has `rules`, and records as [`with_records`] has them.
 fn with_rules(rules: TopicRules, codec: Compression, count: i64) -> (Checker, Vec<RecordId>) {
     let mut checker = Checker::new();
-    checker.creating(0, 1, rules);
+    checker.creating(0, "orders", 1, rules);
     checker.created(0, 1);
     let producer = checker.add_producer(true, true, codec);
     let ids: Vec<RecordId> = (0..count)
@@ -499,7 +516,7 @@ fn leader_epochs_ascend_and_end_where_the_next_begins() {
 fn a_producer_with_several_requests_in_flight_keeps_the_order_of_what_it_sent_once() {
     for (attempts, good) in [(1, false), (2, true)] {
         let mut checker = Checker::new();
-        checker.creating(0, 1, TopicRules::default());
+        checker.creating(0, "orders", 1, TopicRules::default());
         checker.created(0, 1);
         let producer = checker.add_producer(false, false, Compression::None);
         let ids: Vec<RecordId> = (0..2)
@@ -537,7 +554,7 @@ fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
     checker.acked(&ids[..1], T, Some(0), -1);
     checker.deleting(T.topic);
     checker.deleted(T.topic);
-    checker.creating(next.topic, 1, TopicRules::default());
+    checker.creating(next.topic, "orders", 1, TopicRules::default());
     checker.created(next.topic, 1);
     assert_eq!(checker.successor(T.topic), Some(next.topic));
     let read = |checker: &mut Checker, id, timestamp| {

@@ -6,11 +6,14 @@ use bytes::Bytes;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{Effect, Input};
 use trialog_core::wire::{
-    ApiKey, EnvelopeRequest, Reader, Request, RequestHeader, decode_response,
+    ApiKey, EnvelopeRequest, Parts, Reader, Request, RequestHeader, decode_response,
     response_correlation_id,
 };
 
 use crate::net::{ConnRole, conn_role};
+
+/// Set in the id of a probe's connection. A probe may pose as another node, and checks its own response.
+pub const PROBE_TAG: u64 = 1 << 44;
 
 /// A request that a node has sent or received.
 #[derive(Clone, Debug)]
@@ -27,20 +30,20 @@ pub(super) struct Call {
 }
 
 /// A response and its request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Reply {
     pub call: Call,
     pub frame: Bytes,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Packet {
     Request(Call),
     Response(Reply),
 }
 
 /// The requests in flight on the connections of one node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Traffic(BTreeMap<ConnId, VecDeque<Call>>);
 
 impl Call {
@@ -142,4 +145,22 @@ impl Traffic {
             std::iter::from_fn(|| in_flight.pop_front()).find(|call| call.correlation_id == id)?;
         Some(Packet::Response(Reply { call, frame }))
     }
+}
+
+pub(super) fn is_probe(conn: ConnId) -> bool {
+    conn.0 & PROBE_TAG != 0
+}
+
+/// The size of a frame's length prefix.
+pub(super) const LENGTH: usize = 4;
+
+pub(super) fn body<M: trialog_core::wire::Message>(reader: &mut Reader, version: i16) -> Option<M> {
+    M::decode(reader, version).ok()
+}
+
+pub(super) fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
+    let frame = parts.to_bytes().slice(LENGTH..);
+    decode_response::<R>(frame, version)
+        .ok()
+        .map(|(_, body)| body)
 }

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
-use super::{Checker, Invariant};
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::Check;
 use crate::net::ClientId;
 
 /// A partition of a pipeline's input or output topic.
@@ -61,6 +63,7 @@ struct Transaction {
     consumed: Option<Consumed>,
 }
 
+/// The checker of all transactions. It needs only the reports of clients.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
     all: Vec<Transaction>,
@@ -102,10 +105,12 @@ impl Transactions {
     }
 }
 
-impl Checker {
+impl Check for Transactions {}
+
+impl Transactions {
     /// A source or a copier starts, or stops for good.
     pub fn set_writer(&mut self, pipeline: u32, is_source: bool, client: ClientId, runs: bool) {
-        let writers = &mut self.transactions.writers;
+        let writers = &mut self.writers;
         match runs {
             true => writers.insert((pipeline, is_source, client)),
             false => writers.remove(&(pipeline, is_source, client)),
@@ -114,7 +119,7 @@ impl Checker {
 
     /// A client begins a transaction.
     pub fn begin_transaction(&mut self, client: ClientId, consumed: Option<Consumed>) -> TxnNo {
-        let all = &mut self.transactions.all;
+        let all = &mut self.all;
         all.push(Transaction {
             client,
             outcome: Outcome::Open,
@@ -124,38 +129,49 @@ impl Checker {
     }
 
     /// A Produce response has acknowledged `record` at `offset`.
-    pub fn transactional_ack(&mut self, stream: Stream, offset: i64, record: TxnRecord) {
-        let before = self.transactions.records.insert((stream, offset), record);
+    pub fn transactional_ack(
+        &mut self,
+        stream: Stream,
+        offset: i64,
+        record: TxnRecord,
+        model: &mut Model,
+    ) {
+        let before = self.records.insert((stream, offset), record);
         if let Some(other) = before.filter(|other| *other != record) {
             let (first, second) = (other.transaction, record.transaction);
             let message = format!(
                 "{stream} acknowledged two records at offset {offset}, of transactions {first} and {second}"
             );
-            self.violate(Invariant::Atomicity, message);
+            model.violate(Invariant::Atomicity, message);
         }
     }
 
     /// The producer is about to send EndTxn for a commit. All its writes are acknowledged.
     pub fn request_commit(&mut self, number: TxnNo) {
-        let transaction = &mut self.transactions.all[number as usize];
+        let transaction = &mut self.all[number as usize];
         if transaction.outcome == Outcome::Open {
             transaction.outcome = Outcome::CommitRequested;
         }
     }
 
     /// Evidence shows that a transaction has committed.
-    pub fn transaction_committed(&mut self, number: TxnNo, evidence: impl FnOnce() -> String) {
-        let Some(transaction) = self.transactions.all.get_mut(number as usize) else {
+    pub fn transaction_committed(
+        &mut self,
+        number: TxnNo,
+        evidence: impl FnOnce() -> String,
+        model: &mut Model,
+    ) {
+        let Some(transaction) = self.all.get_mut(number as usize) else {
             let message = format!("{}, but no client began transaction {number}", evidence());
-            return self.violate(Invariant::Atomicity, message);
+            return model.violate(Invariant::Atomicity, message);
         };
         let client = transaction.client;
         let conflict = match &transaction.outcome {
             Outcome::Committed(_) => return,
             Outcome::CommitRequested => {
                 transaction.outcome = Outcome::Committed(evidence());
-                self.operations += 1;
-                return self.count_copies(number);
+                model.acknowledged();
+                return self.count_copies(number, model);
             }
             Outcome::Open => "its producer has not requested a commit",
             Outcome::Aborted(why) => why,
@@ -164,12 +180,17 @@ impl Checker {
             "transaction {number} of client {client} counts as committed: {}; but {conflict}",
             evidence()
         );
-        self.violate(Invariant::Atomicity, message);
+        model.violate(Invariant::Atomicity, message);
     }
 
     /// Evidence shows that a transaction has not committed, and never will.
-    pub fn transaction_aborted(&mut self, number: TxnNo, evidence: impl FnOnce() -> String) {
-        let transaction = &mut self.transactions.all[number as usize];
+    pub fn transaction_aborted(
+        &mut self,
+        number: TxnNo,
+        evidence: impl FnOnce() -> String,
+        model: &mut Model,
+    ) {
+        let transaction = &mut self.all[number as usize];
         match &transaction.outcome {
             Outcome::Aborted(_) => {}
             Outcome::Open | Outcome::CommitRequested => {
@@ -181,38 +202,37 @@ impl Checker {
                     transaction.client,
                     evidence()
                 );
-                self.violate(Invariant::Atomicity, message);
+                model.violate(Invariant::Atomicity, message);
             }
         }
     }
 
-    fn count_copies(&mut self, number: TxnNo) {
-        let model = &mut self.transactions;
-        let Some(consumed) = model.all[number as usize].consumed.clone() else {
+    fn count_copies(&mut self, number: TxnNo, model: &mut Model) {
+        let Some(consumed) = self.all[number as usize].consumed.clone() else {
             return;
         };
         let input = consumed.input;
-        let position = model.positions.entry(input).or_default();
+        let position = self.positions.entry(input).or_default();
         let from = std::mem::replace(position, consumed.next.max(*position));
         for offset in consumed.records {
-            if let Some(other) = model.copies.insert((input, offset), number) {
+            if let Some(other) = self.copies.insert((input, offset), number) {
                 let message = format!(
                     "the committed transactions {other} and {number} both copied {input} offset {offset}"
                 );
-                return self.violate(Invariant::ExactlyOnce, message);
+                return model.violate(Invariant::ExactlyOnce, message);
             }
         }
-        let skipped = model.records_of(input).find(|(offset, record)| {
+        let skipped = self.records_of(input).find(|(offset, record)| {
             (from..consumed.next).contains(offset)
-                && matches!(model.outcome(record), Outcome::Committed(_))
-                && !model.copies.contains_key(&(input, *offset))
+                && matches!(self.outcome(record), Outcome::Committed(_))
+                && !self.copies.contains_key(&(input, *offset))
         });
         if let Some((offset, _)) = skipped {
             let message = format!(
                 "transaction {number} committed offset {} of {input}, but no committed transaction copied offset {offset}",
                 consumed.next
             );
-            self.violate(Invariant::ExactlyOnce, message);
+            model.violate(Invariant::ExactlyOnce, message);
         }
     }
 
@@ -222,86 +242,108 @@ impl Checker {
         stream: Stream,
         range: Range<i64>,
         records: &BTreeMap<i64, TxnRecord>,
+        model: &mut Model,
     ) {
         for (&offset, record) in records {
-            self.transaction_committed(record.transaction, || {
-                format!("a read_committed fetch of {stream} returned its record at offset {offset}")
-            });
-            if self.transactions.records.get(&(stream, offset)) != Some(record) {
+            self.transaction_committed(
+                record.transaction,
+                || {
+                    format!(
+                        "a read_committed fetch of {stream} returned its record at offset {offset}"
+                    )
+                },
+                model,
+            );
+            if self.records.get(&(stream, offset)) != Some(record) {
                 let message = format!(
                     "record {} of transaction {} is in {stream} at offset {offset}, but was acknowledged elsewhere",
                     record.nth, record.transaction
                 );
-                self.violate(Invariant::ExactlyOnce, message);
+                model.violate(Invariant::ExactlyOnce, message);
             }
         }
         let covered = (stream, range.start)..(stream, range.end);
-        let skipped = self.transactions.records.range(covered);
+        let skipped = self.records.range(covered);
         let skipped = skipped.filter(|((_, offset), _)| !records.contains_key(offset));
         let skipped = skipped.map(|((_, offset), record)| (*offset, record.transaction));
         for (offset, number) in Vec::from_iter(skipped) {
-            self.transaction_aborted(number, || {
-                format!("a read_committed fetch of {stream} skipped its record at offset {offset}")
-            });
+            self.transaction_aborted(
+                number,
+                || {
+                    format!(
+                        "a read_committed fetch of {stream} skipped its record at offset {offset}"
+                    )
+                },
+                model,
+            );
         }
     }
 
     /// A fetch has returned a marker.
     pub fn marker_read(&mut self, stream: Stream, producer_id: i64, offset: i64, timestamp: i64) {
-        let markers = &mut self.transactions.markers;
+        let markers = &mut self.markers;
         let last = markers.entry((stream, producer_id)).or_default();
         *last = (offset, timestamp).max(*last);
     }
 
     /// The partition, producer id and offset of each marker that is younger than `age_ms` by every broker's clock.
-    pub fn recent_markers(&self, age_ms: i64) -> impl Iterator<Item = (Stream, i64, i64)> {
-        let markers = self.transactions.markers.iter();
-        let recent = markers.filter(move |(_, (_, at_ms))| self.broker_wall_ms - at_ms < age_ms);
+    pub fn recent_markers(
+        &self,
+        age_ms: i64,
+        model: &Model,
+    ) -> impl Iterator<Item = (Stream, i64, i64)> + use<'_> {
+        let wall_ms = model.broker_wall_ms;
+        let markers = self.markers.iter();
+        let recent = markers.filter(move |(_, (_, at_ms))| wall_ms - at_ms < age_ms);
         recent.map(|((stream, producer_id), (offset, _))| (*stream, *producer_id, *offset))
     }
 
     /// The offset of `input` that a stable OffsetFetch must at least return from now on.
-    #[must_use]
     pub fn committed_position(&self, input: Stream) -> i64 {
-        let position = self.transactions.positions.get(&input);
+        let position = self.positions.get(&input);
         position.copied().unwrap_or(0)
     }
 
-    /// A stable OffsetFetch has returned `offset`, whose metadata names its transaction. `min` is from [`Checker::committed_position`].
-    pub fn position_fetched(&mut self, input: Stream, offset: i64, of: Option<TxnNo>, min: i64) {
+    /// A stable OffsetFetch has returned `offset`, whose metadata names its transaction. `min` is from [`Self::committed_position`].
+    pub fn position_fetched(
+        &mut self,
+        input: Stream,
+        offset: i64,
+        of: Option<TxnNo>,
+        min: i64,
+        model: &mut Model,
+    ) {
         if let Some(number) = of {
-            self.transaction_committed(number, || {
-                format!("OffsetFetch returned its offset {offset} of {input}")
-            });
+            self.transaction_committed(
+                number,
+                || format!("OffsetFetch returned its offset {offset} of {input}"),
+                model,
+            );
         }
         if offset < min {
             let message = format!(
                 "a transaction committed offset {min} of {input}, but a later stable OffsetFetch returned {offset}"
             );
-            self.violate(Invariant::Atomicity, message);
+            model.violate(Invariant::Atomicity, message);
         }
     }
 
     /// Have the sources stopped, and are all their committed records copied?
-    #[must_use]
     pub fn is_input_copied(&self, inputs: impl IntoIterator<Item = Stream>) -> bool {
-        let model = &self.transactions;
         inputs.into_iter().all(|input| {
-            let mut writers = model.writers.iter();
+            let mut writers = self.writers.iter();
             let position = self.committed_position(input);
-            let left = model.records_of(input).rev();
+            let left = self.records_of(input).rev();
             let mut left = left.take_while(|(offset, _)| *offset >= position);
             !writers.any(|(pipeline, is_source, _)| *pipeline == input.pipeline && *is_source)
-                && left.all(|(_, record)| matches!(model.outcome(record), Outcome::Aborted(_)))
+                && left.all(|(_, record)| matches!(self.outcome(record), Outcome::Aborted(_)))
         })
     }
 
     /// Have all writers stopped, and is `position` past every acknowledged record?
-    #[must_use]
     pub fn is_stream_read(&self, stream: Stream, position: i64) -> bool {
-        let model = &self.transactions;
-        let mut writers = model.writers.iter();
-        let last = model.records_of(stream).next_back();
+        let mut writers = self.writers.iter();
+        let last = self.records_of(stream).next_back();
         !writers.any(|(pipeline, ..)| *pipeline == stream.pipeline)
             && last.is_none_or(|(offset, _)| offset < position)
     }
@@ -310,6 +352,7 @@ impl Checker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::Checker;
 
     const INPUT: Stream = Stream {
         pipeline: 0,

@@ -7,27 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use trialog_core::ids::{LeaderEpoch, Offset, Uuid};
+use trialog_core::ids::{LeaderEpoch, Offset};
 use trialog_core::node::Node;
 use trialog_core::quorum::checkpoint::CheckpointReader;
-use trialog_core::quorum::{Content, Control, ReplicaKey, SnapshotId};
+use trialog_core::quorum::{Content, Control, SnapshotId};
 use trialog_core::wire::VotersRecord;
 
 use super::image::METADATA_LOG;
-use super::{Checker, Invariant};
 use crate::machine::{Machine, machine_of};
-
-/// One replica of the metadata log. A node with a new disk is another replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Replica {
-    pub id: i32,
-    /// Zero in a static voter set, where it matches every directory.
-    pub directory: Uuid,
-}
-
-/// The voters of a quorum. Empty on a node that has not learned them yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct VoterSet(pub BTreeSet<Replica>);
+pub use crate::voter_set::{Replica, VoterSet};
 
 /// A change of the voter set that an operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +51,7 @@ pub enum State {
 }
 
 /// Every voters record of a run.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct VoterHistory {
     /// The voters that the cluster was formatted or configured with.
     initial: VoterSet,
@@ -77,34 +65,6 @@ pub struct VoterHistory {
 }
 
 impl VoterSet {
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn contains(&self, replica: Replica) -> bool {
-        self.0.iter().any(|voter| voter.matches(replica))
-    }
-
-    /// The voter with this node id.
-    pub fn get(&self, id: i32) -> Option<Replica> {
-        self.0.iter().copied().find(|voter| voter.id == id)
-    }
-
-    /// Do the voters have directory ids?
-    pub fn is_dynamic(&self) -> bool {
-        self.0.iter().all(|voter| voter.directory != Uuid::ZERO)
-    }
-
-    /// How many voters are among `replicas`.
-    pub fn count(&self, replicas: impl Iterator<Item = Replica> + Clone) -> usize {
-        let is_listed = |voter: &&Replica| replicas.clone().any(|replica| voter.matches(replica));
-        self.0.iter().filter(is_listed).count()
-    }
-
-    pub fn is_majority(&self, replicas: impl Iterator<Item = Replica> + Clone) -> bool {
-        2 * self.count(replicas) > self.len()
-    }
-
     fn of(record: &VotersRecord) -> VoterSet {
         let voters = record.voters.iter().map(|voter| Replica {
             id: voter.voter_id,
@@ -139,23 +99,10 @@ impl VoterSet {
 }
 
 impl Replica {
-    fn matches(self, other: Replica) -> bool {
-        self.id == other.id && [Uuid::ZERO, other.directory].contains(&self.directory)
-    }
-
     /// Has the disk of this replica been replaced?
     pub fn is_lost(self, machines: &[Machine]) -> bool {
         let machine = machine_of(self.id).and_then(|at| machines.get(at));
         machine.is_none_or(|machine| !self.matches(machine.replica()))
-    }
-}
-
-impl From<ReplicaKey> for Replica {
-    fn from(key: ReplicaKey) -> Replica {
-        Replica {
-            id: key.id.0,
-            directory: key.directory,
-        }
     }
 }
 
@@ -220,15 +167,17 @@ impl VoterHistory {
         start.max(changes.next().map(|previous| previous.offset))
     }
 
-    /// The node of `machine` has made a step.
-    pub fn stepped(&mut self, machine: &Machine, checker: &mut Checker) {
-        let Some(node) = machine.node() else { return };
+    /// The node of `machine` has made a step. An error completes "node N …".
+    pub(super) fn stepped(&mut self, machine: &Machine, now: u64) -> Result<(), String> {
+        let Some(node) = machine.node() else {
+            return Ok(());
+        };
         let (id, quorum, mut checked) = (machine.replica().id, node.quorum(), Ok(()));
         let led = self.leaders.remove(&id);
         if quorum.is_leading() {
             self.leaders
                 .insert(id, (quorum.epoch(), quorum.next_offset()));
-            checked = self.note_appends(machine, node, checker.now);
+            checked = self.note_appends(machine, node, now);
         } else if let Some((epoch, end)) = led
             && let Some(offset) = quorum.voters_offset().filter(|offset| *offset >= end)
         {
@@ -239,25 +188,14 @@ impl VoterHistory {
                 &voters,
                 (offset, epoch),
                 change.unwrap_or_default(),
-                checker.now,
+                now,
             ));
         }
         // A leader can also commit in the step in which it resigns.
-        if (quorum.is_leading() || led.is_some()) && self.note_commits(node, checker.now) {
+        if (quorum.is_leading() || led.is_some()) && self.note_commits(node, now) {
             checked = checked.and_then(|()| self.check_snapshots(machine));
         }
-        report(
-            machine,
-            checked.and_then(|()| self.check_view(machine, node)),
-            checker,
-        );
-    }
-
-    /// Runs the checks that read the disks.
-    pub fn audit(&self, machines: &[Machine], checker: &mut Checker) {
-        for machine in machines.iter().filter(|_| !self.records.is_empty()) {
-            report(machine, self.check_snapshots(machine), checker);
-        }
+        checked.and_then(|()| self.check_view(machine, node))
     }
 
     /// The records that a node has, newest first.
@@ -385,7 +323,7 @@ impl VoterHistory {
     }
 
     /// A snapshot holds the voter set at its own offset.
-    fn check_snapshots(&self, machine: &Machine) -> Result<(), String> {
+    pub(super) fn check_snapshots(&self, machine: &Machine) -> Result<(), String> {
         for name in machine.disk.list(0, &[METADATA_LOG]).unwrap_or_default() {
             let Some(id) = SnapshotId::from_file_name(&name).filter(|id| id.end > Offset(0)) else {
                 continue;
@@ -445,27 +383,6 @@ impl Record {
     }
 }
 
-/// A node id, with the end of the directory id, which distinguishes the disks of a node.
-impl fmt::Display for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let directory = self.directory.to_string();
-        match self.directory {
-            Uuid::ZERO => write!(f, "{}", self.id),
-            _ => write!(f, "{}:{}", self.id, &directory[directory.len() - 4..]),
-        }
-    }
-}
-
-impl fmt::Display for VoterSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "[{}]",
-            Vec::from_iter(self.0.iter().map(Replica::to_string)).join(", ")
-        )
-    }
-}
-
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -484,18 +401,10 @@ fn epoch_at(node: &Node, offset: Offset) -> LeaderEpoch {
     log.map_or(LeaderEpoch::NONE, |log| node.store().epoch_at(log, offset))
 }
 
-/// An error completes "node N …".
-fn report(machine: &Machine, checked: Result<(), String>, checker: &mut Checker) {
-    if let Err(problem) = checked {
-        checker.violate(
-            Invariant::VoterSet,
-            format!("node {} {problem}", machine.replica().id),
-        );
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use trialog_core::ids::Uuid;
+
     use super::*;
 
     /// Each pair is a node id and a disk; disk 0 stands for a static voter.

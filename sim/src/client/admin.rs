@@ -524,12 +524,14 @@ impl Admin {
                 self.session.request(cx, &body, sent)
             }
             Task::Create(new) | Task::Wrong(new) => {
+                cx.checker.name_topic(new.id, &topic_name(new.id));
                 if matches!(sent.task, Task::Create(_)) {
                     let rules = TopicRules {
                         replicated: new.replication_factor > 1,
                         ..cx.checker.rules_with(&new.configs)
                     };
-                    cx.checker.creating(new.id, new.partitions, rules);
+                    cx.checker
+                        .creating(new.id, &topic_name(new.id), new.partitions, rules);
                 }
                 let body = CreateTopicsRequest {
                     topics: vec![CreatableTopic {

@@ -14,7 +14,7 @@ use trialog_core::wire::{ApiKey, FetchRequest, Request, request_frame};
 
 use crate::check::authorization::{Condition, Right, User};
 use crate::choice::Draws;
-use crate::plan::acls::WORKLOAD_USER;
+use crate::users::WORKLOAD_USER;
 
 const PREFIX: &str = "guarded";
 /// The guests' topic. It has one partition.
@@ -50,7 +50,7 @@ pub(crate) enum Route {
 }
 
 /// One request, in the latest version of its API.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub api: ApiKey,
     /// The request without its length prefix.

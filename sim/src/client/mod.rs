@@ -21,21 +21,24 @@ pub mod group;
 pub(crate) mod guest;
 pub mod leaders;
 pub mod misbehaving;
+pub(crate) mod names;
 pub mod pipeline;
 pub mod probe;
 pub mod producer;
 pub mod quota_admin;
-pub mod records;
 pub mod replication_admin;
 pub mod session;
 pub(crate) mod voters;
 
 use bytes::Bytes;
 
+pub use crate::check::records;
+
 use crate::check::{Checker, GroupNo, TopicNo, name_of};
 use crate::choice::{Choices, Subsystem};
 use crate::net::{ClientId, ToClient};
 
+pub use crate::clock::{MILLISECOND, SECOND};
 pub use session::Profile;
 
 /// One of the connections that a client may have open at the same time.
@@ -57,11 +60,6 @@ pub enum NetAction {
     /// Close the connection.
     Close(Line),
 }
-
-/// A millisecond of simulated time, in nanoseconds.
-pub const MILLISECOND: u64 = 1_000_000;
-/// A second of simulated time.
-pub const SECOND: u64 = 1_000_000_000;
 
 /// The context of a call into a client.
 #[derive(Debug)]

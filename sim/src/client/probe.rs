@@ -240,7 +240,7 @@ impl Probe {
                         partition_data.push(PartitionProduceData {
                             index: tp.index,
                             records: Some(records::batch_for(
-                                (cx.checker, tp),
+                                cx.checker.rules(tp.topic).compact,
                                 &[record],
                                 None,
                                 Compression::None,

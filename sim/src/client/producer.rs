@@ -554,8 +554,12 @@ impl Producer {
             batch.attempts += 1;
             batch.state = State::InFlight;
             cx.checker.attempts(&batch.ids(), by_name);
-            let records =
-                records::batch_for((cx.checker, *tp), &batch.records, batch.writer, codec);
+            let records = records::batch_for(
+                cx.checker.rules(tp.topic).compact,
+                &batch.records,
+                batch.writer,
+                codec,
+            );
             batch.size = records.len();
             let data = PartitionProduceData {
                 index: tp.index,
@@ -623,7 +627,7 @@ impl Producer {
         let data = PartitionProduceData {
             index: tp.index,
             records: Some(records::batch_for(
-                (cx.checker, tp),
+                cx.checker.rules(tp.topic).compact,
                 &records,
                 Some(writer),
                 self.settings.codec,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use trialog_core::ids::ConnId;
 
 use super::{Endpoint, Host, MachineId, Net, Side};
-use crate::client::SECOND;
+use crate::clock::SECOND;
 
 /// The production driver sends a new SYN at this interval, in nanoseconds.
 const SYN_INTERVAL: u64 = SECOND;

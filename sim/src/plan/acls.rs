@@ -4,11 +4,8 @@ use serde::{Deserialize, Serialize};
 use trialog_core::config::authorizer::STANDARD;
 
 use super::Properties;
-use super::sasl::NODE_USER;
 use crate::choice::Draws;
-
-/// The user of the workload's clients. Nodes and API probes are anonymous super users.
-pub const WORKLOAD_USER: &str = "app";
+use crate::users::{NODE_USER, WORKLOAD_USER};
 
 /// The authorizer's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -175,6 +175,7 @@ impl Clients {
         config: &Config,
         checker: &mut Checker,
     ) -> Vec<(ClientId, Client)> {
+        crate::client::names::declare_names(topics.iter().map(|topic| topic.id), checker);
         let throttles = !self.replication_admins.is_empty();
         let admin = Admin::new(self.admin.clone(), topics.to_vec(), throttles);
         let mut clients = vec![(ADMIN, Client::Admin(admin))];
@@ -198,7 +199,11 @@ impl Clients {
             ));
         }
         for group in &self.groups {
-            checker.group_rules(group.id, group.rules(config));
+            checker.group_rules(
+                group.id,
+                &crate::client::group_name(group.id),
+                group.rules(config),
+            );
             clients.extend(
                 group
                     .members

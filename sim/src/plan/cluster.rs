@@ -10,7 +10,7 @@ use super::sasl::Sasl;
 use super::{PlanError, Properties};
 use crate::choice::Choices;
 use crate::hardware::Hardware;
-use crate::machine::{self, Features, Identity, Machine};
+use crate::machine::{self, DynamicQuorum, Features, Identity, Machine};
 use crate::net::MachineId;
 
 /// Roles and hardware. Every node has at least one role.
@@ -41,20 +41,6 @@ pub struct Cluster {
     /// Cache and batch sizes that no property sets.
     #[serde(with = "SizesFormat")]
     pub sizes: Sizes,
-}
-
-/// A quorum whose voters can change (KIP-853).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DynamicQuorum {
-    /// The first so many controllers are the initial voters, and the others start as observers. A single one is formatted as standalone.
-    pub voters: usize,
-    /// The quorum is static until it is upgraded.
-    pub starts_static: bool,
-    /// The operator sends half of its requests to brokers, which forward them.
-    pub via_brokers: bool,
-    /// Controllers add themselves, and replace the voter that had their previous disk.
-    pub auto_join: bool,
 }
 
 /// The simulated values of `metadata.version`.

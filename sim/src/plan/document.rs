@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use trialog_core::escape;
 
-use crate::trace::printable;
+use crate::text::printable;
 
 /// The longest list of topics or clients.
 const COUNT_MAX: u64 = 99;

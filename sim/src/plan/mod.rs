@@ -19,9 +19,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use trialog_core::mutant::Mutant;
 
 use crate::client::admin::NewTopic;
+pub use crate::machine::DynamicQuorum;
 use crate::text::Nanos;
 pub use clients::{CLIENT_IDS, Clients};
-pub use cluster::{Cluster, DynamicQuorum, is_node_specific};
+pub use cluster::{Cluster, is_node_specific};
 pub use document::{Document, PlanError};
 pub use fault::{NodeTarget, PlannedFault, Trigger, When};
 pub use template::Template;

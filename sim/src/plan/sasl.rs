@@ -1,21 +1,12 @@
 //! SASL on the controller listener, where all nodes log in.
 
 use serde::{Deserialize, Serialize};
-use trialog_core::config::{Channel, Config};
-use trialog_core::metadata::scram_record;
 use trialog_core::sasl::Mechanism;
-use trialog_core::sasl::scram::{Hash, ITERATIONS};
-use trialog_core::wire::UserScramCredentialRecord;
+use trialog_core::sasl::scram::Hash;
 
 use super::Properties;
 use crate::choice::Draws;
-
-/// The user of all nodes.
-pub const NODE_USER: &str = "node";
-/// Another user with a valid credential.
-pub const OTHER_USER: &str = "other";
-/// The password of both.
-pub const PASSWORD: &str = "simulated";
+use crate::users::{NODE_USER, OTHER_USER, PASSWORD};
 
 /// The SASL settings of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,17 +57,4 @@ impl Sasl {
         let all = all.map(|(name, value)| (name.to_ascii_lowercase(), value));
         all.into_iter().collect()
     }
-}
-
-/// The credentials that `trialog format --add-scram` would store for a node with this configuration.
-#[must_use]
-pub fn scram_credentials(config: &Config) -> Vec<UserScramCredentialRecord> {
-    let Some(Mechanism::Scram(hash)) = config.channel_mechanism(Channel::Controller) else {
-        return Vec::new();
-    };
-    let (salt, iterations) = (b"salt", *ITERATIONS.start());
-    let salted = hash.salted_password(PASSWORD.as_bytes(), salt, iterations);
-    let credential = hash.credential(&salted.0, salt, iterations);
-    let record = |user: &'static str| scram_record(user.into(), hash, credential.clone());
-    vec![record(NODE_USER), record(OTHER_USER)]
 }

@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::machine::{CHUNK, Target, root_at};
 use crate::net::MachineId;
 use crate::plan::DynamicQuorum;
-use crate::world::World;
+use crate::world::Runner;
 
 /// The operations that `hold` accepts, besides those that `fail` accepts.
 const HELD: [&str; 3] = ["list", "unlink", CHUNK];
@@ -132,10 +132,10 @@ impl Statement {
     /// The command starts a world whose nodes reject their configuration.
     pub(super) fn execute(
         self,
-        world: &mut World,
+        runner: &mut Runner,
         mutant: Option<Mutant>,
     ) -> Result<String, String> {
-        let all: Vec<MachineId> = (0..world.nodes()).collect();
+        let all: Vec<MachineId> = (0..runner.nodes()).collect();
         let named = |machines: Vec<MachineId>| {
             if machines.is_empty() {
                 all.clone()
@@ -145,45 +145,45 @@ impl Statement {
         };
         let (on, machine) = (self.on, self.on.unwrap_or(0));
         Ok(match self.command {
-            Command::Call(call) => world.script_call(on, call),
-            Command::Send(call) => world.script_send(on, call),
-            Command::Response => world.script_response(),
-            Command::HangUp => world.script_hang_up(),
+            Command::Call(call) => runner.call(on, call),
+            Command::Send(call) => runner.send(on, call),
+            Command::Response => runner.response(),
+            Command::HangUp => runner.hang_up(),
             Command::Fault(fault, loss, machines) if machines.is_empty() => {
-                world.script_fault(&all, fault, loss);
-                world.script_start(&all)
+                runner.fault(&all, fault, loss);
+                runner.start(&all)
             }
             Command::Fault(fault, loss, machines) => {
-                world.script_fault(&machines, fault, loss);
+                runner.fault(&machines, fault, loss);
                 "down".to_owned()
             }
-            Command::Stop(machines) => world.script_stop(&named(machines)),
-            Command::Start(machines) => world.script_start(&named(machines)),
-            Command::Boot(machines) => world.script_boot(&named(machines)),
-            Command::Sleep(ms) => world.script_sleep(ms),
-            Command::Fail(target) => world.script_fail(machine, target),
-            Command::NoSpace(what) => world.script_no_space(machine, what),
-            Command::Hold(target) => world.script_hold(machine, target),
-            Command::SlowWork => world.script_slow_work(machine),
-            Command::Transaction => world.script_transaction(machine),
-            Command::Batches(records) => world.script_batches(machine, records),
-            Command::Memory(hot_bytes) => world.script_memory(machine, hot_bytes),
-            Command::Corrupt(dir, at) => world.script_corrupt(machine, &dir, at),
-            Command::Directories(dir) => world.script_directories(machine, &dir),
-            Command::Full(full) => world.script_full(machine, full),
-            Command::Stall(stall) => world.script_stall(machine, stall),
-            Command::Contended => world.script_contended(machine),
+            Command::Stop(machines) => runner.stop(&named(machines)),
+            Command::Start(machines) => runner.start(&named(machines)),
+            Command::Boot(machines) => runner.boot(&named(machines)),
+            Command::Sleep(ms) => runner.sleep(ms),
+            Command::Fail(target) => runner.fail(machine, target),
+            Command::NoSpace(what) => runner.no_space(machine, what),
+            Command::Hold(target) => runner.hold(machine, target),
+            Command::SlowWork => runner.slow_work(machine),
+            Command::Transaction => runner.transaction(machine),
+            Command::Batches(records) => runner.batches(machine, records),
+            Command::Memory(hot_bytes) => runner.memory(machine, hot_bytes),
+            Command::Corrupt(dir, at) => runner.corrupt(machine, &dir, at),
+            Command::Directories(dir) => runner.directories(machine, &dir),
+            Command::Full(full) => runner.full(machine, full),
+            Command::Stall(stall) => runner.stall(machine, stall),
+            Command::Contended => runner.contended(machine),
             Command::LogDirs(log_dirs) => {
-                *world = World::for_script(mutant, log_dirs);
+                *runner = Runner::for_script(mutant, log_dirs);
                 format!("{log_dirs} log directories")
             }
             Command::ChangeVoter {
                 voter,
                 is_added,
                 waits,
-            } => world.script_change_voter(on, voter, is_added, waits),
-            Command::Election => world.script_election(),
-            Command::Voters => world.script_voters(),
+            } => runner.change_voter(on, voter, is_added, waits),
+            Command::Election => runner.election(),
+            Command::Voters => runner.voters(),
             Command::Nodes {
                 nodes,
                 controllers,
@@ -194,29 +194,21 @@ impl Statement {
             } => {
                 let counts = (nodes, controllers);
                 let (new, output) =
-                    World::with_controllers(mutant, counts, log_dirs, quorum, &properties, off)?;
-                *world = new;
+                    Runner::with_controllers(mutant, counts, log_dirs, quorum, &properties, off)?;
+                *runner = new;
                 output
             }
-            Command::Pause(machine, ms) => world.script_pause(machine, ms),
-            Command::Isolate(machine, from) => world.script_isolate(machine, from),
-            Command::BackUp(machine) => {
-                world.back_up(machine);
-                "backed up".to_owned()
-            }
-            Command::DestroyDisks(machine, fault) => {
-                let error = world.destroy_disks(machine, fault).err();
-                error.unwrap_or("done").to_owned()
-            }
-            Command::RemoveFile(name, machines) => {
-                world.script_remove_file(&name, &named(machines))
-            }
-            Command::Survivors => world.script_survivors(),
-            Command::Heal => world.script_heal(),
-            Command::Settle => world.script_settle(),
-            Command::Sessions((topic, index)) => world.script_sessions(&topic, index),
-            Command::Replicas(topic, index) => world.script_replicas(&topic, index),
-            Command::Lead(tp, node) => world.script_lead(tp, node),
+            Command::Pause(machine, ms) => runner.pause(machine, ms),
+            Command::Isolate(machine, from) => runner.isolate(machine, from),
+            Command::BackUp(machine) => runner.back_up(machine),
+            Command::DestroyDisks(machine, fault) => runner.destroy_disks(machine, fault),
+            Command::RemoveFile(name, machines) => runner.remove_file(&name, &named(machines)),
+            Command::Survivors => runner.survivors(),
+            Command::Heal => runner.heal(),
+            Command::Settle => runner.settle(),
+            Command::Sessions((topic, index)) => runner.sessions(&topic, index),
+            Command::Replicas(topic, index) => runner.replicas(&topic, index),
+            Command::Lead(tp, node) => runner.lead(tp, node),
         })
     }
 }

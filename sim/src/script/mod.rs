@@ -22,7 +22,7 @@ mod command;
 use trialog_core::mutant::Mutant;
 
 use crate::client::SECOND;
-use crate::world::World;
+use crate::world::Runner;
 use command::Statement;
 
 /// Ends the commands of a block. Their expected output follows, up to an empty line.
@@ -189,7 +189,7 @@ impl Scenario {
     /// # Errors
     /// A line that starts an invalid world, or at which the scenario exceeds its time limit.
     pub fn run(self, mutant: Option<Mutant>) -> Result<Outcome, ScenarioError> {
-        let mut world = World::for_script(mutant, 1);
+        let mut runner = Runner::for_script(mutant, 1);
         let mut outcome = Outcome {
             text: String::new(),
             differences: Vec::new(),
@@ -211,10 +211,10 @@ impl Scenario {
             for (line, command, statement) in block.commands {
                 let error_at = |message| ScenarioError { line, message };
                 if statement.nodes().is_some() {
-                    passed += world.now();
+                    passed += runner.now();
                 }
-                let text = statement.execute(&mut world, mutant).map_err(error_at)?;
-                if passed + world.now() > TIME_MAX {
+                let text = statement.execute(&mut runner, mutant).map_err(error_at)?;
+                if passed + runner.now() > TIME_MAX {
                     let hours = TIME_MAX / SECOND / 3600;
                     let message =
                         format!("the scenario takes more than {hours} h of simulated time");

@@ -7,7 +7,7 @@ use trialog_core::wire::batch::BatchHeader;
 use super::event::{Event, Kind};
 use crate::disk::Disk;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WatchedLog {
     partition: String,
     /// The last event by node and file name. All segments together have the empty name.

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use super::focus::Focus;
-use super::text::{printable, seconds};
+use super::text::seconds;
 use crate::check::{Invariant, Violation};
 use crate::client::SECOND;
+use crate::text::printable;
 
 /// A fault within this time of the broken acknowledgement is near it.
 const NEAR: u64 = 3 * SECOND;

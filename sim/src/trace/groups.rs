@@ -14,14 +14,14 @@ use super::event::{Change, Event, Group, Kind, Member};
 use super::metadata::Metadata;
 use crate::check::coordinator::assigned_partitions;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Groups {
     known: BTreeMap<PartitionIndex, BTreeMap<Str, Known>>,
     /// The group of the last request. The decision on a request describes only that group.
     requested: Option<Str>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Known {
     group: Option<Group>,
     offsets: BTreeMap<String, i64>,

@@ -6,13 +6,6 @@ use serde::Serialize;
 
 use crate::client::MILLISECOND;
 use crate::faults::Fault;
-use crate::net::MachineId;
-
-/// The node id of a machine.
-#[must_use]
-pub fn node_id(machine: MachineId) -> i32 {
-    i32::try_from(machine + 1).unwrap_or(i32::MAX)
-}
 
 /// The direction of traffic, seen from the target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -17,13 +17,13 @@ use super::wire::{Exchange, Subject};
 /// Requests with `acks=0` get no response, so a connection forgets the oldest beyond this number.
 const PENDING_MAX: usize = 1024;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Connections {
     connecting: Vec<(Token, Option<i32>)>,
     open: BTreeMap<ConnId, Connection>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Connection {
     /// Whether this node opened it, and so sends the requests.
     is_outbound: bool,
@@ -189,7 +189,7 @@ fn node_in(client_id: &str) -> Option<i32> {
 }
 
 /// Messages between simulated nodes. Both ends see each, but the trace shows an arrival only if it is late.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct InTransit {
     /// Indexes of the sender's events, by sender and receiver, client id, API and correlation id.
     sent: BTreeMap<([i32; 2], String, &'static str, i32), Range<usize>>,

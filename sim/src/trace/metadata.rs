@@ -7,7 +7,7 @@ use trialog_core::metadata::{self, Image, Resource};
 
 use super::event::{Change, Event, Kind, METADATA_LOG, Partition, topic_of};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Metadata {
     /// The newest image of any node.
     image: Image,

@@ -20,11 +20,11 @@ mod text;
 mod tracer;
 mod wire;
 
+pub use crate::text::printable;
 pub use event::{Event, Kind, Rank, Status};
 pub use explain::Trace;
 pub use filter::Filter;
 pub use html::html;
-pub use injection::{Direction, Injection, Phase, node_id};
+pub use injection::{Direction, Injection, Phase};
 pub use snapshot::Snapshot;
-pub use text::printable;
 pub use tracer::Tracer;

@@ -11,14 +11,14 @@ use super::event::{Change, Event, Kind, METADATA_LOG, Replica, Role};
 use crate::check::voters;
 
 /// The last reported state of each replica, by topic id and partition index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Replicas {
     known: BTreeMap<(Uuid, i32), Known>,
     voters: Vec<ReplicaKey>,
     steps: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Known {
     name: String,
     state: Option<Replica>,

@@ -108,7 +108,7 @@ impl Snapshot {
         for (name, partition) in &self.partitions {
             lines.push(format!("  {name}: {}", text::partition(partition, None)));
         }
-        lines.into_iter().map(text::printable).collect()
+        lines.into_iter().map(crate::text::printable).collect()
     }
 }
 

@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::Value;
-use trialog_core::escape;
 
 use super::event::{Change, Event, Group, Kind, Member, Message, Partition, Replica, Role, Status};
 use crate::check::coordinator::short_id;
 use crate::client::{MILLISECOND, SECOND};
+use crate::text::printable;
 
 /// A wait or a network delay is worth mentioning from this length on.
 pub const SLOW: u64 = 100 * MILLISECOND;
@@ -219,12 +219,6 @@ impl fmt::Display for Member {
             None => Ok(()),
         }
     }
-}
-
-/// Escapes control and invisible characters, so that a name can neither forge a line nor command a terminal.
-#[must_use]
-pub fn printable(text: String) -> String {
-    escape::line(&text).into_owned()
 }
 
 /// A time such as `12.345 s`.

@@ -32,7 +32,7 @@ const SETTINGS: [BrokerKey<i64>; 7] = [
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The observer of a simulated cluster or of one recorded node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Tracer {
     events: Vec<Event>,
     /// The lowest rank that the reader wants. Lower events are skipped where that saves work.
@@ -46,7 +46,7 @@ pub struct Tracer {
 }
 
 /// The tracer's state for one incarnation of a node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Process {
     connections: Connections,
     replicas: Replicas,

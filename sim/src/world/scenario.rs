@@ -1,17 +1,17 @@
-//! The world's support for scripted scenarios: one caller that waits for its responses, one that does not, and faults on command.
+//! Runs the commands of a scenario: one caller that waits for its responses, one that does not, and faults on command.
 //!
 //! In a cluster, the scenario names the machine that a command applies to.
 
 mod cluster;
+mod disks;
 mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
+use trialog_core::ids::ConnId;
 use trialog_core::io::DiskError;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
-
-use super::{Event, World};
 
 use crate::choice::Choices;
 use crate::client::caller::{Call, Caller};
@@ -23,16 +23,27 @@ use crate::hardware::{Hardware, Pace};
 use crate::machine::{self, Failing, Identity, Machine, Target};
 use crate::net::{ClientId, Link, MachineId, Net};
 use crate::plan::DynamicQuorum;
+use crate::world::actors::ending::Ending;
+use crate::world::actors::inject::LostMetadata;
+use crate::world::env::{Env, Event, SLOTS};
 
 /// The caller that waits for each response.
 const CALLER: ClientId = 0;
 /// The caller that sends without waiting.
 const OTHER: ClientId = 1;
 
-impl World {
+/// A world without a plan, which only the commands of a scenario advance.
+#[derive(Debug)]
+pub(crate) struct Runner {
+    pub(super) env: Env,
+    /// The voter changes whose results the scenario has not printed yet.
+    unread: VecDeque<ConnId>,
+}
+
+impl Runner {
     /// A fault-free world with two callers, for scenarios. The logs of a failed directory go offline one by one.
-    pub(crate) fn for_script(mutant: Option<Mutant>, log_dirs: usize) -> World {
-        World::fault_free(mutant, log_dirs, 1, None, &BTreeMap::new(), 0)
+    pub(crate) fn for_script(mutant: Option<Mutant>, log_dirs: usize) -> Runner {
+        Runner::fault_free(mutant, log_dirs, 1, None, &BTreeMap::new(), 0)
     }
 
     /// The same with so many nodes, which are one cluster and have these properties.
@@ -43,8 +54,8 @@ impl World {
         dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         seed: u64,
-    ) -> World {
-        World::fault_free_with(
+    ) -> Runner {
+        Runner::fault_free_with(
             mutant,
             log_dirs,
             (nodes, nodes),
@@ -62,7 +73,7 @@ impl World {
         dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         seed: u64,
-    ) -> World {
+    ) -> Runner {
         let sizes = Sizes {
             fenced_logs: 1,
             ..Sizes::default()
@@ -103,16 +114,20 @@ impl World {
             split_per_million: 0,
             buffer: 64 << 10,
         };
-        let net = Net::new(names, vec![link; super::clients::SLOTS]);
-        let mut world = World::assemble(0, machines, net);
+        let net = Net::new(names, vec![link; SLOTS]);
+        let mut runner = Runner {
+            env: Env::new(0, machines, net, super::actors::all()),
+            unread: VecDeque::new(),
+        };
+        runner.env.checker.exempt_scenario();
         for id in [CALLER, OTHER] {
-            world.add_client(id, Client::Caller(Caller::new()));
+            runner.env.add_client(id, Client::Caller(Caller::new()));
         }
-        world
+        runner
     }
 
     fn broken(&self) -> Option<String> {
-        let violation = self.checker.violation()?;
+        let violation = self.env.checker.violation()?;
         Some(format!(
             "VIOLATED {}: {}",
             violation.invariant.name(),
@@ -121,7 +136,7 @@ impl World {
     }
 
     /// Runs until `done` returns a result, for at most a minute.
-    fn until(&mut self, done: impl FnMut(&mut World) -> Option<String>) -> String {
+    fn until(&mut self, done: impl FnMut(&mut Runner) -> Option<String>) -> String {
         let output = self.until_at_most(60 * SECOND, done);
         output.unwrap_or_else(|| "nothing for a minute".to_owned())
     }
@@ -130,36 +145,32 @@ impl World {
     fn until_at_most(
         &mut self,
         longest: u64,
-        mut done: impl FnMut(&mut World) -> Option<String>,
+        mut done: impl FnMut(&mut Runner) -> Option<String>,
     ) -> Option<String> {
-        let deadline = self.now + longest;
+        let deadline = self.env.now + longest;
         loop {
             if let Some(output) = done(self).or_else(|| self.broken()) {
                 return Some(output);
             }
-            if self.now > deadline || !self.advance() {
+            if self.env.now > deadline || !self.env.advance() {
                 return None;
             }
-            self.excuse_lost_metadata();
+            self.env
+                .with(|lost: &mut LostMetadata, env| lost.excuse_lost_metadata(env));
         }
     }
 
     fn caller(&mut self, which: ClientId) -> &mut Caller {
-        caller(&mut self.clients[which])
-    }
-
-    #[cfg(test)]
-    pub(super) fn call(&mut self, call: Call) -> String {
-        self.script_call(None, call)
+        caller(&mut self.env.clients[which])
     }
 
     /// Makes a call at a node, or at the one that a client would choose.
-    pub(crate) fn script_call(&mut self, on: Option<MachineId>, call: Call) -> String {
+    pub(crate) fn call(&mut self, on: Option<MachineId>, call: Call) -> String {
         let changes = call.partition().is_none();
         if let Err(why) = self.make(CALLER, on, call) {
             return why;
         }
-        let output = self.until(|world| world.caller(CALLER).take_output());
+        let output = self.until(|runner| runner.caller(CALLER).take_output());
         if changes {
             self.await_metadata();
         }
@@ -167,18 +178,19 @@ impl World {
     }
 
     /// The other caller makes a call, and does not wait for its response.
-    pub(crate) fn script_send(&mut self, on: Option<MachineId>, call: Call) -> String {
+    pub(crate) fn send(&mut self, on: Option<MachineId>, call: Call) -> String {
         let known = self.caller(CALLER).clone();
         self.caller(OTHER).learn(&known);
         match self.make(OTHER, on, call) {
-            Ok(()) => self
-                .until(|world| (!world.caller(OTHER).has_unsent_call()).then(|| "sent".to_owned())),
+            Ok(()) => self.until(|runner| {
+                (!runner.caller(OTHER).has_unsent_call()).then(|| "sent".to_owned())
+            }),
             Err(why) => why,
         }
     }
 
     fn make(&mut self, who: ClientId, on: Option<MachineId>, call: Call) -> Result<(), String> {
-        if self.machines.len() > 1 {
+        if self.env.machines.len() > 1 {
             let machine = match on {
                 Some(machine) => machine,
                 None => self.target_of(&call)?,
@@ -186,47 +198,42 @@ impl World {
             self.send_to(who, machine)?;
         }
         self.caller(who).call(call);
-        self.wake_client(who, 0);
+        self.env.wake_client(who, 0);
         Ok(())
     }
 
     /// The response to the other caller's last call.
-    pub(crate) fn script_response(&mut self) -> String {
-        self.script_voter_response()
-            .unwrap_or_else(|| self.until(|world| world.caller(OTHER).take_output()))
+    pub(crate) fn response(&mut self) -> String {
+        self.voter_response()
+            .unwrap_or_else(|| self.until(|runner| runner.caller(OTHER).take_output()))
     }
 
     /// The other caller closes its connection.
-    pub(crate) fn script_hang_up(&mut self) -> String {
-        self.restart_client(OTHER, false);
+    pub(crate) fn hang_up(&mut self) -> String {
+        self.env.restart_client(OTHER, false);
         "gone".to_owned()
     }
 
     /// A crash or a power cut of these machines.
-    pub(crate) fn script_fault(
-        &mut self,
-        machines: &[MachineId],
-        fault: Fault,
-        power_loss: PowerLoss,
-    ) {
-        self.injector.power_loss = power_loss;
-        self.injector.restarts = false;
+    pub(crate) fn fault(&mut self, machines: &[MachineId], fault: Fault, power_loss: PowerLoss) {
+        self.env.power_loss = power_loss;
+        self.env.restarts = false;
         for machine in machines {
-            self.end_process(*machine, fault, 0);
+            self.env.end_process(*machine, fault, 0);
         }
     }
 
     /// Shuts the nodes down, one after the other.
-    pub(crate) fn script_stop(&mut self, machines: &[MachineId]) -> String {
-        self.injector.restarts = false;
+    pub(crate) fn stop(&mut self, machines: &[MachineId]) -> String {
+        self.env.restarts = false;
         for machine in machines.iter().copied() {
-            if self.machines.len() > 1 && !self.machines[machine].runs() {
+            if self.env.machines.len() > 1 && !self.env.machines[machine].runs() {
                 return format!("node {} is down", machine + 1);
             }
-            self.request_shutdown(machine);
-            let before = self.machines[machine].incarnation;
-            let stopped = self.until(|world| {
-                let ended = world.machines[machine].incarnation > before;
+            self.env.request_shutdown(machine);
+            let before = self.env.machines[machine].incarnation;
+            let stopped = self.until(|runner| {
+                let ended = runner.env.machines[machine].incarnation > before;
                 ended.then(String::new)
             });
             if !stopped.is_empty() {
@@ -237,53 +244,53 @@ impl World {
     }
 
     /// The nodes start, all at once, and serve.
-    pub(crate) fn script_start(&mut self, machines: &[MachineId]) -> String {
-        self.script_boot(machines);
-        self.until(|world| {
+    pub(crate) fn start(&mut self, machines: &[MachineId]) -> String {
+        self.boot(machines);
+        self.until(|runner| {
             let mut all = machines.iter();
-            let serve = all.all(|machine| world.machines[*machine].serves());
+            let serve = all.all(|machine| runner.env.machines[*machine].serves());
             serve.then(|| "started".to_owned())
         })
     }
 
     /// The processes start, and may take long until they serve.
-    pub(crate) fn script_boot(&mut self, machines: &[MachineId]) -> String {
-        self.injector.restarts = true;
+    pub(crate) fn boot(&mut self, machines: &[MachineId]) -> String {
+        self.env.restarts = true;
         for machine in machines.iter().copied() {
-            let incarnation = self.machines[machine].incarnation;
-            self.schedule(
-                self.now,
+            let incarnation = self.env.machines[machine].incarnation;
+            self.env.schedule(
+                self.env.now,
                 Event::Start {
                     machine,
                     incarnation,
                 },
             );
         }
-        self.until(|world| {
+        self.until(|runner| {
             let mut all = machines.iter();
-            let run = all.all(|machine| world.machines[*machine].runs());
+            let run = all.all(|machine| runner.env.machines[*machine].runs());
             run.then(String::new)
         });
         for client in [CALLER, OTHER] {
-            if self.machines.len() == 1 || self.has_lost(client, machines) {
-                self.restart_client(client, true);
+            if self.env.machines.len() == 1 || self.has_lost(client, machines) {
+                self.env.restart_client(client, true);
             }
         }
         "it runs".to_owned()
     }
 
-    pub(crate) fn script_sleep(&mut self, ms: u64) -> String {
-        let end = self.now + ms * MILLISECOND;
-        self.schedule(end, Event::CheckProgress);
-        let slept = |world: &mut World| (world.now >= end).then(|| "slept".to_owned());
+    pub(crate) fn sleep(&mut self, ms: u64) -> String {
+        let end = self.env.now + ms * MILLISECOND;
+        self.env.set_timer::<Ending>(end);
+        let slept = |runner: &mut Runner| (runner.env.now >= end).then(|| "slept".to_owned());
         let output = self.until_at_most(ms * MILLISECOND + SECOND, slept);
         output.unwrap_or_else(|| "nothing will ever happen again".to_owned())
     }
 
     /// The next of these operations fails.
-    pub(crate) fn script_fail(&mut self, machine: MachineId, target: Target) -> String {
+    pub(crate) fn fail(&mut self, machine: MachineId, target: Target) -> String {
         let output = format!("the next {target} will fail");
-        self.machines[machine].failing = Some(Failing {
+        self.env.machines[machine].failing = Some(Failing {
             target,
             passes: 0,
             error: DiskError::Failed,
@@ -292,9 +299,9 @@ impl World {
     }
 
     /// The next creation of this file fails with a full disk.
-    pub(crate) fn script_no_space(&mut self, machine: MachineId, what: String) -> String {
+    pub(crate) fn no_space(&mut self, machine: MachineId, what: String) -> String {
         let output = format!("{what} will fail with a full disk");
-        self.machines[machine].failing = Some(Failing {
+        self.env.machines[machine].failing = Some(Failing {
             target: Target { what, root: None },
             passes: 0,
             error: DiskError::Full,
@@ -303,38 +310,41 @@ impl World {
     }
 
     /// The next of these operations takes a second.
-    pub(crate) fn script_hold(&mut self, machine: MachineId, target: Target) -> String {
+    pub(crate) fn hold(&mut self, machine: MachineId, target: Target) -> String {
         let output = format!("{target} will take a second");
-        self.machines[machine].held = Some(target);
+        self.env.machines[machine].held = Some(target);
         output
     }
 
-    pub(crate) fn script_slow_work(&mut self, machine: MachineId) -> String {
-        self.machines[machine].starved_until = self.now + SECOND;
+    pub(crate) fn slow_work(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].starved_until = self.env.now + SECOND;
         "jobs are slow for a second".to_owned()
     }
 
-    pub(crate) fn script_memory(&mut self, machine: MachineId, hot_bytes: u64) -> String {
-        self.machines[machine].set_hot_bytes(hot_bytes);
+    pub(crate) fn memory(&mut self, machine: MachineId, hot_bytes: u64) -> String {
+        self.env.machines[machine].set_hot_bytes(hot_bytes);
         "from the next start on".to_owned()
     }
 
     /// Until a metadata transaction has begun for good, and has not ended.
-    pub(crate) fn script_transaction(&mut self, machine: MachineId) -> String {
-        self.until(|world| {
-            let open = world.machines[machine].node()?.image().in_transaction();
+    pub(crate) fn transaction(&mut self, machine: MachineId) -> String {
+        self.until(|runner| {
+            let open = runner.env.machines[machine]
+                .node()?
+                .image()
+                .in_transaction();
             open.then(|| "a transaction is open".to_owned())
         })
     }
 
-    pub(crate) fn script_batches(&mut self, machine: MachineId, records: usize) -> String {
-        self.machines[machine].set_metadata_records(records);
+    pub(crate) fn batches(&mut self, machine: MachineId, records: usize) -> String {
+        self.env.machines[machine].set_metadata_records(records);
         "from the next start on".to_owned()
     }
 
     /// Flips a bit of the byte at `at` in the first sealed segment of a log.
-    pub(crate) fn script_corrupt(&mut self, machine: MachineId, dir: &str, at: usize) -> String {
-        let disk = &mut self.machines[machine].disk;
+    pub(crate) fn corrupt(&mut self, machine: MachineId, dir: &str, at: usize) -> String {
+        let disk = &mut self.env.machines[machine].disk;
         let mut logs = disk.list(0, &[dir]).unwrap_or_default();
         logs.retain(|name| name.ends_with(".log"));
         if logs.len() < 2 {
@@ -344,14 +354,14 @@ impl World {
         format!("{} has rotted", logs[0])
     }
 
-    pub(crate) fn script_contended(&mut self, machine: MachineId) -> String {
-        self.machines[machine].disk.set_contended();
+    pub(crate) fn contended(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].disk.set_contended();
         "nothing grows, whatever is freed".to_owned()
     }
 
-    pub(crate) fn script_stall(&mut self, machine: MachineId, stall: Option<Stall>) -> String {
-        self.resume_disk(machine);
-        self.machines[machine].stall = stall;
+    pub(crate) fn stall(&mut self, machine: MachineId, stall: Option<Stall>) -> String {
+        self.env.resume_disk(machine);
+        self.env.machines[machine].stall = stall;
         match stall {
             Some(Stall {
                 blocks_syncs: true, ..
@@ -362,8 +372,8 @@ impl World {
         .to_owned()
     }
 
-    pub(crate) fn script_full(&mut self, machine: MachineId, full: bool) -> String {
-        self.machines[machine].disk.set_full(full);
+    pub(crate) fn full(&mut self, machine: MachineId, full: bool) -> String {
+        self.env.machines[machine].disk.set_full(full);
         match full {
             true => "nothing grows".to_owned(),
             false => "there is room".to_owned(),

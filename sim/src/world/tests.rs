@@ -1,22 +1,28 @@
 //! Each invariant that the world itself checks fires on a small bad history, and stays silent on a similar good one.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::ids::ListenerId;
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{Component, DiskOp, Effect, Halt, Name, Parts, Token};
+use trialog_core::io::{Component, DiskOp, Effect, Halt, Input, Name, Parts, Token};
 use trialog_core::mutant::Mutant;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::create_topics_request::CreatableTopic;
 use trialog_core::wire::{CreateTopicsRequest, request_frame};
 
-use super::queue::SPIN_LIMIT;
 use super::*;
 use crate::check::{TopicPartition, TopicRules};
 use crate::client::Client;
 use crate::client::admin::Admin;
 use crate::client::caller::{Call, Placement};
 use crate::client::producer::Producer;
+use crate::clock::SECOND;
+use crate::machine::{self, Machine};
+use crate::world::actors::audit::audit;
+use crate::world::actors::ending::Ending;
+use crate::world::env::{Event, Queue, SPIN_LIMIT, Stage};
 
 mod several;
 
@@ -28,14 +34,15 @@ const TOKEN: Token = Token {
 };
 
 /// A node that serves.
-fn started() -> World {
-    let mut world = World::for_script(None, 1);
-    assert_eq!(world.call(Call::List), "no topics");
+fn started() -> Runner {
+    let mut world = Runner::for_script(None, 1);
+    assert_eq!(world.call(None, Call::List), "no topics");
     world
 }
 
-fn broken(world: &World) -> Option<Invariant> {
+fn broken(world: &Runner) -> Option<Invariant> {
     world
+        .env
         .checker
         .violation()
         .map(|violation| violation.invariant)
@@ -47,11 +54,11 @@ fn a_fatal_halt_on_a_healthy_disk_violates_the_node_invariant() {
         halt: Halt::Fatal("no reason".to_owned()),
     };
     let mut failed = started();
-    failed.machines[0].has_disk_failure = true;
-    failed.carry_out(0, fatal.clone());
+    failed.env.machines[0].has_disk_failure = true;
+    failed.env.carry_out(0, fatal.clone());
     assert_eq!(broken(&failed), None);
     let mut healthy = started();
-    healthy.carry_out(0, fatal);
+    healthy.env.carry_out(0, fatal);
     assert_eq!(broken(&healthy), Some(Invariant::NodeInvariant));
 }
 
@@ -68,12 +75,12 @@ fn a_panic_violates_the_node_invariant() {
     };
     let frame = request_frame(5, 7, None, &body).expect("version 5 can say that");
     let mut world = started();
-    let conn = world.clients.slot(0).conns[0].expect("the caller's");
+    let conn = world.env.clients.slot(0).conns[0].expect("the caller's");
     let frame = frame.to_bytes().slice(4..);
-    world.step(0, Input::Frame { conn, frame });
+    world.env.step_node(0, Input::Frame { conn, frame });
     assert_eq!(broken(&world), None);
     // Names of connections are never used again: the driver of this history does it, and what the node has begun is lost.
-    world.step(
+    world.env.step_node(
         0,
         Input::Opened {
             conn,
@@ -83,7 +90,7 @@ fn a_panic_violates_the_node_invariant() {
     );
     // A node checks its invariants only every few steps.
     for _ in 0..4 {
-        world.step(0, Input::Wakeup);
+        world.env.step_node(0, Input::Wakeup);
     }
     assert_eq!(broken(&world), Some(Invariant::NodeInvariant));
 }
@@ -104,10 +111,10 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
         name,
         file,
     };
-    good.submit_disk_op(0, TOKEN, create.clone());
+    good.env.submit_disk_op(0, TOKEN, create.clone());
     assert_eq!(broken(&good), None);
     let mut gone = started();
-    gone.node_event(
+    gone.env.node_event(
         0,
         &NodeEvent::DirectoryFailed {
             path: "/data/0".to_owned(),
@@ -119,15 +126,15 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
         after: None,
         limit: 1,
     };
-    gone.submit_disk_op(0, TOKEN, list);
+    gone.env.submit_disk_op(0, TOKEN, list);
     assert_eq!(broken(&gone), None);
-    gone.submit_disk_op(0, TOKEN, create);
+    gone.env.submit_disk_op(0, TOKEN, create);
     assert_eq!(broken(&gone), Some(Invariant::Boundary));
     let mut not_open = started();
-    not_open.submit_disk_op(0, TOKEN, write);
+    not_open.env.submit_disk_op(0, TOKEN, write);
     assert_eq!(broken(&not_open), Some(Invariant::Boundary));
     let mut lonely = started();
-    lonely.carry_out(
+    lonely.env.carry_out(
         0,
         Effect::Connect {
             token: TOKEN,
@@ -142,22 +149,26 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
 #[test]
 fn a_node_stops_on_request() {
     let mut requested = started();
-    requested.machines[0].stopping = true;
-    requested.carry_out(0, Effect::Halt { halt: Halt::Clean });
+    requested.env.machines[0].stopping = true;
+    requested
+        .env
+        .carry_out(0, Effect::Halt { halt: Halt::Clean });
     assert_eq!(broken(&requested), None);
     let mut unrequested = started();
-    unrequested.carry_out(0, Effect::Halt { halt: Halt::Clean });
+    unrequested
+        .env
+        .carry_out(0, Effect::Halt { halt: Halt::Clean });
     assert_eq!(broken(&unrequested), Some(Invariant::Boundary));
 
     let mut stopped = started();
-    let (machine, incarnation) = (0, stopped.machines[0].incarnation);
-    stopped.dispatch(Event::StopDeadline {
+    let (machine, incarnation) = (0, stopped.env.machines[0].incarnation);
+    stopped.env.dispatch(Event::StopDeadline {
         machine,
         incarnation,
     });
     assert_eq!(broken(&stopped), None);
-    stopped.machines[0].stopping = true;
-    stopped.dispatch(Event::StopDeadline {
+    stopped.env.machines[0].stopping = true;
+    stopped.env.dispatch(Event::StopDeadline {
         machine,
         incarnation,
     });
@@ -179,11 +190,17 @@ fn clients_must_finish_in_time() {
     let drain = |client: Option<Client>, late: bool| {
         let mut world = started();
         if let Some(client) = client {
-            world.add_client(2, client);
+            world.env.add_client(2, client);
         }
-        let deadline = if late { world.now } else { world.now + 1 };
-        world.phases.stage = Stage::Drain { deadline };
-        world.check_progress();
+        let deadline = if late {
+            world.env.now
+        } else {
+            world.env.now + 1
+        };
+        world.env.stage = Stage::Drain { deadline };
+        world
+            .env
+            .with(|ending: &mut Ending, env| ending.check_progress(env));
         broken(&world)
     };
     assert_eq!(drain(None, true), None, "the caller rests");
@@ -198,10 +215,10 @@ fn time_must_advance() {
         (SPIN_LIMIT, Some(Invariant::Progress)),
     ] {
         let mut world = started();
-        world.queue = Queue::default();
+        world.env.queue = Queue::default();
         for _ in 0..before + 2 {
-            world.schedule(world.now, Event::CheckProgress);
-            world.advance();
+            world.env.set_timer::<Ending>(world.env.now);
+            world.env.advance();
         }
         assert_eq!(broken(&world), expected);
     }
@@ -210,40 +227,54 @@ fn time_must_advance() {
 /// The last reader, over a topic of one record that acks=1 acknowledged at offset 0 and that is on the disk or is not.
 fn final_read(there: bool) -> Option<crate::Violation> {
     let mut world = started();
-    world.checker.creating(T.topic, 1, TopicRules::default());
-    world.checker.created(T.topic, 1);
-    let response = world.call(Call::Create {
-        topic: crate::client::topic_name(T.topic),
-        partitions: 1,
-        placement: Placement::ReplicationFactor(1),
-        configs: Vec::new(),
-    });
+    world
+        .env
+        .checker
+        .creating(T.topic, "topic-0", 1, TopicRules::default());
+    world.env.checker.created(T.topic, 1);
+    let response = world.call(
+        None,
+        Call::Create {
+            topic: crate::client::topic_name(T.topic),
+            partitions: 1,
+            placement: Placement::ReplicationFactor(1),
+            configs: Vec::new(),
+        },
+    );
     assert_eq!(response, "created");
-    let producer = world.checker.add_producer(false, true, Compression::None);
+    let producer = world
+        .env
+        .checker
+        .add_producer(false, true, Compression::None);
     let timestamp = crate::clock::EPOCH_MS;
-    let id = world.checker.sends(producer, T, timestamp, 12);
-    world.checker.attempts(&[id], true);
+    let id = world.env.checker.sends(producer, T, timestamp, 12);
+    world.env.checker.attempts(&[id], true);
     if there {
         let value = crate::client::records::value(id, 12);
-        let response = world.call(Call::Produce {
-            tp: (crate::client::topic_name(T.topic), T.index),
-            values: vec![String::from_utf8(value.to_vec()).expect("small numbers are text")],
-            timestamp,
-            step: 1,
-            acks: 1,
-            writer: None,
-        });
+        let response = world.call(
+            None,
+            Call::Produce {
+                tp: (crate::client::topic_name(T.topic), T.index),
+                values: vec![String::from_utf8(value.to_vec()).expect("small numbers are text")],
+                timestamp,
+                step: 1,
+                acks: 1,
+                writer: None,
+            },
+        );
         assert_eq!(response, "offset 0");
     }
-    world.checker.acked(&[id], T, Some(0), 1);
-    world.phases.stage = Stage::Drain {
-        deadline: world.now + SECOND,
+    world.env.checker.acked(&[id], T, Some(0), 1);
+    world.env.stage = Stage::Drain {
+        deadline: world.env.now + SECOND,
     };
-    world.check_progress();
-    while world.phases.stage != Stage::Over && world.checker.violation().is_none() {
-        assert!(world.advance());
+    world
+        .env
+        .with(|ending: &mut Ending, env| ending.check_progress(env));
+    while world.env.stage != Stage::Over && world.env.checker.violation().is_none() {
+        assert!(world.env.advance());
     }
-    world.checker.violation().cloned()
+    world.env.checker.violation().cloned()
 }
 
 #[test]
@@ -268,55 +299,66 @@ fn the_image_is_the_replay_of_its_log() {
         placement: Placement::ReplicationFactor(1),
         configs: Vec::new(),
     };
-    assert_eq!(world.call(create("a")), "created");
-    world.audit();
+    assert_eq!(world.call(None, create("a")), "created");
+    audit(&mut world.env);
     assert_eq!(broken(&world), None);
     let log = "00000000000000000000.log";
     let dir = Name::new("__cluster_metadata-0").expect("a name");
-    let bytes = world.machines[0]
+    let bytes = world.env.machines[0]
         .disk
         .content(0, &["__cluster_metadata-0"], log)
         .expect("the metadata log")
         .to_vec();
-    assert_eq!(world.call(create("b")), "created");
-    world.audit();
+    assert_eq!(world.call(None, create("b")), "created");
+    audit(&mut world.env);
     assert_eq!(broken(&world), None);
     // The log of a moment ago: the image has a topic that it does not say anything of.
     let name = Name::new(log).expect("a name");
-    world.machines[0].disk.install(0, Some(&dir), &name, &bytes);
-    world.audit();
+    world.env.machines[0]
+        .disk
+        .install(0, Some(&dir), &name, &bytes);
+    audit(&mut world.env);
     assert_eq!(broken(&world), Some(Invariant::Replay));
 }
 
 #[test]
 fn what_a_deleted_topic_left_is_not_its_successors() {
-    let mut world = World::for_script(None, 2);
-    assert_eq!(world.call(Call::List), "no topics");
-    world.checker.creating(T.topic, 1, TopicRules::default());
-    world.checker.created(T.topic, 1);
+    let mut world = Runner::for_script(None, 2);
+    assert_eq!(world.call(None, Call::List), "no topics");
+    world
+        .env
+        .checker
+        .creating(T.topic, "topic-0", 1, TopicRules::default());
+    world.env.checker.created(T.topic, 1);
     let topic = crate::client::topic_name(T.topic);
-    let response = world.call(Call::Create {
-        topic: topic.clone(),
-        partitions: 1,
-        placement: Placement::ReplicationFactor(1),
-        configs: Vec::new(),
-    });
+    let response = world.call(
+        None,
+        Call::Create {
+            topic: topic.clone(),
+            partitions: 1,
+            placement: Placement::ReplicationFactor(1),
+            configs: Vec::new(),
+        },
+    );
     assert_eq!(response, "created");
-    let response = world.call(Call::Produce {
-        tp: (topic, T.index),
-        values: vec!["a".to_owned()],
-        timestamp: crate::clock::EPOCH_MS,
-        step: 1,
-        acks: -1,
-        writer: None,
-    });
+    let response = world.call(
+        None,
+        Call::Produce {
+            tp: (topic, T.index),
+            values: vec!["a".to_owned()],
+            timestamp: crate::clock::EPOCH_MS,
+            step: 1,
+            acks: -1,
+            writer: None,
+        },
+    );
     assert_eq!(response, "offset 0");
-    world.checker.acked(&[], T, Some(1), -1);
-    let logs: Vec<_> = world.partitions(0).collect();
+    world.env.checker.acked(&[], T, Some(1), -1);
+    let logs: Vec<_> = world.env.partitions(0).collect();
     let [(root, dir, T)] = logs.as_slice() else {
         panic!("{logs:?}");
     };
-    let disk = &mut world.machines[0].disk;
+    let disk = &mut world.env.machines[0].disk;
     let of_live = disk.content(*root, &[dir], "partition.metadata");
     let of_live = of_live.expect("a file").to_vec();
     let (log, metadata) = ("00000000000000000000.log", "partition.metadata");
@@ -326,18 +368,18 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
     };
     leave(log, &[0; 70]);
     leave(metadata, b"version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA");
-    world.audit();
+    audit(&mut world.env);
     assert_eq!(broken(&world), None);
-    let disk = &mut world.machines[0].disk;
+    let disk = &mut world.env.machines[0].disk;
     let [dir, file] = [dir.as_str(), metadata].map(|name| Name::new(name).expect("a name"));
     disk.install(1 - root, Some(&dir), &file, &of_live);
-    world.audit();
+    audit(&mut world.env);
     assert_eq!(broken(&world), None, "the node does not serve a duplicate");
     let segment = Name::new(log).expect("a name");
-    world.machines[0]
+    world.env.machines[0]
         .disk
         .install(*root, Some(&dir), &segment, &[0; 70]);
-    world.audit();
+    audit(&mut world.env);
     assert_eq!(broken(&world), Some(Invariant::Damaged));
 }
 
@@ -345,20 +387,20 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
     let plan = crate::Options::default().plan(1);
-    world.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
-    world.restart_client(1, true);
-    let back = world.now;
-    while world.checker.topic(T.topic).is_none() {
-        assert!(world.advance());
+    world.env.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
+    world.env.restart_client(1, true);
+    let back = world.env.now;
+    while world.env.checker.topic(T.topic).is_none() {
+        assert!(world.env.advance());
     }
-    assert!(world.now >= back + SECOND);
+    assert!(world.env.now >= back + SECOND);
 }
 
 #[test]
 fn responses_come_in_order_and_can_be_decoded() {
     let mut reader = started();
-    let deliver = |world: &mut World, bytes: Vec<u8>| {
-        let ((), _) = world.with_client(0, |client, cx| {
+    let deliver = |world: &mut Runner, bytes: Vec<u8>| {
+        let ((), _) = world.env.with_client(0, |client, cx| {
             client.on_event(cx, Some(crate::net::ToClient::Bytes(Bytes::from(bytes))));
         });
     };
@@ -367,4 +409,32 @@ fn responses_come_in_order_and_can_be_decoded() {
     assert_eq!(broken(&reader), None);
     deliver(&mut reader, vec![0, 9]);
     assert_eq!(broken(&reader), Some(Invariant::Protocol));
+}
+
+#[test]
+fn a_clone_taken_in_mid_run_ends_with_the_same_hash() {
+    for nodes in [1, 3] {
+        let options = crate::Options {
+            duration_ms: 4_000,
+            nodes,
+            ..crate::Options::default()
+        };
+        let plan = options.plan(1);
+        let run_options = RunOptions {
+            stop_at: Some(6 * SECOND),
+            ..RunOptions::default()
+        };
+        let mut world = World::new(&plan, run_options);
+        world.run_until(2 * SECOND);
+        assert!(!world.is_over() && world.now() <= 2 * SECOND);
+        assert!(world.next_event_at() > Some(2 * SECOND));
+        let clone = world.clone();
+        let report = world.run();
+        assert_eq!(clone.run(), report);
+        assert_eq!(
+            crate::run_with(&plan, run_options),
+            report,
+            "stepping changes nothing"
+        );
+    }
 }

@@ -20,7 +20,7 @@ pub(super) const PREFERRED: i8 = 0;
 pub(super) const UNCLEAN: i8 = 1;
 
 /// The admin requests that a node has received and not responded to.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct AdminRequests(BTreeMap<(ConnId, i32), Call>);
 
 impl AdminRequests {

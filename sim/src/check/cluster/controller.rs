@@ -22,10 +22,10 @@ use super::partitions::{self, Change};
 use super::sessions::Sessions;
 use super::{Checked, Context, PartitionId, ensure};
 use crate::check::traffic::{Call, Reply};
-use crate::client::SECOND;
+use crate::clock::SECOND;
 use crate::machine::machine_of;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ControllerModel {
     requests: AdminRequests,
     sessions: Sessions,
@@ -33,7 +33,7 @@ pub(super) struct ControllerModel {
 }
 
 /// One quorum epoch in which the node is the active controller.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Term {
     epoch: LeaderEpoch,
     started_at: u64,

@@ -18,7 +18,7 @@ use crate::machine::machine_of;
 
 const FETCH_TIMEOUT: BrokerKey<i64> = broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct VoterModel {
     role: Role,
     /// The replicas that granted this node a vote, by epoch and by whether it was a pre-vote.
@@ -30,7 +30,7 @@ pub(super) struct VoterModel {
 }
 
 /// The state since the node's epoch or leader last changed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Role {
     epoch: i32,
     leader: Option<i32>,
@@ -42,7 +42,7 @@ struct Role {
     high_watermark: i64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Follower {
     /// The highest fetch offset.
     offset: i64,

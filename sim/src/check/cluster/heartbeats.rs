@@ -7,13 +7,13 @@ use trialog_core::wire::{BrokerHeartbeatRequest, ErrorCode};
 use super::{Checked, Context, ensure};
 use crate::check::traffic::{Call, Reply, Traffic};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct HeartbeatModel {
     /// Set while the broker has an idle connection on which the controller accepted its last heartbeat.
     next: Option<NextHeartbeat>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct NextHeartbeat {
     conn: ConnId,
     controller: NodeId,

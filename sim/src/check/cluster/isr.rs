@@ -13,7 +13,7 @@ use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest, Str};
 use super::metadata::{min_isr, minus};
 use super::{Checked, Context, PartitionId, ensure};
 use crate::check::traffic::{Call, Reply};
-use crate::client::MILLISECOND;
+use crate::clock::MILLISECOND;
 
 const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
@@ -23,7 +23,7 @@ const SAMPLE_INTERVAL: u64 = 250 * MILLISECOND;
 pub(super) type Proposals = BTreeMap<(PartitionId, i32), Vec<Vec<i32>>>;
 
 /// The replicated partitions that one broker leads.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct IsrModel {
     leaders: BTreeMap<PartitionId, Leader>,
     /// The last fetch of each follower.
@@ -40,7 +40,7 @@ pub(super) struct IsrModel {
 }
 
 /// One partition in one leader epoch.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Leader {
     epoch: i32,
     followers: BTreeMap<i32, Follower>,
@@ -50,7 +50,7 @@ struct Leader {
 }
 
 /// The size of the ISR and its minimum, unchanged since `since`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct WriteQuorum {
     partition_epoch: i32,
     in_sync: usize,
@@ -61,7 +61,7 @@ struct WriteQuorum {
     log_end: Offset,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Follower {
     /// The follower was caught up at this time or later.
     caught_up_at: Option<u64>,
@@ -71,7 +71,7 @@ struct Follower {
     behind: Option<(i64, u64)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Fetch {
     call: (ConnId, i32),
     at: u64,
@@ -79,7 +79,7 @@ struct Fetch {
     positions: BTreeMap<PartitionId, Position>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Position {
     epoch: i32,
     offset: i64,

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::ids::Uuid;
 
 use super::{Checked, Context, ensure};
-use crate::client::SECOND;
+use crate::clock::SECOND;
 
 /// The time for the operations in flight on a log to finish, and for the rename of its directory, on a healthy disk.
 const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Leftovers {
     /// The replicas that this incarnation has had open, with the names of their directories.
     opened: BTreeSet<(Uuid, i32, String)>,

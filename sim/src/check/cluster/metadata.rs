@@ -17,7 +17,7 @@ const NO_LEADER_CHANGE: i32 = -2;
 
 type Configs = BTreeMap<Resource, BTreeMap<String, String>>;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Metadata {
     pub brokers: BTreeMap<i32, RegisterBrokerRecord>,
     pub partitions: BTreeMap<PartitionId, Partition>,

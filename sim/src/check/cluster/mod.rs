@@ -19,14 +19,19 @@ mod throttles;
 use std::collections::BTreeMap;
 
 use trialog_core::config::BrokerKey;
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
 
-use super::traffic::{Packet, Reply, Traffic};
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::{Check, Step};
+use super::subject::Subject;
+use super::traffic::{Packet, Reply, Traffic, is_probe};
 use super::voters::VoterHistory;
-use super::{Checker, Invariant, Subject};
-use crate::client::{MILLISECOND, SECOND, api_probe};
+use crate::clock::{MILLISECOND, SECOND};
 use crate::coverage::Coverage;
 use crate::machine::Machine;
 use crate::net::MachineId;
@@ -38,18 +43,17 @@ const TIMER_SLACK: u64 = 2 * SECOND;
 type PartitionId = (Uuid, i32);
 
 /// The models of all nodes.
-#[derive(Debug, Default)]
-pub struct ClusterChecker {
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClusterChecker {
     processes: BTreeMap<MachineId, Process>,
     proposals: isr::Proposals,
     /// The highest quorum epoch that any node has reached.
     quorum_epoch: i32,
-    pub voters: VoterHistory,
     coverage: Coverage,
 }
 
 /// The models of one incarnation of a node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Process {
     incarnation: u64,
     disk_was_full: bool,
@@ -78,7 +82,7 @@ struct Context<'a> {
 }
 
 /// A violated rule.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Alarm {
     invariant: Invariant,
     /// As `topic-index`.
@@ -103,6 +107,26 @@ macro_rules! ensure {
 }
 use ensure;
 
+impl Check for ClusterChecker {
+    fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
+        self.before_step(step.machine, step.machines, input, step.now);
+    }
+
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        self.after_step(step.machine, step.machines, effects, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        self.audit(machines, model);
+    }
+}
+
 impl ClusterChecker {
     /// The APIs and error codes of all responses so far.
     pub fn coverage(&self) -> &Coverage {
@@ -110,7 +134,7 @@ impl ClusterChecker {
     }
 
     /// The node on machine `at` is about to receive `input`.
-    pub fn before_step(&mut self, at: MachineId, machines: &[Machine], input: &Input, now: u64) {
+    fn before_step(&mut self, at: MachineId, machines: &[Machine], input: &Input, now: u64) {
         let Some(cx) = Context::new(at, machines, now) else {
             return;
         };
@@ -139,7 +163,7 @@ impl ClusterChecker {
             Some(Packet::Request(call)) => {
                 process.controller.admin_request_received(&call);
                 // A probe that poses as another node must have no effect, so it justifies none.
-                if !api_probe::owns(call.conn) {
+                if !is_probe(call.conn) {
                     process.controller.broker_request_received(cx, &call);
                     process.elections.request_received(cx, &call);
                     process.isr.request_received(cx, &call);
@@ -156,23 +180,25 @@ impl ClusterChecker {
     }
 
     /// The node on machine `at` has made a step. Its `effects` have not been carried out yet.
-    pub fn after_step(
+    fn after_step(
         &mut self,
         at: MachineId,
         machines: &[Machine],
         effects: &[Effect],
-        checker: &mut Checker,
+        model: &mut Model,
     ) {
-        self.voters.stepped(&machines[at], checker);
-        if let Some(cx) = Context::new(at, machines, checker.now)
-            && let Err(alarm) = self.check_step(at, cx, effects)
+        if let Some(cx) = Context::new(at, machines, model.now)
+            && let Err(alarm) = self.check_step(at, cx, effects, &model.voters)
         {
-            alarm.report(checker);
+            alarm.report(model);
         }
-        if let Some(cx) = Context::new(at, machines, checker.now)
+        if let Some(cx) = Context::new(at, machines, model.now)
             && let Some(process) = self.processes.get_mut(&at)
         {
-            checker.set_leader_credit(at, process.throttles.leader_has_credit_since(cx));
+            match process.throttles.leader_has_credit_since(cx) {
+                Some(since) => model.leader_credit_since.insert(at, since),
+                None => model.leader_credit_since.remove(&at),
+            };
         }
     }
 
@@ -184,19 +210,24 @@ impl ClusterChecker {
     }
 
     /// Runs the checks that read the disks.
-    pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
-        self.voters.audit(machines, checker);
+    fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         for (at, process) in &mut self.processes {
-            if let Some(cx) = Context::new(*at, machines, checker.now)
+            if let Some(cx) = Context::new(*at, machines, model.now)
                 && !process.disk_was_full
                 && let Err(alarm) = process.leftovers.audit(cx)
             {
-                alarm.report(checker);
+                alarm.report(model);
             }
         }
     }
 
-    fn check_step(&mut self, at: MachineId, cx: Context<'_>, effects: &[Effect]) -> Checked {
+    fn check_step(
+        &mut self,
+        at: MachineId,
+        cx: Context<'_>,
+        effects: &[Effect],
+        voters: &VoterHistory,
+    ) -> Checked {
         let process = self.processes.entry(at).or_default();
         let cx = Context {
             disk_was_full: process.disk_was_full,
@@ -213,7 +244,7 @@ impl ClusterChecker {
             process.throttles.stepped(cx)?;
             process
                 .elections
-                .stepped(cx, &self.voters, &mut self.quorum_epoch)?;
+                .stepped(cx, voters, &mut self.quorum_epoch)?;
         }
         for effect in effects {
             match process.traffic.send(effect, cx.now) {
@@ -222,7 +253,7 @@ impl ClusterChecker {
                     self.coverage
                         .record(reply.call.api, reply.call.version, &reply.frame);
                     process.controller.admin_response_sent(&reply);
-                    if has_peers && !api_probe::owns(reply.call.conn) {
+                    if has_peers && !is_probe(reply.call.conn) {
                         process.controller.broker_response_sent(cx, &reply)?;
                         process.elections.response_sent(cx, &reply)?;
                         process.isr.response_sent(cx, &reply)?;
@@ -288,15 +319,15 @@ impl Alarm {
         }
     }
 
-    fn report(self, checker: &mut Checker) {
+    fn report(self, model: &mut Model) {
         let (subject, message) = match self.partition {
             Some(name) => (
-                checker.subject_of_dir(&name, None),
+                model.subject_of_dir(&name, None),
                 format!("{name}: {}", self.message),
             ),
             None => (Subject::Node, self.message),
         };
-        checker.violate_of(subject, self.invariant, message);
+        model.violate_of(subject, self.invariant, message);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::check::traffic::Reply;
 use crate::machine::machine_of;
 
 /// Heartbeats and AlterPartition share a connection, so accepted heartbeats prove that a retry would have got through.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct RetryModel {
     /// The connection of a heartbeat that was accepted in this step, and when the heartbeat was sent.
     heartbeat: Option<(ConnId, u64)>,

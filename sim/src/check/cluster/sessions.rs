@@ -13,7 +13,7 @@ use super::metadata::Metadata;
 use super::{Checked, Context, ensure};
 
 /// The registrations and heartbeats that one node has received from brokers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Sessions {
     /// By broker id and broker epoch.
     sessions: BTreeMap<(i32, i64), Session>,
@@ -25,7 +25,7 @@ pub(super) struct Sessions {
     timeout: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Session {
     /// The controller last renewed the session between these two times.
     renewed_min: u64,

@@ -15,7 +15,7 @@ use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
 use super::{Checked, Context, PartitionId, ensure};
 use crate::check::moves::{FOLLOWER, LEADER, ThrottleConfig};
 use crate::check::traffic::Reply;
-use crate::client::{MILLISECOND, SECOND};
+use crate::clock::{MILLISECOND, SECOND};
 use crate::machine::machine_of;
 
 /// The credit of one byte. A rate times nanoseconds has this scale.
@@ -23,7 +23,7 @@ const BYTE: i128 = SECOND as i128;
 const LAG: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 
 /// The throttles of one broker.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ThrottleModel {
     leader: Meter,
     follower: Meter,
@@ -31,7 +31,7 @@ pub(super) struct ThrottleModel {
     applied: Option<Offset>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Meter {
     config: ThrottleConfig,
     configured_at: u64,

@@ -1,6 +1,7 @@
 //! The model of one group id: routes each request to the rules of the group's current type.
 
 use trialog_core::group::{Request, RequestContext};
+use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::time::Instant;
 use trialog_core::wire::leave_group_request::MemberIdentity;
 use trialog_core::wire::{
@@ -11,8 +12,25 @@ use super::classic::{Classic, State};
 use super::consumer::{self, Consumer, STATIC_LEAVE_EPOCH};
 use super::context::{Context, require};
 use super::migration;
-use super::offsets::{PendingOffset, StoredOffset};
-use super::outcome::{ByPartition, Description, Outcome};
+use super::outcome::{ByPartition, Description, Fetched, Outcome};
+
+#[derive(Clone, Debug)]
+pub(super) struct StoredOffset {
+    pub value: Fetched,
+    pub topic_id: Uuid,
+    pub committed_at_ms: i64,
+    /// From the retention time in OffsetCommit v2 to v4.
+    pub expires_at_ms: Option<i64>,
+}
+
+/// An offset that counts if its transaction commits.
+#[derive(Clone, Debug)]
+pub(super) struct PendingOffset {
+    pub producer: ProducerId,
+    pub key: (Str, i32),
+    /// `None` once an offset with a later record counts (KAFKA-14505).
+    pub offset: Option<StoredOffset>,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(super) enum Kind {

@@ -27,13 +27,16 @@ use trialog_core::config::Config;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
 use trialog_core::group::{Groups, Request, RequestContext};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
+use trialog_core::io::Effect;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
-use super::{Checker, Invariant, Subject};
-use crate::client::group_number;
+use super::invariant::Invariant;
+use super::model::Model;
+use super::observation::{self, Check};
+use super::subject::Subject;
 use crate::net::MachineId;
 use context::{Context, Decision};
 pub use difference::{assigned_partitions, short_id};
@@ -44,21 +47,21 @@ use shard::{Phase, Shard};
 
 /// The checker of all group coordinators of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Coordinators {
+pub(super) struct Coordinators {
     nodes: BTreeMap<MachineId, NodeModel>,
     histories: Histories,
 }
 
 /// A node after one step.
-pub struct Step<'a> {
+struct Step<'a> {
     /// The node's machine.
-    pub machine: MachineId,
+    machine: MachineId,
     /// Changes when the process restarts.
-    pub incarnation: u64,
+    incarnation: u64,
     /// The node.
-    pub node: &'a Node,
+    node: &'a Node,
     /// The node's clocks during the step.
-    pub now: Now,
+    now: Now,
 }
 
 type Histories = BTreeMap<PartitionIndex, History>;
@@ -101,25 +104,45 @@ impl Failure {
     }
 }
 
+impl Check for Coordinators {
+    fn on_step(
+        &mut self,
+        step: &observation::Step<'_>,
+        _: &[Effect],
+        group_events: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        let host = &step.machines[step.machine];
+        let Some(node) = host.node() else { return };
+        let step = Step {
+            machine: step.machine,
+            incarnation: host.incarnation,
+            node,
+            now: host.clock.now(step.now),
+        };
+        self.stepped(&step, std::mem::take(group_events), model);
+    }
+}
+
 impl Coordinators {
     /// Checks the events of one step, and that the node will wake up for the next deadline.
-    pub fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, checker: &mut Checker) {
-        let model = self.nodes.entry(step.machine).or_default();
-        if model.incarnation != step.incarnation {
-            *model = NodeModel {
+    fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, model: &mut Model) {
+        let process = self.nodes.entry(step.machine).or_default();
+        if process.incarnation != step.incarnation {
+            *process = NodeModel {
                 incarnation: step.incarnation,
                 ..NodeModel::default()
             };
         }
-        let result = model
+        let result = process
             .apply_all(step, &mut self.histories, events)
-            .and_then(|()| model.check_idle(step));
-        let expired = model
+            .and_then(|()| process.check_idle(step));
+        let expired = process
             .shards
             .values_mut()
             .flat_map(|shard| shard.expired.drain(..));
-        for group in expired.filter_map(|name| group_number(&name)) {
-            checker.group_expired(group);
+        for group in expired {
+            model.group_expired(&group);
         }
         if let Err(Failure {
             invariant,
@@ -127,17 +150,17 @@ impl Coordinators {
             mut message,
         }) = result
         {
-            for topic in model.image.topics.iter() {
+            for topic in process.image.topics.iter() {
                 message = message.replace(&topic.id.to_string(), &topic.name);
             }
             let affected = group
                 .as_deref()
-                .and_then(group_number)
+                .and_then(|name| model.names().group_number(name))
                 .map_or(Subject::Node, |group| Subject::Group(group, None));
             let subject = group.map_or("group coordinator".to_owned(), |name| {
                 format!("coordinator of {name:?}")
             });
-            checker.violate_of(
+            model.violate_of(
                 affected,
                 invariant,
                 format!("node {}, {subject}: {message}", step.machine + 1),

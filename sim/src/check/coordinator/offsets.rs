@@ -8,29 +8,11 @@ use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, St
 
 use super::classic::{Classic, State};
 use super::context::{Context, require};
-use super::group::{Group, Kind};
+use super::group::{Group, Kind, PendingOffset, StoredOffset};
 use super::outcome::{ByPartition, Fetched, Outcome};
 
 /// OffsetCommit and OffsetFetch name topics by id from this version on.
 const TOPIC_IDS_SINCE: i16 = 10;
-
-#[derive(Clone, Debug)]
-pub(super) struct StoredOffset {
-    value: Fetched,
-    topic_id: Uuid,
-    committed_at_ms: i64,
-    /// From the retention time in OffsetCommit v2 to v4.
-    expires_at_ms: Option<i64>,
-}
-
-/// An offset that counts if its transaction commits.
-#[derive(Clone, Debug)]
-pub(super) struct PendingOffset {
-    pub producer: ProducerId,
-    key: (Str, i32),
-    /// `None` once an offset with a later record counts (KAFKA-14505).
-    offset: Option<StoredOffset>,
-}
 
 impl Group {
     /// Applies a marker.

@@ -1,6 +1,7 @@
 //! Each rule about groups fires on a small bad history, and stays silent on the good one beside it.
 
 use super::*;
+use crate::check::Checker;
 
 const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
 const A: Member = Member {
@@ -106,7 +107,7 @@ fn offsets_of_an_empty_group_expire_when_the_clock_jumps() {
             uses_consumer_protocol,
             is_mixed: false,
         };
-        checker.group_rules(0, rules);
+        checker.group_rules(0, "billing", rules);
         checker.clock_is_set();
         checker.at(40);
         checker.session_renewed(A, 30, 100);

@@ -10,15 +10,16 @@ use trialog_core::wire::{
 };
 
 use super::*;
+use crate::check::traffic::LENGTH;
 
 const CONN: ConnId = ConnId(1);
 const FETCH: i16 = 17;
 
-/// Three initially empty disks, the quorum model and the checker.
+/// Three initially empty disks, the quorum checker and the shared model.
 struct Fixture {
     disks: [Disk; 3],
     quorum: Quorum,
-    checker: Checker,
+    model: Model,
 }
 
 /// A batch of one record: its epoch, and the leader that it names or a timestamp that makes it unique.
@@ -33,7 +34,7 @@ impl Fixture {
         Fixture {
             disks: [1, 1, 1].map(Disk::new),
             quorum: Quorum::default(),
-            checker: Checker::new(),
+            model: Model::default(),
         }
     }
 
@@ -83,8 +84,7 @@ impl Fixture {
         };
         let frame = request_frame(FETCH, 1, None, &request).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
-        self.quorum
-            .request_received(CONN, &frame, &mut self.checker);
+        self.receives(CONN, frame);
         let response = FetchResponse {
             responses: vec![FetchableTopicResponse {
                 topic_id: Uuid::METADATA_TOPIC,
@@ -103,7 +103,14 @@ impl Fixture {
         };
         let parts = response_frame(ApiKey::Fetch, FETCH, 1, &response).expect("a response");
         self.quorum
-            .response_sent(leader, CONN, &parts, &mut self.checker);
+            .response_sent(leader, CONN, &parts, &mut self.model);
+    }
+
+    fn receives(&mut self, conn: ConnId, frame: Bytes) {
+        let mut body = Reader::new(frame);
+        let header = RequestHeader::decode(&mut body).expect("a header");
+        self.quorum
+            .request_received(conn, header, body, &mut self.model);
     }
 
     /// A leader sends BeginQuorumEpoch to another node.
@@ -122,17 +129,14 @@ impl Fixture {
         };
         let frame = request_frame(1, 2, None, &body).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
-        self.quorum
-            .request_received(ConnId(2), &frame, &mut self.checker);
+        self.receives(ConnId(2), frame);
     }
 
     fn violated(&mut self) -> Option<Invariant> {
         let disks: Vec<&Disk> = self.disks.iter().collect();
         self.quorum
-            .audit(&disks, &|having| having.len() >= 2, &mut self.checker);
-        self.checker
-            .violation()
-            .map(|violation| violation.invariant)
+            .audit(&disks, &|having| having.len() >= 2, &mut self.model);
+        self.model.violation().map(|violation| violation.invariant)
     }
 }
 

@@ -3,9 +3,13 @@
 use trialog_core::config::broker_key;
 use trialog_core::wire::ApiKey;
 
-use super::{Checker, FORWARDED, InFlight, NodeView, RequestKind};
-use crate::check::{Invariant, Subject};
-use crate::client::{MILLISECOND, SECOND};
+use super::{InFlight, RequestKind, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::model::admin::FORWARDED;
+use crate::check::subject::Subject;
+use crate::check::view::NodeView;
+use crate::clock::{MILLISECOND, SECOND};
 
 /// A request waits this long for a new log or a checkpoint, which a full disk holds up.
 const DISK_TIMEOUT: u64 = 5 * SECOND;
@@ -95,29 +99,28 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
     }
 }
 
-impl Checker {
+impl Responses {
     /// The network has dropped a connection between two nodes without notifying them.
-    pub fn connection_dropped_silently(&mut self) {
-        self.responses.silent_drop = Some(self.now);
+    pub fn connection_dropped_silently(&mut self, model: &Model) {
+        self.silent_drop = Some(model.now);
     }
 
     /// Checks the deadlines of the requests that wait at one node.
-    pub fn audit_waiting(&mut self, node_view: &NodeView<'_>) {
-        let firsts = self
-            .responses
-            .waiting
-            .values()
-            .filter_map(|waiting| waiting.front());
+    pub(super) fn audit_waiting(&mut self, node_view: &NodeView<'_>, model: &mut Model) {
+        let firsts = self.waiting.values().filter_map(|waiting| waiting.front());
         let firsts = firsts.filter(|request| request.machine == node_view.machine);
         for request in firsts.cloned().collect::<Vec<_>>() {
-            self.check_deadline(&request, &self.after_throttling(request.conn, node_view));
+            self.check_deadline(
+                &request,
+                &self.after_throttling(request.conn, node_view),
+                model,
+            );
         }
     }
 
     /// Since when the node has been able to work on `request` and to respond to it.
     pub(super) fn unblocked_since(&self, request: &InFlight, node_view: &NodeView<'_>) -> u64 {
         let previous_response = self
-            .responses
             .last_response_at
             .get(&request.conn)
             .copied()
@@ -127,24 +130,26 @@ impl Checker {
             .max(node_view.local_fault_free_since)
     }
 
-    pub(super) fn check_deadline(&mut self, request: &InFlight, node_view: &NodeView<'_>) {
+    pub(super) fn check_deadline(
+        &mut self,
+        request: &InFlight,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
         let since = self.unblocked_since(request, node_view);
         let after = |timeout: u64| {
             since
                 .saturating_add(timeout)
                 .saturating_add(node_view.local_slack())
         };
-        let deadline = match wait_of(request, self.spread.is_some(), node_view) {
+        let deadline = match wait_of(request, model.is_cluster(), node_view) {
             Wait::Rebalance => return,
             Wait::Timeout(timeout) => after(timeout),
             Wait::Controller(timeout) => {
                 let fault_free_since = since.max(node_view.fault_free_since);
-                let reachable = self
-                    .responses
-                    .silent_drop
-                    .map_or(fault_free_since, |dropped| {
-                        fault_free_since.max(dropped) + FORWARD_ATTEMPT
-                    });
+                let reachable = self.silent_drop.map_or(fault_free_since, |dropped| {
+                    fault_free_since.max(dropped) + FORWARD_ATTEMPT
+                });
                 let committed = reachable.saturating_add(node_view.response_timeout);
                 match node_view
                     .node()
@@ -155,16 +160,16 @@ impl Checker {
                 }
             }
         };
-        if self.now > deadline {
+        if model.now > deadline {
             let (api, conn) = (request.api.name(), request.conn);
             let (waited, allowed) = (
-                (self.now - since) / MILLISECOND,
+                (model.now - since) / MILLISECOND,
                 (deadline - since) / MILLISECOND,
             );
             let message = format!(
                 "{api} on {conn:?} had no response for {waited} ms; it was due within {allowed} ms"
             );
-            self.violate_of(Subject::Conn(conn), Invariant::Late, message);
+            model.violate_of(Subject::Conn(conn), Invariant::Late, message);
         }
     }
 }

@@ -6,9 +6,11 @@ use trialog_core::ids::NodeId;
 use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 
 use super::followers::Fetched;
-use super::{Checker, InFlight, Log, NodeView, TopicRef};
-use crate::check::Invariant;
-use crate::client::MILLISECOND;
+use super::{InFlight, Log, Responses, TopicRef};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::view::NodeView;
+use crate::clock::MILLISECOND;
 use crate::net::MachineId;
 
 /// No batch of a run is larger.
@@ -128,11 +130,11 @@ fn first_batch(records: &Parts) -> i64 {
         .map_or(0, |first| first.bytes.len() as i64)
 }
 
-impl Checker {
+impl Responses {
     /// The node of `machine` has switched the partition directory `dir` to its copy in another log directory.
-    pub fn log_moved(&mut self, machine: MachineId, dir: &str) {
+    pub(in crate::check) fn log_moved(&mut self, now: u64, machine: MachineId, dir: &str) {
         let key = (machine, dir.to_owned());
-        self.responses.moved_at.insert(key, self.now);
+        self.moved_at.insert(key, now);
     }
 
     pub(super) fn check_fetch(
@@ -141,15 +143,12 @@ impl Checker {
         params: &FetchParams,
         response: &FetchResponse,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         if response.error_code != ErrorCode::NONE {
             return;
         }
-        let mut sessions = self
-            .responses
-            .sessions
-            .remove(&node_view.machine)
-            .unwrap_or_default();
+        let mut sessions = self.sessions.remove(&node_view.machine).unwrap_or_default();
         let log = |named: &TopicRef, index| self.log(request.arrived, named, index, node_view);
         let all = params.all(&mut sessions, log);
         let mut served_logs = BTreeSet::new();
@@ -162,7 +161,7 @@ impl Checker {
                 let log = self.log(request.arrived, &named, data.partition_index, node_view);
                 let preferred = NodeId(data.preferred_read_replica);
                 if let Some(log) = log.filter(|_| preferred.0 >= 0) {
-                    self.check_redirect(request, log, (&params.rack, preferred), node_view);
+                    self.check_redirect(request, log, (&params.rack, preferred), node_view, model);
                 }
                 let has_failed = data.error_code != ErrorCode::NONE
                     || data.diverging_epoch.epoch >= 0
@@ -172,16 +171,23 @@ impl Checker {
                         rejected.insert(log);
                     }
                     Some(log) => {
-                        self.check_high_watermark(request, log, data.high_watermark, node_view);
+                        self.check_high_watermark(
+                            request,
+                            log,
+                            data.high_watermark,
+                            node_view,
+                            model,
+                        );
                         if params.follower.is_none() {
                             self.check_committed(
                                 "a high watermark",
                                 Some(log),
                                 data.high_watermark,
                                 node_view,
+                                model,
                             );
-                            let known = self.responses.logs.entry(log).or_default();
-                            known.stable.advance(self.now, data.last_stable_offset);
+                            let known = self.logs.entry(log).or_default();
+                            known.stable.advance(model.now, data.last_stable_offset);
                         }
                     }
                     None => {}
@@ -198,16 +204,17 @@ impl Checker {
                     continue;
                 };
                 if let Some(records) = records {
-                    self.check_wakeup(request, params, log, partition, moved_at, node_view);
+                    self.check_wakeup(request, params, log, partition, moved_at, node_view, model);
                     self.check_no_redirect(
                         request,
                         log,
                         (&params.rack, partition.offset),
                         node_view,
+                        model,
                     );
                     let (bytes, max_bytes) = (records.len() as i64, i64::from(partition.max_bytes));
                     if bytes > max_bytes && bytes > first_batch(records) {
-                        self.report_oversized("one partition", bytes, max_bytes);
+                        self.report_oversized("one partition", bytes, max_bytes, model);
                     }
                     totals.bytes += bytes;
                     totals.reserved += bytes.max(max_bytes);
@@ -219,11 +226,11 @@ impl Checker {
         if totals.bytes > max_bytes {
             let first = totals.records.iter().map(|records| first_batch(records));
             if totals.bytes - first.max().unwrap_or(0) > max_bytes {
-                self.report_oversized("a fetch", totals.bytes, max_bytes);
+                self.report_oversized("a fetch", totals.bytes, max_bytes, model);
             }
         }
         // A disk read reserves the partition's size limit, and may return less, or nothing if it fails.
-        let has_quota = params.follower.is_none() && self.responses.quotas.may_limit(request);
+        let has_quota = params.follower.is_none() && self.quotas.may_limit(request);
         let is_throttled =
             has_quota && response.throttle_time_ms > 0 && response.responses.is_empty();
         totals.failed |= is_throttled;
@@ -238,8 +245,10 @@ impl Checker {
         for (log, partition) in &all {
             let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
             if fits(partition) && !served_logs.contains(log) && topic_exists() {
-                self.check_wakeup(request, params, *log, *partition, moved_at, node_view);
-                self.check_omission(request, params, *log, *partition, node_view);
+                self.check_wakeup(
+                    request, params, *log, *partition, moved_at, node_view, model,
+                );
+                self.check_omission(request, params, *log, *partition, node_view, model);
             }
             if params.follower.is_some() {
                 let waits = fits(partition) && !partition.is_named && !served_logs.contains(log);
@@ -248,6 +257,7 @@ impl Checker {
                     *log,
                     waits.then_some(partition.offset),
                     node_view,
+                    model,
                 );
             }
             if let Some((node, broker_epoch)) = params.follower.filter(|_| !rejected.contains(log))
@@ -259,19 +269,19 @@ impl Checker {
                     is_named: partition.is_named,
                 };
                 if params.epoch > 0 && totals.bytes == 0 && node_view.selects_by_rack() {
-                    self.check_high_watermark_is_prompt(request, *log, node, node_view);
+                    self.check_high_watermark_is_prompt(request, *log, node, node_view, model);
                 }
-                self.follower_fetched(request, *log, fetched, node_view);
+                self.follower_fetched(request, *log, fetched, node_view, model);
             }
         }
         if response.session_id != 0 {
             sessions.insert(response.session_id, all);
         }
-        self.responses.sessions.insert(node_view.machine, sessions);
+        self.sessions.insert(node_view.machine, sessions);
     }
 
-    fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64) {
-        self.violate(
+    fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64, model: &mut Model) {
+        model.violate(
             Invariant::Oversized,
             format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {max_bytes}"),
         );
@@ -286,7 +296,7 @@ impl Checker {
         response: &FetchResponse,
         node_view: &NodeView<'_>,
     ) -> u64 {
-        if self.responses.moved_at.is_empty() {
+        if self.moved_at.is_empty() {
             return 0;
         }
         let mut last = 0;
@@ -299,10 +309,7 @@ impl Checker {
                     .is_some_and(|records| !records.is_empty())
                     && let Some(log) =
                         self.log(request.arrived, &named, data.partition_index, node_view)
-                    && let Some(at) = self
-                        .responses
-                        .moved_at
-                        .get(&(node_view.machine, node_view.name(log)))
+                    && let Some(at) = self.moved_at.get(&(node_view.machine, node_view.name(log)))
                 {
                     last = last.max(*at);
                 }
@@ -320,6 +327,7 @@ impl Checker {
         partition: PartitionParams,
         moved_at: u64,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let Some(since) = self
             .readable_since(request, params, log, partition, node_view)
@@ -328,13 +336,13 @@ impl Checker {
             return;
         };
         // Records that were available before the request may have to be read from disk.
-        let waited = self
+        let waited = model
             .now
             .saturating_sub(since.max(moved_at).max(node_view.local_fault_free_since));
         if since > request.arrived && waited > node_view.local_latency_max() {
             let (name, from) = (node_view.name(log), partition.offset);
-            self.violate_of(
-                self.subject_of_dir(&name, Some(from)),
+            model.violate_of(
+                model.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!(
                     "a fetch of {name} from {from} waited another {} ms after a record became available",
@@ -352,12 +360,13 @@ impl Checker {
         log: Log,
         partition: PartitionParams,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let since = self.readable_since(request, params, log, partition, node_view);
         if since.is_some_and(|since| since < request.arrived) {
             let (name, from) = (node_view.name(log), partition.offset);
-            self.violate_of(
-                self.subject_of_dir(&name, Some(from)),
+            model.violate_of(
+                model.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
             );
@@ -382,14 +391,12 @@ impl Checker {
             };
         }
         // A new leader starts from the high watermark that it had as a follower (Kafka's `Partition.makeLeader`).
-        if self.responses.replicated.contains(&log.topic) {
+        if self.replicated.contains(&log.topic) {
             return None;
         }
-        let known = self.responses.logs.get(&log)?;
+        let known = self.logs.get(&log)?;
         let committed = known.ends.passed(partition.offset)?;
-        let topic = node_view.image.topics.by_id(log.topic);
-        let has_transactions = topic.is_some_and(|topic| topic.name.starts_with("pipeline-"));
-        match params.is_isolated && has_transactions {
+        match params.is_isolated && self.has_transactions(log.topic, node_view.image) {
             true => Some(committed.max(known.stable.passed(partition.offset)?)),
             false => Some(committed),
         }

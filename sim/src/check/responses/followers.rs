@@ -10,9 +10,11 @@ use trialog_core::ids::{ConnId, NodeId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
-use super::{Checker, InFlight, Log, NodeView};
-use crate::check::Invariant;
-use crate::client::{MILLISECOND, SECOND};
+use super::{InFlight, Log, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::view::NodeView;
+use crate::clock::{MILLISECOND, SECOND};
 use crate::net::MachineId;
 
 /// A follower's fetch of one partition.
@@ -123,7 +125,7 @@ fn lag_max(node_view: &NodeView<'_>) -> u64 {
         .saturating_mul(MILLISECOND)
 }
 
-impl Checker {
+impl Responses {
     /// The leader of `log` has accepted a follower's fetch.
     pub(super) fn follower_fetched(
         &mut self,
@@ -131,8 +133,9 @@ impl Checker {
         log: Log,
         fetch: Fetched,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
-        let peers = &self.responses.peers;
+        let peers = &self.peers;
         let fetcher = peers.fetchers.get(&(node_view.machine, fetch.node));
         let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
         let (Some(fetcher), Some(term), Some(leader)) = (
@@ -156,7 +159,7 @@ impl Checker {
                 true => request.arrived,
                 false => last.map_or(0, |last| last.named_at),
             },
-            responded_at: self.now,
+            responded_at: model.now,
             leader_end: leader.written().0,
             high_watermark: leader.high_watermark().0,
             partition_epoch: assignment.partition_epoch,
@@ -182,18 +185,18 @@ impl Checker {
                 false => awaited_until,
             };
             let limit = last.high_watermark.max(last.offset).max(fetch.offset);
-            if self.now < awaited_until && follower.high_watermark > limit {
+            if model.now < awaited_until && follower.high_watermark > limit {
                 let message = format!(
                     "the high watermark moved to {} without waiting for node {}, which is caught up at {} and eligible to join the ISR",
                     follower.high_watermark, fetch.node, fetch.offset
                 );
-                self.violate_at(log, limit, Invariant::Progress, &message, node_view);
+                self.violate_at(log, limit, Invariant::Progress, &message, node_view, model);
             }
         }
-        if let Some(term) = self.responses.terms.get_mut(&(node_view.machine, log)) {
+        if let Some(term) = self.terms.get_mut(&(node_view.machine, log)) {
             term.followers.insert(fetch.node, follower);
         }
-        self.check_commit_is_not_overdue(request, log, node_view);
+        self.check_commit_is_not_overdue(request, log, node_view, model);
     }
 
     /// A follower that serves consumers gets a response as soon as the high watermark passes the one in its previous response.
@@ -203,25 +206,22 @@ impl Checker {
         log: Log,
         node: i32,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
-        let fetcher = self
-            .responses
-            .peers
-            .fetchers
-            .get(&(node_view.machine, node));
+        let fetcher = self.peers.fetchers.get(&(node_view.machine, node));
         let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
         if let Some((fetcher, term)) = fetcher.zip(self.term(request, log, node_view))
             && let Some(last) = term.followers.get(&node)
             && last.serial + 1 == fetcher.serial
             && let Some(moved) = term.committed.passed(last.high_watermark)
             && let since = moved.max(self.unblocked_since(request, node_view))
-            && self.now.saturating_sub(since) > node_view.local_latency_max()
+            && model.now.saturating_sub(since) > node_view.local_latency_max()
         {
-            let (from, waited) = (last.high_watermark, (self.now - since) / MILLISECOND);
+            let (from, waited) = (last.high_watermark, (model.now - since) / MILLISECOND);
             let message = format!(
                 "node {node} serves consumers, but learned only after {waited} ms that the high watermark has passed {from}"
             );
-            self.violate_at(log, from, Invariant::Late, &message, node_view);
+            self.violate_at(log, from, Invariant::Late, &message, node_view, model);
         }
     }
 
@@ -231,17 +231,18 @@ impl Checker {
         request: &InFlight,
         log: Log,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         if let Some(leader) = node_view.replica(log)
             && leader.high_watermark() < leader.written()
-            && let Some(due) = self.committable(request, log, leader, node_view)
+            && let Some(due) = self.committable(request, log, leader, node_view, model)
             && leader.high_watermark().0 < due
         {
             let end = leader.high_watermark().0;
             let message = format!(
                 "the high watermark stays at {end}, although every replica that counts has synced up to {due}"
             );
-            self.violate_at(log, end, Invariant::Late, &message, node_view);
+            self.violate_at(log, end, Invariant::Late, &message, node_view, model);
         }
     }
 
@@ -251,6 +252,7 @@ impl Checker {
         log: Log,
         leader: &Partition,
         node_view: &NodeView<'_>,
+        model: &Model,
     ) -> Option<i64> {
         let term = self.term(request, log, node_view)?;
         let (assignment, proposed) = (leader.assignment(), leader.proposed().unwrap_or_default());
@@ -263,11 +265,7 @@ impl Checker {
             .iter()
             .filter(|node| **node != assignment.leader)
         {
-            let fetcher = self
-                .responses
-                .peers
-                .fetchers
-                .get(&(node_view.machine, node.0));
+            let fetcher = self.peers.fetchers.get(&(node_view.machine, node.0));
             let is_member =
                 assignment.isr.contains(node) || proposed.iter().any(|(id, _)| id == node);
             let known = term.followers.get(&node.0);
@@ -279,7 +277,7 @@ impl Checker {
                     .max(lacks_since)
                     .max(node_view.local_fault_free_since);
                 // The leader reviews its followers twice a second.
-                if self.now.saturating_sub(since)
+                if model.now.saturating_sub(since)
                     > lag_max(node_view).saturating_add(SECOND + node_view.local_latency_max())
                 {
                     continue;

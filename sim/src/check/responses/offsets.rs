@@ -5,8 +5,11 @@ use trialog_core::wire::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use super::{Checker, InFlight, Log, NodeView};
-use crate::check::{Invariant, medium};
+use super::{InFlight, Log, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::medium;
+use crate::check::model::Model;
+use crate::check::view::NodeView;
 use crate::machine::machine_of;
 
 /// The timestamp or offset that stands for the high watermark.
@@ -15,13 +18,14 @@ const MAX_TIMESTAMP: i64 = -3;
 /// `replica_id` of a consumer. Other readers see uncommitted records.
 const CONSUMER: i32 = -1;
 
-impl Checker {
+impl Responses {
     pub(super) fn check_list_offsets(
         &mut self,
         request: &InFlight,
         body: &ListOffsetsRequest,
         response: &ListOffsetsResponse,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         for topic in response
             .topics
@@ -52,11 +56,12 @@ impl Checker {
                     Some(log),
                     result.offset + i64::from(is_record),
                     node_view,
+                    model,
                 );
                 // `read_committed` stops at an open transaction.
                 if requested.timestamp == LATEST && body.isolation_level == 0 {
-                    self.check_high_watermark(request, log, result.offset, node_view);
-                    self.check_end_is_fresh(request, log, result.offset, node_view);
+                    self.check_high_watermark(request, log, result.offset, node_view, model);
+                    self.check_end_is_fresh(request, log, result.offset, node_view, model);
                 }
             }
         }
@@ -68,6 +73,7 @@ impl Checker {
         body: &DeleteRecordsRequest,
         response: &DeleteRecordsResponse,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         for topic in &response.topics {
             let named = (topic.name.clone(), Uuid::ZERO);
@@ -89,14 +95,26 @@ impl Checker {
                     requested.map(|requested| requested.offset),
                 ) {
                     (ErrorCode::NONE, offset) => {
-                        self.check_start_is_durable(log, result.low_watermark, node_view);
-                        self.check_followers_deleted(request, log, result.low_watermark, node_view);
+                        self.check_start_is_durable(log, result.low_watermark, node_view, model);
+                        self.check_followers_deleted(
+                            request,
+                            log,
+                            result.low_watermark,
+                            node_view,
+                            model,
+                        );
                         if offset == Some(LATEST) {
-                            self.check_end_is_fresh(request, log, result.low_watermark, node_view);
+                            self.check_end_is_fresh(
+                                request,
+                                log,
+                                result.low_watermark,
+                                node_view,
+                                model,
+                            );
                         }
                     }
                     (ErrorCode::OFFSET_OUT_OF_RANGE, Some(offset @ 0..)) => {
-                        self.check_end_is_fresh(request, log, offset - 1, node_view);
+                        self.check_end_is_fresh(request, log, offset - 1, node_view, model);
                     }
                     _ => {}
                 }
@@ -112,27 +130,41 @@ impl Checker {
         log: Log,
         end: i64,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
-        let acknowledged = self.responses.acks.sole_end(request, log, node_view);
+        let acknowledged = self.acks.sole_end(request, log, node_view);
         if end < acknowledged {
             let api = request.api.name();
             let message = format!(
                 "{api} used a stale end offset of at most {end}: the sole replica had acknowledged offsets below {acknowledged}"
             );
-            self.violate_at(log, end, Invariant::Late, &message, node_view);
+            self.violate_at(log, end, Invariant::Late, &message, node_view, model);
         }
     }
 
-    fn check_start_is_durable(&mut self, log: Log, start: i64, node_view: &NodeView<'_>) {
+    fn check_start_is_durable(
+        &mut self,
+        log: Log,
+        start: i64,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
         let Some((root, dir)) = node_view.location(log) else {
             return;
         };
         let durable = medium::start(node_view.disk, (root, &dir));
-        if durable < start && !self.is_dir_corrupt(&dir) {
+        if durable < start && !model.is_dir_corrupt(&dir) {
             let message = format!(
                 "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"
             );
-            self.violate_at(log, start - 1, Invariant::Unsynced, &message, node_view);
+            self.violate_at(
+                log,
+                start - 1,
+                Invariant::Unsynced,
+                &message,
+                node_view,
+                model,
+            );
         }
     }
 
@@ -143,6 +175,7 @@ impl Checker {
         log: Log,
         start: i64,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let mut confirmed = Vec::new();
         let (Some(leader), Some(state)) = (
@@ -164,12 +197,7 @@ impl Checker {
                 continue;
             };
             confirmed.push(node);
-            let reported = self
-                .responses
-                .follower_starts
-                .get(&(log, node))
-                .copied()
-                .unwrap_or(0);
+            let reported = self.follower_starts.get(&(log, node)).copied().unwrap_or(0);
             if machine != node_view.machine
                 && reported < start
                 && self.term(request, log, node_view).is_some()
@@ -177,16 +205,22 @@ impl Checker {
                 let message = format!(
                     "DeleteRecords confirmed the log start offset {start}, but the live replica on node {node} starts at {reported}"
                 );
-                self.violate_at(log, start - 1, Invariant::Undeleted, &message, node_view);
+                self.violate_at(
+                    log,
+                    start - 1,
+                    Invariant::Undeleted,
+                    &message,
+                    node_view,
+                    model,
+                );
             }
         }
         let node = i32::try_from(node_view.machine + 1).ok();
-        if let Some(tp) = self
-            .leaders
-            .partition(log.topic, log.index)
-            .filter(|tp| self.is_replicated(*tp) && self.leads(*tp, node))
+        if let Some(tp) = model
+            .partition_of(log.topic, log.index)
+            .filter(|tp| model.is_replicated(*tp) && model.leads(*tp, node))
         {
-            self.deletion_confirmed(tp, start, &confirmed, &state.elr);
+            model.deletion_confirmed(tp, start, &confirmed, &state.elr);
         }
     }
 }

@@ -8,9 +8,12 @@ use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 
 use super::deadlines::nanos;
 use super::timeline::Timeline;
-use super::{Checker, InFlight, Log, NodeView, TopicRef};
-use crate::check::{Invariant, Polled, RecordId, TopicPartition};
-use crate::client::{MILLISECOND, records};
+use super::{InFlight, Log, Responses, TopicRef};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::records;
+use crate::check::view::NodeView;
+use crate::clock::MILLISECOND;
 use crate::net::MachineId;
 
 /// A Produce request that gets a response.
@@ -25,13 +28,11 @@ pub(super) struct Produce {
     batches: BTreeMap<(TopicRef, i32), Bytes>,
 }
 
-/// The writes that leaders have acknowledged with `acks=1`.
+/// The writes that sole replicas have acknowledged with `acks=1`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaderAcks {
     /// The acknowledged end offset of each sole replica, by partition epoch.
     sole: BTreeMap<(MachineId, Log, i32), Timeline>,
-    /// The records of replicated topics, by leader epoch and offset.
-    records: BTreeMap<(TopicPartition, i32, i64), RecordId>,
 }
 
 impl Produce {
@@ -47,6 +48,10 @@ impl Produce {
             timeout: nanos(request.timeout_ms),
             batches: batches.collect(),
         }
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = &TopicRef> {
+        self.batches.keys().map(|(topic, _)| topic)
     }
 }
 
@@ -65,13 +70,14 @@ impl LeaderAcks {
     }
 }
 
-impl Checker {
+impl Responses {
     pub(super) fn check_produce(
         &mut self,
         request: &InFlight,
         produce: &Produce,
         response: &ProduceResponse,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         // When all batches were written or committed, if that is known.
         let mut ready = Some(self.unblocked_since(request, node_view));
@@ -102,14 +108,14 @@ impl Checker {
                 match result.error_code {
                     ErrorCode::NONE if base < 0 => {}
                     ErrorCode::NONE if produce.awaits_commit => {
-                        self.check_committed("an acknowledgement", Some(log), end, node_view)
+                        self.check_committed("an acknowledgement", Some(log), end, node_view, model)
                     }
                     ErrorCode::NONE => {
-                        self.leader_acknowledged(request, log, batch, (base, end), node_view)
+                        self.leader_acknowledged(request, log, batch, (base, end), node_view, model)
                     }
                     // Clocks drift by less than a thousandth.
                     ErrorCode::REQUEST_TIMED_OUT
-                        if self.now - request.arrived < produce.timeout / 1000 * 999 =>
+                        if model.now - request.arrived < produce.timeout / 1000 * 999 =>
                     {
                         self.violate_at(
                             log,
@@ -117,21 +123,22 @@ impl Checker {
                             Invariant::Protocol,
                             "a Produce timed out before its timeout",
                             node_view,
+                            model,
                         );
                     }
-                    _ => self.record_log_start(log, node_view),
+                    _ => self.record_log_start(log, node_view, model),
                 }
-                self.check_commit_is_not_overdue(request, log, node_view);
+                self.check_commit_is_not_overdue(request, log, node_view, model);
             }
         }
         if let Some((ready, (log, base))) = ready.zip(last)
-            && self.now > ready.saturating_add(node_view.local_slack())
+            && model.now > ready.saturating_add(node_view.local_slack())
         {
-            let late = (self.now - ready) / MILLISECOND;
+            let late = (model.now - ready) / MILLISECOND;
             let message = format!(
                 "the response to the Produce at offset {base} came {late} ms after its acks were satisfied"
             );
-            self.violate_at(log, base, Invariant::Late, &message, node_view);
+            self.violate_at(log, base, Invariant::Late, &message, node_view, model);
         }
     }
 
@@ -142,17 +149,17 @@ impl Checker {
         batch: &Bytes,
         (base, end): (i64, i64),
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         if let Some(assignment) = node_view.replica(log).map(|replica| replica.assignment())
             && assignment.replicas.len() == 1
         {
             let key = (node_view.machine, log, assignment.partition_epoch);
-            self.responses
-                .acks
+            self.acks
                 .sole
                 .entry(key)
                 .or_default()
-                .advance(self.now, end);
+                .advance(model.now, end);
         }
         let Some(epoch) = self.term(request, log, node_view).map(|term| term.epoch.0) else {
             return;
@@ -165,79 +172,26 @@ impl Checker {
                 "acks=1 acknowledged offsets below {end}, but the leader has written only up to {}",
                 view.written
             );
-            self.violate_at(log, base, Invariant::Lost, &message, node_view);
+            self.violate_at(log, base, Invariant::Lost, &message, node_view, model);
         }
-        if let Some(tp) = self
-            .leaders
-            .partition(log.topic, log.index)
-            .filter(|tp| self.is_replicated(*tp))
+        if let Some(tp) = model
+            .partition_of(log.topic, log.index)
+            .filter(|tp| model.is_replicated(*tp))
         {
             let sent = (base..).zip(records::read(batch, 0).unwrap_or_default());
             let acknowledged =
                 sent.filter_map(|(offset, record)| Some(((tp, epoch, offset), record.id?)));
-            self.responses.acks.records.extend(acknowledged);
-        }
-    }
-
-    /// Checks that only a record of another leader epoch reuses the offset of an `acks=1` write.
-    pub(in crate::check) fn check_leader_ack(
-        &mut self,
-        tp: TopicPartition,
-        record: &Polled,
-        read: RecordId,
-    ) {
-        let (epoch, offset) = (record.leader_epoch, record.offset);
-        if let Some(id) = self
-            .responses
-            .acks
-            .records
-            .remove(&(tp, epoch, offset))
-            .filter(|id| *id != read)
-        {
-            self.violate_of(
-                tp.at(offset),
-                Invariant::InconsistentOffset,
-                format!("{tp} acknowledged {id} at offset {offset} with acks=1, but holds {read} there in the same leader epoch {epoch}"),
-            );
+            model.leader_acks.extend(acknowledged);
         }
     }
 
     /// Records the log start offset of a leader that rejects a batch: it may not know the producers of deleted batches.
-    fn record_log_start(&mut self, log: Log, node_view: &NodeView<'_>) {
-        if let Some(tp) = self.leaders.partition(log.topic, log.index)
-            && let Some(partition) = self.partitions.get_mut(&tp)
+    fn record_log_start(&mut self, log: Log, node_view: &NodeView<'_>, model: &mut Model) {
+        if let Some(tp) = model.partition_of(log.topic, log.index)
+            && let Some(partition) = model.partitions.get_mut(&tp)
             && let Some(view) = node_view.view(log)
         {
             partition.start_at_rejection = partition.start_at_rejection.max(view.start.0);
         }
-    }
-
-    /// True if an earlier attempt to write `id` may lie below the log start offset of the leader that rejected its retry.
-    ///
-    /// A replica that fell behind the leader's log start offset forgets all producers (Kafka's `UnifiedLog.truncateFullyAndStartAt`) and learns
-    /// only of the remaining batches.
-    #[must_use]
-    pub fn was_attempt_deleted(&self, tp: TopicPartition, id: RecordId) -> bool {
-        let Some(partition) = self.partitions.get(&tp).filter(|_| self.is_replicated(tp)) else {
-            return false;
-        };
-        let start = partition.start_at_rejection;
-        let sends = &self.producers[id.producer as usize].sends;
-        if let Some(offset) = sends[id.nth as usize].first_offset {
-            return offset < start;
-        }
-        // No consumer has read it, so it can only be at an unread offset after its predecessor.
-        let earlier = sends[..id.nth as usize]
-            .iter()
-            .rev()
-            .filter(|send| send.to == tp);
-        let first = earlier
-            .filter_map(|send| send.first_offset)
-            .next()
-            .map_or(0, |offset| offset + 1);
-        let known = partition
-            .known()
-            .filter(|(offset, _)| (first..start).contains(offset));
-        (known.count() as i64) < start - first
     }
 }

@@ -7,9 +7,10 @@ use trialog_core::ids::ConnId;
 use trialog_core::metadata::Image;
 use trialog_core::wire::Str;
 
-use super::{Checker, InFlight, NodeView};
-use crate::check::Invariant;
-use crate::client::quota_admin::FETCH;
+use super::{InFlight, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::view::NodeView;
 use crate::net::MachineId;
 
 /// The quotas of a run.
@@ -30,7 +31,10 @@ impl Quotas {
         limits
             .values_mut()
             .for_each(|until| *until = now.min(*until));
-        let quotas = image.quotas.keys().filter(|(_, key)| *key == FETCH.0);
+        let quotas = image
+            .quotas
+            .keys()
+            .filter(|(_, key)| *key == "consumer_byte_rate");
         let parts = quotas.flat_map(|(entity, _)| entity);
         let clients = parts.filter(|(kind, _)| *kind == "client-id");
         limits.extend(clients.filter_map(|(_, name)| Some((name.clone()?, u64::MAX))));
@@ -44,20 +48,20 @@ impl Quotas {
     }
 }
 
-impl Checker {
+impl Responses {
     /// The run has a client that sets quotas.
     pub fn expect_quotas(&mut self) {
-        self.responses.quotas.are_used = true;
+        self.quotas.are_used = true;
     }
 
     /// A node pauses a connection for `delay` on its own clock, which may be slow.
-    pub fn connection_throttled(&mut self, conn: ConnId, delay: Duration) {
-        if !self.responses.quotas.are_used {
+    pub fn connection_throttled(&mut self, conn: ConnId, delay: Duration, model: &mut Model) {
+        if !self.quotas.are_used {
             let message = format!("{conn:?} is throttled, although no quota was ever set");
-            self.violate(Invariant::Late, message);
+            model.violate(Invariant::Late, message);
         }
-        let end = self.now + (delay + delay / 10).as_nanos() as u64;
-        let pause = self.responses.quotas.pauses.entry(conn).or_default();
+        let end = model.now + (delay + delay / 10).as_nanos() as u64;
+        let pause = self.quotas.pauses.entry(conn).or_default();
         *pause = end.max(*pause);
     }
 
@@ -67,13 +71,7 @@ impl Checker {
         conn: ConnId,
         node_view: &NodeView<'a>,
     ) -> NodeView<'a> {
-        let end = self
-            .responses
-            .quotas
-            .pauses
-            .get(&conn)
-            .copied()
-            .unwrap_or(0);
+        let end = self.quotas.pauses.get(&conn).copied().unwrap_or(0);
         NodeView {
             local_fault_free_since: node_view.local_fault_free_since.max(end),
             ..*node_view

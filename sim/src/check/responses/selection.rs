@@ -6,10 +6,12 @@ use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
-use super::{Checker, InFlight, Log, NodeView};
-use crate::check::Invariant;
+use super::{InFlight, Log, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
 use crate::check::moves::{LEADER, ThrottleConfig};
-use crate::client::MILLISECOND;
+use crate::check::view::NodeView;
+use crate::clock::MILLISECOND;
 use crate::net::MachineId;
 
 /// The throttle and metadata history of each broker.
@@ -17,8 +19,7 @@ use crate::net::MachineId;
 pub(super) struct Selection {
     /// Until when the leader's throttle applied to a partition; `u64::MAX` while it does.
     throttled_until: BTreeMap<MachineId, BTreeMap<Log, u64>>,
-    /// Since when the throttle of each leader has had credit to spare.
-    credit_since: BTreeMap<MachineId, u64>,
+
     /// Since when the responses on a connection have had no records of a throttled partition, although they could have.
     omitted_since: BTreeMap<(ConnId, Log), u64>,
     /// When the image last changed.
@@ -52,16 +53,7 @@ impl NodeView<'_> {
     }
 }
 
-impl Checker {
-    /// The leader's throttle on `machine` has had credit to spare since this time; `None` if it has no rate.
-    pub(in crate::check) fn set_leader_credit(&mut self, machine: MachineId, since: Option<u64>) {
-        let known = &mut self.responses.selection.credit_since;
-        match since {
-            Some(since) => known.insert(machine, since),
-            None => known.remove(&machine),
-        };
-    }
-
+impl Responses {
     /// A throttle with credit to spare serves the partitions that wait in a follower's session. `waits_at` is the offset of one that
     /// the request did not name, and that got no records although they would have fit.
     pub(super) fn check_throttle_resumes(
@@ -70,33 +62,29 @@ impl Checker {
         log: Log,
         waits_at: Option<i64>,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let is_held = |offset: &i64| {
             self.may_be_held(request, log, *offset, node_view)
                 && self.term(request, log, node_view).is_some()
         };
-        let credit_since = self
-            .responses
-            .selection
-            .credit_since
-            .get(&node_view.machine)
-            .copied();
+        let credit_since = model.leader_credit_since.get(&node_view.machine).copied();
         let held = credit_since.and_then(|since| Some((since, waits_at.filter(is_held)?)));
-        let omitted = &mut self.responses.selection.omitted_since;
+        let omitted = &mut self.selection.omitted_since;
         let Some((credit_since, offset)) = held else {
             omitted.remove(&(request.conn, log));
             return;
         };
-        let omitted_since = *omitted.entry((request.conn, log)).or_insert(self.now);
+        let omitted_since = *omitted.entry((request.conn, log)).or_insert(model.now);
         let since = omitted_since
             .max(credit_since)
             .max(node_view.local_fault_free_since);
-        if self.now.saturating_sub(since) > node_view.local_slack() {
-            let waited = (self.now - since) / MILLISECOND;
+        if model.now.saturating_sub(since) > node_view.local_slack() {
+            let waited = (model.now - since) / MILLISECOND;
             let message = format!(
                 "a follower has waited at {offset} for {waited} ms, although the throttle has credit"
             );
-            self.violate_at(log, offset, Invariant::Late, &message, node_view);
+            self.violate_at(log, offset, Invariant::Late, &message, node_view, model);
         }
     }
 
@@ -109,11 +97,7 @@ impl Checker {
         offset: i64,
         node_view: &NodeView<'_>,
     ) -> bool {
-        let throttled = self
-            .responses
-            .selection
-            .throttled_until
-            .get(&node_view.machine);
+        let throttled = self.selection.throttled_until.get(&node_view.machine);
         let until = throttled.and_then(|throttled| throttled.get(&log));
         // The leader wakes the fetches that it has throttled in the step after the change.
         let released = |until: &u64| {
@@ -134,11 +118,7 @@ impl Checker {
         log: Log,
         node_view: &NodeView<'a>,
     ) -> Option<&'a Partition> {
-        let changed_at = *self
-            .responses
-            .selection
-            .changed_at
-            .get(&node_view.machine)?;
+        let changed_at = *self.selection.changed_at.get(&node_view.machine)?;
         let leader = node_view.replica(log).filter(|replica| replica.leads())?;
         let is_steady = changed_at.max(node_view.local_fault_free_since)
             + node_view.local_latency_max()
@@ -153,6 +133,7 @@ impl Checker {
         log: Log,
         (rack, node): (&str, NodeId),
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let problem = match self
             .steady_leader(request, log, node_view)
@@ -167,7 +148,7 @@ impl Checker {
             Some(_) | None => return,
         };
         let message = format!("a consumer in {rack:?} is sent to broker {node}, but {problem}");
-        self.violate_at(log, 0, Invariant::Protocol, &message, node_view);
+        self.violate_at(log, 0, Invariant::Protocol, &message, node_view, model);
     }
 
     /// A response has records from `offset` for a consumer in `rack`.
@@ -177,6 +158,7 @@ impl Checker {
         log: Log,
         (rack, offset): (&str, i64),
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         if rack.is_empty() || !node_view.selects_by_rack() {
             return;
@@ -189,7 +171,7 @@ impl Checker {
         };
         let state = leader.assignment();
         let has_offset = |node: &NodeId| {
-            let start = self.responses.follower_starts.get(&(log, node.0));
+            let start = self.follower_starts.get(&(log, node.0));
             let follower = term.followers.get(&node.0);
             start.is_some_and(|start| *start <= offset)
                 && follower.is_some_and(|follower| {
@@ -206,7 +188,7 @@ impl Checker {
             let message = format!(
                 "the leader serves a consumer in {rack:?}, although the in-sync replica on broker {node} is in that rack"
             );
-            self.violate_at(log, offset, Invariant::Protocol, &message, node_view);
+            self.violate_at(log, offset, Invariant::Protocol, &message, node_view, model);
         }
     }
 }

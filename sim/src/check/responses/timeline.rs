@@ -10,8 +10,10 @@ use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
 use super::followers::Follower;
-use super::{Checker, InFlight, Log, NodeView};
-use crate::check::Invariant;
+use super::{InFlight, Log, Responses};
+use crate::check::invariant::Invariant;
+use crate::check::model::Model;
+use crate::check::view::NodeView;
 use crate::net::MachineId;
 
 /// An offset that only grows: each value with the time at which it was reached.
@@ -56,24 +58,21 @@ pub(super) struct Term {
     pub(super) followers: BTreeMap<i32, Follower>,
 }
 
-impl Checker {
+impl Responses {
     /// A step has changed a replica on `machine`.
-    pub(in crate::check) fn replica_changed(
+    pub(super) fn replica_changed(
         &mut self,
         machine: MachineId,
         node: &Node,
         replica: &Partition,
+        model: &mut Model,
     ) {
         let log = Log {
             topic: replica.topic_id,
             index: replica.index.0,
         };
-        if let Some(tp) = self.leaders.partition(log.topic, log.index)
-            && replica.written().0 == 0
-        {
-            self.replica_is_empty(machine, tp);
-        }
-        let terms = &mut self.responses.terms;
+
+        let terms = &mut self.terms;
         if !replica.leads() {
             terms.remove(&(machine, log));
             return;
@@ -82,7 +81,7 @@ impl Checker {
         if replica.is_truncating() {
             return;
         }
-        let (now, epoch) = (self.now, replica.assignment().leader_epoch);
+        let (now, epoch) = (model.now, replica.assignment().leader_epoch);
         let new = || Term {
             epoch,
             since: now,
@@ -105,8 +104,8 @@ impl Checker {
         term.stable.advance(now, stable.0);
         if written < before {
             let name = format!("{}-{}", replica.topic, replica.index);
-            self.violate_of(
-                self.subject_of_dir(&name, Some(written)),
+            model.violate_of(
+                model.subject_of_dir(&name, Some(written)),
                 Invariant::Lost,
                 format!("{name}: the leader's log shrank from {before} to {written} within epoch {epoch}"),
             );
@@ -120,7 +119,7 @@ impl Checker {
         log: Log,
         node_view: &NodeView<'_>,
     ) -> Option<&Term> {
-        let term = self.responses.terms.get(&(node_view.machine, log))?;
+        let term = self.terms.get(&(node_view.machine, log))?;
         let state = node_view.image.topics.partition(log.topic, log.index)?;
         (term.since < request.arrived && state.leader_epoch == term.epoch).then_some(term)
     }
@@ -132,6 +131,7 @@ impl Checker {
         log: Log,
         reported: i64,
         node_view: &NodeView<'_>,
+        model: &mut Model,
     ) {
         let Some(term) = self.term(request, log, node_view) else {
             return;
@@ -148,6 +148,7 @@ impl Checker {
                 Invariant::HighWatermarkRegressed,
                 &message,
                 node_view,
+                model,
             );
         }
     }

@@ -24,12 +24,16 @@ use trialog_core::wire::{
 };
 
 use super::*;
-use crate::client::records::{Outgoing, batch};
-use crate::client::{MILLISECOND, SECOND};
+use crate::check::records::{Outgoing, batch};
+use crate::clock::{MILLISECOND, SECOND};
 use crate::disk::Disk;
 
 const CONN: ConnId = ConnId(1);
 const TOPIC: &str = "topic-0";
+const CHECKS: Checks = Checks {
+    every: SECOND,
+    wall_ms: 5000,
+};
 
 fn id() -> Uuid {
     Uuid::random_from([7; 16])
@@ -55,6 +59,7 @@ struct Node {
     disk: Disk,
     image: Image,
     checker: Checker,
+    conn: ConnId,
 }
 
 impl Node {
@@ -97,6 +102,7 @@ impl Node {
             disk,
             image,
             checker,
+            conn: CONN,
         }
     }
 
@@ -105,7 +111,7 @@ impl Node {
         let frame = request_frame(version, 5, None, body).expect("the request encodes");
         self.checker.at(at);
         self.checker
-            .request_received(0, CONN, &frame.to_bytes().slice(4..), &self.image);
+            .request_received(0, self.conn, &frame.to_bytes().slice(4..), &self.image);
     }
 
     fn responds<R: Request>(&mut self, at: u64, body: &R::Response) {
@@ -113,7 +119,7 @@ impl Node {
         let parts = response_frame(R::API, version, 5, body).expect("the response encodes");
         self.checker.at(at);
         let node_view = view_of(&self.disk, &self.image);
-        self.checker.response_sent(CONN, &parts, &node_view);
+        self.checker.response_sent(self.conn, &parts, &node_view);
     }
 
     /// Produces one record with acks=all, and acknowledges it at `base_offset`.
@@ -268,14 +274,9 @@ fn a_delayed_fetch_returns_a_new_record_at_once() {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
         // Meanwhile, a response to another client shows that the record is committed.
-        let waiting = node
-            .checker
-            .responses
-            .waiting
-            .remove(&CONN)
-            .expect("it waits");
+        node.conn = ConnId(2);
         node.appends(200 * MILLISECOND, 1);
-        node.checker.responses.waiting.insert(CONN, waiting);
+        node.conn = CONN;
         node.fetched((200 + late) * MILLISECOND, 2, &[record(1)]);
         let expected = (!good).then_some(Invariant::Late);
         assert_eq!(violated(&node.checker), expected, "{late} ms");
@@ -320,7 +321,7 @@ fn every_request_gets_a_response_in_time() {
     node.receives(SECOND, &HeartbeatRequest::default());
     node.checker.at(4 * SECOND);
     node.checker
-        .audit_waiting(&view_of(&node.disk, &node.image));
+        .audit_node(&[], &[], CHECKS, &view_of(&node.disk, &node.image));
     assert_eq!(violated(&node.checker), Some(Invariant::Late));
 }
 
@@ -420,15 +421,12 @@ fn expired_segments_are_deleted() {
         let second = name("00000000000000000002.log");
         node.disk
             .install(0, Some(&name("topic-0-0")), &second, &record(2));
-        let checks = Checks {
-            every: SECOND,
-            wall_ms: 5000,
-        };
+
         for seconds in [0, 5, 10] {
             node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
             let node_view = view_of(&node.disk, &node.image);
-            node.checker.audit_retention(&dirs, checks, &node_view);
+            node.checker.audit_node(&[], &dirs, CHECKS, &node_view);
         }
         let expected = (!good).then_some(Invariant::Retained);
         assert_eq!(violated(&node.checker), expected, "{retention} ms");
@@ -452,7 +450,7 @@ fn a_segment_respects_the_size_limit_of_its_topic() {
             node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
             let node_view = view_of(&node.disk, &node.image);
-            node.checker.audit_segments(&dirs, &node_view);
+            node.checker.audit_node(&dirs, &[], CHECKS, &node_view);
         }
         let expected = (!good).then_some(Invariant::Configured);
         assert_eq!(violated(&node.checker), expected, "{limit} bytes");

@@ -495,7 +495,10 @@ fn replicas_except(state: &Partition, excluded: &[i32]) -> Vec<i32> {
 }
 
 /// Reads the replicas that a partition will have when its reassignment is complete.
-fn target_replicas(topic: &Topic, index: i32) -> impl Fn(&Image) -> Option<Vec<i32>> + use<> {
+fn target_replicas(
+    topic: &Topic,
+    index: i32,
+) -> impl Fn(&Image) -> Option<Vec<i32>> + Clone + use<> {
     let id = topic.id;
     move |image| {
         image

@@ -23,7 +23,7 @@ use crate::choice::{Choices, Subsystem};
 use crate::coverage::error_codes;
 
 /// Set in the id of a probe's connection, and in the subject of its random choices.
-pub const TAG: u64 = 1 << 44;
+pub const TAG: u64 = crate::check::PROBE_TAG;
 
 /// `User:ANONYMOUS` in the format of an Envelope. It is a super user wherever there is an authorizer.
 pub(super) const ANONYMOUS_PRINCIPAL: &[u8] = b"\0\0\x05User\x0aANONYMOUS\0\0";
@@ -35,9 +35,26 @@ const TIMEOUT_MS: i32 = 10_000;
 
 /// Builds a probe, unless the node's state offers none of its kind.
 type Builder = fn(&mut Target<'_>) -> Option<Probe>;
-type Check<T> = Box<dyn Fn(&T) -> Result<(), String>>;
+
+/// A closure that checks an outcome, and can be cloned with its world.
+trait Check<T>: Fn(&T) -> Result<(), String> {
+    fn clone_box(&self) -> Box<dyn Check<T>>;
+}
+
+impl<T, F: Fn(&T) -> Result<(), String> + Clone + 'static> Check<T> for F {
+    fn clone_box(&self) -> Box<dyn Check<T>> {
+        Box::new(self.clone())
+    }
+}
+
+impl<T> Clone for Box<dyn Check<T>> {
+    fn clone(&self) -> Self {
+        (**self).clone_box()
+    }
+}
 
 /// A request and its expected outcome.
+#[derive(Clone)]
 pub struct Probe {
     /// The request without its length prefix.
     pub frame: Bytes,
@@ -46,8 +63,8 @@ pub struct Probe {
     case: &'static str,
     /// The response's first error must be one of these.
     codes: Vec<ErrorCode>,
-    content: Option<Check<Bytes>>,
-    effect: Option<Check<Node>>,
+    content: Option<Box<dyn Check<Bytes>>>,
+    effect: Option<Box<dyn Check<Node>>>,
 }
 
 /// The node that receives the next probe.
@@ -131,7 +148,7 @@ impl Probe {
     }
 
     /// A valid request. `extract` must return `expected` for its response.
-    fn returning<R: Request + 'static, T: PartialEq + fmt::Debug + 'static>(
+    fn returning<R: Request + 'static, T: Clone + PartialEq + fmt::Debug + 'static>(
         request: &R,
         expected: T,
         extract: fn(R::Response) -> T,
@@ -156,10 +173,10 @@ impl Probe {
     }
 
     /// `extract` must return `expected` for the controller's metadata after the request.
-    fn leaving<T: PartialEq + fmt::Debug + 'static>(
+    fn leaving<T: Clone + PartialEq + fmt::Debug + 'static>(
         self,
         expected: T,
-        extract: impl Fn(&Image) -> T + 'static,
+        extract: impl Fn(&Image) -> T + Clone + 'static,
     ) -> Probe {
         let check = move |node: &Node| {
             compare(&expected, &extract(node.controller().image()))

@@ -9,12 +9,13 @@ mod topics;
 
 use trialog_core::log::Sizes;
 
-use super::cluster::{Cluster, DynamicQuorum, MetadataVersion};
+use super::cluster::{Cluster, MetadataVersion};
 use super::document::Field;
 use super::{PlanError, Properties};
 use crate::choice::Draws;
 use crate::client::{MILLISECOND, Profile, SECOND};
 use crate::hardware::Hardware;
+use crate::machine::DynamicQuorum;
 pub(super) use clients::clients;
 pub(super) use faults::faults;
 pub(super) use properties::{is_set_in, producers_expire, properties};

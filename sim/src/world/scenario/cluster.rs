@@ -9,7 +9,7 @@ use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
 use trialog_core::partition::Watch;
 
-use super::{World, caller};
+use super::{Runner, caller};
 use crate::client::caller::{Call, values};
 use crate::client::{MILLISECOND, SECOND};
 use crate::disk::PowerLoss;
@@ -17,8 +17,8 @@ use crate::faults::Fault;
 use crate::machine::{self, Identity, Machine};
 use crate::net::{ClientId, MachineId, Outcome};
 use crate::plan::DynamicQuorum;
-use crate::world::inject::way;
-use crate::world::node::newest;
+use crate::world::actors::inject::network::{clog, way};
+use crate::world::env::newest;
 
 /// Links stay down until the scenario heals them.
 const FOREVER: u64 = u64::MAX / 4;
@@ -31,7 +31,7 @@ const PROPAGATION_TIMEOUT: u64 = 5 * SECOND;
 /// The cluster has reacted to a dead broker or a lagging follower this long after the timeout.
 const SLACK: u64 = 5 * SECOND;
 
-impl World {
+impl Runner {
     /// A fault-free cluster whose first `controllers` nodes have that role, with these extra properties. Either all nodes serve and the first
     /// is the active controller, or all are `off`.
     ///
@@ -44,7 +44,7 @@ impl World {
         dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         off: bool,
-    ) -> Result<(World, String), String> {
+    ) -> Result<(Runner, String), String> {
         let names = machine::names(nodes);
         let identity = Identity {
             is_broker: true,
@@ -68,8 +68,8 @@ impl World {
         }
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();
-        let new_world = |seed| {
-            World::fault_free_with(
+        let new_runner = |seed| {
+            Runner::fault_free_with(
                 mutant,
                 log_dirs,
                 (nodes, controllers),
@@ -79,37 +79,37 @@ impl World {
             )
         };
         if off {
-            let mut world = new_world(0);
-            world.script_fault(&all, Fault::PowerCut, PowerLoss::Lose);
-            return Ok((world, format!("{nodes} nodes, all off")));
+            let mut runner = new_runner(0);
+            runner.fault(&all, Fault::PowerCut, PowerLoss::Lose);
+            return Ok((runner, format!("{nodes} nodes, all off")));
         }
         // The first candidate becomes the active controller, and the seed decides which node that is.
         let mut begun = (0..ELECTIONS).map(|seed| {
-            let mut world = new_world(seed);
-            let ready = world.script_ready();
-            let controller = world.script_call(None, Call::Controller);
-            (world, ready, controller)
+            let mut runner = new_runner(seed);
+            let ready = runner.ready();
+            let controller = runner.call(None, Call::Controller);
+            (runner, ready, controller)
         });
         let first = begun.find(|(.., controller)| controller == "controller 1");
-        let (world, ready, _) = first.ok_or("node 1 does not become the active controller")?;
-        Ok((world, ready))
+        let (runner, ready, _) = first.ok_or("node 1 does not become the active controller")?;
+        Ok((runner, ready))
     }
 
     /// Simulated time.
     pub(crate) fn now(&self) -> u64 {
-        self.now
+        self.env.now
     }
 
     /// How many nodes there are.
     pub(crate) fn nodes(&self) -> usize {
-        self.machines.len()
+        self.env.machines.len()
     }
 
     /// Waits until all nodes serve.
-    fn script_ready(&mut self) -> String {
-        let nodes = self.machines.len();
-        self.until(|world| {
-            let ready = world.machines.iter().all(Machine::serves);
+    fn ready(&mut self) -> String {
+        let nodes = self.env.machines.len();
+        self.until(|runner| {
+            let ready = runner.env.machines.iter().all(Machine::serves);
             ready.then(|| format!("{nodes} nodes"))
         })
     }
@@ -117,16 +117,17 @@ impl World {
     /// The node that a client with fresh metadata would call: the partition's leader, or else the first node with the newest metadata.
     pub(super) fn target_of(&self, call: &Call) -> Result<MachineId, String> {
         let Some((topic, index)) = call.partition() else {
-            let all = 0..self.machines.len();
-            let serve = all.filter(|machine| self.machines[*machine].serves());
+            let all = 0..self.env.machines.len();
+            let serve = all.filter(|machine| self.env.machines[*machine].serves());
             let known = |machine: &MachineId| {
-                let node = self.machines[*machine].node();
+                let node = self.env.machines[*machine].node();
                 Reverse(node.map(|node| node.image().offset))
             };
             let any = serve.min_by_key(known);
             return any.ok_or_else(|| "no node serves".to_owned());
         };
-        let partition = newest(&self.machines).and_then(|image| partition(image, topic, *index));
+        let partition =
+            newest(&self.env.machines).and_then(|image| partition(image, topic, *index));
         let partition = partition.ok_or("UNKNOWN_TOPIC_OR_PARTITION")?;
         let leader = usize::try_from(partition.leader.0 - 1);
         leader.map_err(|_| "LEADER_NOT_AVAILABLE".to_owned())
@@ -134,11 +135,11 @@ impl World {
 
     /// Waits until all connected nodes have the current metadata, so that the next call is not served from a stale image.
     pub(super) fn await_metadata(&mut self) {
-        let newest = newest(&self.machines).map(|image| image.offset);
-        self.until_at_most(PROPAGATION_TIMEOUT, |world| {
-            let all = 0..world.machines.len();
-            let connected = all.filter(|machine| world.is_connected(*machine));
-            let mut nodes = connected.filter_map(|machine| world.machines[machine].node());
+        let newest = newest(&self.env.machines).map(|image| image.offset);
+        self.until_at_most(PROPAGATION_TIMEOUT, |runner| {
+            let all = 0..runner.env.machines.len();
+            let connected = all.filter(|machine| runner.is_connected(*machine));
+            let mut nodes = connected.filter_map(|machine| runner.env.machines[machine].node());
             let all = nodes.all(|node| !node.is_ready() || Some(node.image().offset) >= newest);
             all.then(String::new)
         });
@@ -146,49 +147,49 @@ impl World {
 
     /// Does a node run, and is it linked to any other one?
     fn is_connected(&self, machine: MachineId) -> bool {
-        let carries = |from, to| self.net.clogged_until(way(from, to)) <= self.now;
-        let mut others = (0..self.machines.len()).filter(|other| *other != machine);
-        self.machines[machine].paused_until <= self.now
+        let carries = |from, to| self.env.net.clogged_until(way(from, to)) <= self.env.now;
+        let mut others = (0..self.env.machines.len()).filter(|other| *other != machine);
+        self.env.machines[machine].paused_until <= self.env.now
             && others.any(|other| carries(machine, other) && carries(other, machine))
     }
 
     /// A caller makes its next call at the node of a machine.
     pub(super) fn send_to(&mut self, who: ClientId, machine: MachineId) -> Result<(), String> {
         let node = machine + 1;
-        if !self.machines[machine].runs() {
+        if !self.env.machines[machine].runs() {
             return Err(format!("node {node} is down"));
         }
-        let ((), acts) = self.with_client(who, |client, cx| {
+        let ((), acts) = self.env.with_client(who, |client, cx| {
             caller(client).pin_to(cx, i32::try_from(node).unwrap_or(0));
         });
-        self.act(who, acts, false);
+        self.env.act(who, acts, false);
         Ok(())
     }
 
     /// Whether a caller without a pending response was connected to one of these machines.
     pub(super) fn has_lost(&mut self, client: ClientId, machines: &[MachineId]) -> bool {
-        machines.contains(&self.clients.slot(client).broker)
+        machines.contains(&self.env.clients.slot(client).broker)
             && !self.caller(client).awaits_response()
     }
 
     /// Nothing passes between a machine and another one, or all others.
-    pub(crate) fn script_isolate(&mut self, machine: MachineId, from: Option<MachineId>) -> String {
-        let others = (0..self.machines.len()).filter(|other| *other != machine);
+    pub(crate) fn isolate(&mut self, machine: MachineId, from: Option<MachineId>) -> String {
+        let others = (0..self.env.machines.len()).filter(|other| *other != machine);
         let others = others.filter(|other| from.is_none_or(|from| from == *other));
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
-        self.clog(&ways.collect::<Vec<_>>(), FOREVER);
+        clog(&mut self.env, &ways.collect::<Vec<_>>(), FOREVER);
         "cut off".to_owned()
     }
 
     /// A node leads a partition: it becomes the preferred leader, and is elected.
-    pub(crate) fn script_lead(&mut self, (topic, index): (String, i32), node: i32) -> String {
-        let image = newest(&self.machines);
+    pub(crate) fn lead(&mut self, (topic, index): (String, i32), node: i32) -> String {
+        let image = newest(&self.env.machines);
         let known = image.and_then(|image| partition(image, &topic, index));
         let known = known.map(|partition| partition.replicas.clone());
         let mut replicas = known.unwrap_or_default();
         replicas.sort_by_key(|id| *id != node);
         let tp = (topic, index);
-        let moved = self.script_call(
+        let moved = self.call(
             None,
             Call::Move {
                 tp: tp.clone(),
@@ -196,35 +197,35 @@ impl World {
             },
         );
         match moved.as_str() {
-            "moving" => self.script_call(None, Call::Elect { tp, unclean: false }),
+            "moving" => self.call(None, Call::Elect { tp, unclean: false }),
             _ => moved,
         }
     }
 
     /// Restores all links.
-    pub(crate) fn script_heal(&mut self) -> String {
-        for machine in &mut self.machines {
-            machine.unreachable_until = machine.unreachable_until.min(self.now);
+    pub(crate) fn heal(&mut self) -> String {
+        for machine in &mut self.env.machines {
+            machine.unreachable_until = machine.unreachable_until.min(self.env.now);
         }
         let mut out = Outcome::default();
-        self.net.unclog(self.now, &mut out);
-        self.deliver(out);
+        self.env.net.unclog(self.env.now, &mut out);
+        self.env.deliver(out);
         "healed".to_owned()
     }
 
     /// A process stands still for a while.
-    pub(crate) fn script_pause(&mut self, machine: MachineId, ms: u64) -> String {
-        self.machines[machine].paused_until = self.now + ms * MILLISECOND;
+    pub(crate) fn pause(&mut self, machine: MachineId, ms: u64) -> String {
+        self.env.machines[machine].paused_until = self.env.now + ms * MILLISECOND;
         "paused".to_owned()
     }
 
     /// Waits until brokers and partitions have been unchanged for longer than it takes to detect a dead broker or a lagging follower.
-    pub(crate) fn script_settle(&mut self) -> String {
+    pub(crate) fn settle(&mut self) -> String {
         let timeout = [
             broker_key::BROKER_SESSION_TIMEOUT_MS,
             broker_key::REPLICA_LAG_TIME_MAX_MS,
         ]
-        .map(|key| self.machines[0].property(key));
+        .map(|key| self.env.machines[0].property(key));
         let timeout = timeout
             .into_iter()
             .max()
@@ -232,24 +233,24 @@ impl World {
         let timeout = timeout.unwrap_or(0).saturating_mul(MILLISECOND);
         let quiet = timeout.min(SETTLE_TIMEOUT) + SLACK;
         let mut last = self.state();
-        let mut since = self.now;
-        let mut looked = self.now;
-        let settled = self.until_at_most(SETTLE_TIMEOUT.max(quiet * 4), |world| {
-            if world.now >= looked + 100 * MILLISECOND {
-                looked = world.now;
-                let state = world.state();
+        let mut since = self.env.now;
+        let mut looked = self.env.now;
+        let settled = self.until_at_most(SETTLE_TIMEOUT.max(quiet * 4), |runner| {
+            if runner.env.now >= looked + 100 * MILLISECOND {
+                looked = runner.env.now;
+                let state = runner.state();
                 if state != last {
-                    (last, since) = (state, world.now);
+                    (last, since) = (state, runner.env.now);
                 }
             }
-            (world.now >= since + quiet).then(|| "settled".to_owned())
+            (runner.env.now >= since + quiet).then(|| "settled".to_owned())
         });
         settled.unwrap_or_else(|| "it does not come to rest".to_owned())
     }
 
     /// The state that no longer changes in a stable cluster.
     fn state(&self) -> Vec<String> {
-        let Some(image) = newest(&self.machines) else {
+        let Some(image) = newest(&self.env.machines) else {
             return Vec::new();
         };
         let brokers = image.brokers.values();
@@ -260,8 +261,8 @@ impl World {
     }
 
     /// Lists the records on each replica's disk, and whether its node considers itself the leader.
-    pub(crate) fn script_replicas(&self, topic: &str, index: i32) -> String {
-        let image = newest(&self.machines);
+    pub(crate) fn replicas(&self, topic: &str, index: i32) -> String {
+        let image = newest(&self.env.machines);
         let Some(partition) = image.and_then(|image| partition(image, topic, index)) else {
             return "UNKNOWN_TOPIC_OR_PARTITION".to_owned();
         };
@@ -272,7 +273,7 @@ impl World {
         replicas.sort_unstable();
         let lines = replicas.into_iter().map(|node| {
             let machine = usize::try_from(node - 1).unwrap_or(0);
-            let machine = &self.machines[machine];
+            let machine = &self.env.machines[machine];
             let records = match held(machine, &format!("{topic}-{index}")) {
                 records if records.is_empty() => "nothing".to_owned(),
                 records => records.join(", "),
@@ -293,8 +294,8 @@ impl World {
     }
 
     /// Counts the followers that replicate a partition in a fetch session.
-    pub(crate) fn script_sessions(&self, topic: &str, index: i32) -> String {
-        let nodes = self.machines.iter().filter_map(Machine::node);
+    pub(crate) fn sessions(&self, topic: &str, index: i32) -> String {
+        let nodes = self.env.machines.iter().filter_map(Machine::node);
         let replicas = nodes.filter_map(|node| {
             let id = node.image().topics.id(topic)?;
             node.partitions().find(id, PartitionIndex(index))

@@ -3,78 +3,81 @@
 use trialog_core::ids::ConnId;
 use trialog_core::wire::ErrorCode;
 
-use super::World;
+use super::Runner;
 use crate::check::voters::{Change, Replica};
+use crate::machine::node_id;
 use crate::net::MachineId;
-use crate::trace::node_id;
+use crate::world::actors::operator::Operator;
 
-impl World {
+impl Runner {
     /// Sends one request to add or remove `voter`, to the controller of `on` or else to the active one.
-    pub(crate) fn script_change_voter(
+    pub(crate) fn change_voter(
         &mut self,
         on: Option<MachineId>,
         voter: MachineId,
         is_added: bool,
         waits: bool,
     ) -> String {
-        let Some(machine) = on.or(self.active_controller().map(|(at, _)| at)) else {
+        let Some(machine) = on.or(self.env.active_controller().map(|(at, _)| at)) else {
             return "there is no active controller".to_owned();
         };
-        let replica = self.machines[voter].replica();
-        let listed = self.voters().committed().get(node_id(voter));
+        let replica = self.env.machines[voter].replica();
+        let listed = self.env.voters().committed().get(node_id(voter));
         let change = match is_added {
             true => Change::Add(replica),
             false => Change::Remove(
                 listed
-                    .filter(|listed| listed.is_lost(&self.machines))
+                    .filter(|listed| listed.is_lost(&self.env.machines))
                     .unwrap_or(replica),
             ),
         };
-        match self.request_now(change, machine) {
+        match self
+            .env
+            .with(|operator: &mut Operator, env| operator.request_now(env, change, machine))
+        {
             None => "not sent: the node is down, or a lost voter must be removed first".to_owned(),
             Some(request) if waits => self.await_result(request),
             Some(request) => {
-                self.operator.unread.push_back(request);
+                self.unread.push_back(request);
                 "sent".to_owned()
             }
         }
     }
 
     /// The response to the oldest change that was sent without waiting, if there is one.
-    pub(super) fn script_voter_response(&mut self) -> Option<String> {
-        let request = self.operator.unread.pop_front()?;
+    pub(super) fn voter_response(&mut self) -> Option<String> {
+        let request = self.unread.pop_front()?;
         Some(self.await_result(request))
     }
 
     fn await_result(&mut self, request: ConnId) -> String {
-        self.until(|world| world.operator.result(request).map(describe))
+        self.until(|runner| runner.env.actor::<Operator>().result(request).map(describe))
     }
 
     /// Returns right after the step in which the leader of a later epoch opens it.
-    pub(crate) fn script_election(&mut self) -> String {
-        let epoch = |world: &World| {
-            world
+    pub(crate) fn election(&mut self) -> String {
+        let epoch = |runner: &Runner| {
+            runner
+                .env
                 .active_controller()
                 .map(|(_, node)| node.quorum().epoch())
         };
         let before = epoch(self);
-        self.until(|world| (epoch(world) > before).then(|| "elected".to_owned()))
+        self.until(|runner| (epoch(runner) > before).then(|| "elected".to_owned()))
     }
 
     /// The voters that each node uses. Scenarios have no periodic audit, so this also checks the snapshots.
-    pub(crate) fn script_voters(&mut self) -> String {
-        self.monitors
-            .voters()
-            .audit(&self.machines, &mut self.checker);
+    pub(crate) fn voters(&mut self) -> String {
+        self.env.checker.audit_voters(&self.env.machines);
         if let Some(violation) = self.broken() {
             return violation;
         }
-        let lines = (1..).zip(&self.machines).map(|(id, machine)| {
+        let lines = (1..).zip(&self.env.machines).map(|(id, machine)| {
             let Some(quorum) = machine.node().map(|node| node.quorum()) else {
                 return format!("node {id}: down");
             };
             let voters = quorum.voters().keys().map(Replica::from).map(|voter| {
-                let note = if voter.is_lost(&self.machines) {
+                let note = if voter.is_lost(&self.env.machines) {
                     " (old disk)"
                 } else {
                     ""

@@ -6,10 +6,10 @@ use crate::client::{Line, NetAction};
 use crate::machine::Identity;
 use crate::net::{Endpoint, LinkDirection};
 
-fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
+fn runs_until(world: &mut Runner, mut done: impl FnMut(&Runner) -> bool) {
     while !done(world) {
-        assert_eq!(world.checker.violation(), None);
-        assert!(world.advance());
+        assert_eq!(world.env.checker.violation(), None);
+        assert!(world.env.advance());
     }
 }
 
@@ -46,13 +46,15 @@ fn each_node_is_configured_with_its_id_and_the_voters() {
 
 #[test]
 fn a_client_that_connects_again_goes_to_another_node() {
-    let mut world = World::fault_free(None, 1, 3, None, &BTreeMap::new(), 0);
+    let mut world = Runner::fault_free(None, 1, 3, None, &BTreeMap::new(), 0);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..20 {
-        let before = world.clients.slot(0).broker;
-        world.act(0, vec![NetAction::Connect(Line::First, None)], false);
-        assert_ne!(world.clients.slot(0).broker, before);
-        seen.insert(world.clients.slot(0).broker);
+        let before = world.env.clients.slot(0).broker;
+        world
+            .env
+            .act(0, vec![NetAction::Connect(Line::First, None)], false);
+        assert_ne!(world.env.clients.slot(0).broker, before);
+        seen.insert(world.env.clients.slot(0).broker);
     }
     assert_eq!(seen.len(), 3);
 }
@@ -61,19 +63,19 @@ fn a_client_that_connects_again_goes_to_another_node() {
 /// because it decides how long the election takes.
 fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
     let isolate = |wait_ms| {
-        let mut world = World::fault_free(mutant, 1, 3, None, &BTreeMap::new(), 0);
+        let mut world = Runner::fault_free(mutant, 1, 3, None, &BTreeMap::new(), 0);
         runs_until(&mut world, |world| {
-            world.machines.iter().all(Machine::serves)
+            world.env.machines.iter().all(Machine::serves)
         });
-        let (first, _) = world.active_controller().expect("the nodes serve");
+        let (first, _) = world.env.active_controller().expect("the nodes serve");
         let others = [1, 2].map(|nth| (first + nth) % 3);
         for (client, machine) in [(0, others[0]), (1, first)] {
-            let node = crate::trace::node_id(machine);
-            let ((), acts) = world.with_client(client, |client, cx| match client {
+            let node = crate::machine::node_id(machine);
+            let ((), acts) = world.env.with_client(client, |client, cx| match client {
                 Client::Caller(caller) => caller.pin_to(cx, node),
                 _ => unreachable!("the clients of a script are its callers"),
             });
-            world.act(client, acts, false);
+            world.env.act(client, acts, false);
         }
         let create = Call::Create {
             topic: "t".to_owned(),
@@ -81,22 +83,22 @@ fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
             placement: Placement::ReplicationFactor(1),
             configs: Vec::new(),
         };
-        assert_eq!(world.call(create.clone()), "created");
-        world.script_sleep(wait_ms);
+        assert_eq!(world.call(None, create.clone()), "created");
+        world.sleep(wait_ms);
         for other in others {
             let way = LinkDirection {
                 from: Endpoint::Node(first),
                 to: Endpoint::Node(other),
             };
-            world.net.clog(way, 60 * SECOND);
-            world.net.clog(way.reversed(), 60 * SECOND);
+            world.env.net.clog(way, 60 * SECOND);
+            world.env.net.clog(way.reversed(), 60 * SECOND);
         }
         assert_eq!(
-            world.script_call(Some(others[0]), Call::Delete("t".to_owned())),
+            world.call(Some(others[0]), Call::Delete("t".to_owned())),
             "deleted"
         );
-        world.script_send(Some(first), create);
-        world.script_response()
+        world.send(Some(first), create);
+        world.response()
     };
     (0..10).map(|nth| isolate(nth * 170)).collect()
 }

@@ -1,0 +1,181 @@
+//! The periodic audit: compares the history with the disks, and each node's state with the replay of its logs.
+
+use trialog_core::config::broker_key;
+use trialog_core::ids::PartitionIndex;
+
+use super::compaction::audit_compacted;
+use super::transactions::audit_marked_producers;
+use crate::check::{Checks, Invariant, TopicPartition, derived, image, offsets_log, stored};
+use crate::client::{MILLISECOND, topic_name};
+use crate::clock::SECOND;
+use crate::net::MachineId;
+use crate::plan::Plan;
+use crate::world::env::{Actor, Env, Hook, Signal, Stage, newest, node_view};
+
+const INTERVAL: u64 = 5 * SECOND;
+
+/// Audits at an interval, and after each clean shutdown.
+#[derive(Clone, Debug, Default)]
+pub struct Audit;
+
+impl Actor for Audit {
+    fn start(&mut self, env: &mut Env, _: &Plan) {
+        env.set_timer::<Self>(INTERVAL);
+    }
+
+    fn hooks(&self) -> &'static [Hook] {
+        &[Hook::Process]
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        audit(env);
+        env.set_timer::<Self>(env.now + INTERVAL);
+    }
+
+    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+        if let Signal::Stopping = signal {
+            audit_derived(env, machine, true);
+        }
+    }
+}
+
+pub fn audit(env: &mut Env) {
+    env.checker.audit();
+    audit_marked_producers(env);
+    for machine in 0..env.machines.len() {
+        audit_machine(env, machine);
+    }
+    if env.is_cluster {
+        env.checker.audit_cluster(&env.machines);
+    }
+}
+
+fn audit_machine(env: &mut Env, machine: MachineId) {
+    audit_disk(env, machine);
+    audit_derived(env, machine, false);
+    audit_compacted(env, machine);
+    let Some(node) = env.machines[machine].node().filter(|node| node.is_ready()) else {
+        return;
+    };
+    let disk = &env.machines[machine].disk;
+    // In the end every disk has everything.
+    let lags = env.is_cluster && !matches!(env.stage, Stage::LastRead { .. });
+    let differs = image::equals_replay(disk, node.image(), lags, env.checker.names())
+        .and_then(|()| offsets_log::equals_replay(disk, node, env.checker.names()));
+    if let Err((subject, difference)) = differs {
+        env.checker
+            .violate_of(subject, Invariant::Replay, difference);
+    }
+    // A follower may not have replayed a change yet that another node has acknowledged.
+    if env.machines.len() == 1 || node.image().offset >= env.monitors.newest {
+        env.checker
+            .audit_topics(&node_view(&env.machines, machine, node));
+    }
+    audit_due(env, machine);
+}
+
+fn audit_disk(env: &mut Env, machine: MachineId) {
+    let (disk, checker) = (&env.machines[machine].disk, &env.checker);
+    let damage = env.partitions(machine).find_map(|(root, dir, tp)| {
+        if checker.is_corrupt_on(machine, tp) {
+            return None;
+        }
+        let deletable = match checker.has_retention(tp) {
+            true => i64::MAX,
+            false => checker.kept_from(tp),
+        };
+        let required_end = match checker.is_replicated(tp) && !is_in_sync(env, machine, tp) {
+            true => 0,
+            false => checker.committed_end(tp),
+        };
+        let damage = stored::is_intact(
+            disk,
+            root,
+            &dir,
+            deletable,
+            required_end,
+            checker.rules(tp.topic).compact,
+        )
+        .err();
+        Some((tp, damage?))
+    });
+    if let Some((tp, damage)) = damage {
+        env.checker.violate_of(tp, Invariant::Damaged, damage);
+    }
+}
+
+/// Whether the machine must have all acknowledged records of a replicated partition, according to the newest metadata that any node has
+/// served from.
+fn is_in_sync(env: &Env, machine: MachineId, tp: TopicPartition) -> bool {
+    let image = newest(&env.machines).filter(|image| image.offset >= env.monitors.newest);
+    let topic = image.and_then(|image| image.topics.by_name(&topic_name(tp.topic)));
+    let partition = topic.and_then(|topic| topic.partitions.get(&tp.index));
+    let id = i32::try_from(machine + 1).unwrap_or(0);
+    partition.is_some_and(|partition| partition.isr.contains(&id))
+}
+
+/// Checks that the derived files of each log match the log. `stopped`: after a clean shutdown, when all of them are trusted.
+fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
+    let disk = &env.machines[machine].disk;
+    let expiration = env.machines[machine].property(broker_key::PRODUCER_ID_EXPIRATION_MS);
+    let expired = env.machines[machine].clock.now(env.now).wall.0 - expiration;
+    let healthy = env.partitions(machine).filter(|(root, _, tp)| {
+        !disk.is_marked_failed(*root)
+            && !env.checker.is_corrupt_on(machine, *tp)
+            && !env.checker.has_corrupt_time_index(*tp)
+    });
+    let mut differences = healthy.filter_map(|(root, dir, tp)| {
+        let difference = derived::agrees(
+            disk,
+            (root, &dir),
+            stopped,
+            expired,
+            env.checker.rules(tp.topic).compact,
+        )
+        .err();
+        let (offset, difference) = difference?;
+        Some((offset.map_or(tp.into(), |offset| tp.at(offset)), difference))
+    });
+    if let Some((subject, difference)) = differences.next() {
+        drop(differences);
+        env.checker
+            .violate_of(subject, Invariant::Derived, difference);
+    }
+}
+
+/// Checks that expired records are deleted, and that no response is overdue.
+fn audit_due(env: &mut Env, machine: MachineId) {
+    let dirs: Vec<(usize, String)> = env
+        .partitions(machine)
+        .map(|(root, dir, _)| (root, dir))
+        .collect();
+    let Some(node) = env.machines[machine].node() else {
+        return;
+    };
+    let every = env.machines[machine].property(broker_key::LOG_RETENTION_CHECK_INTERVAL_MS);
+    let checks = Checks {
+        every: u64::try_from(every)
+            .unwrap_or(u64::MAX)
+            .saturating_mul(MILLISECOND),
+        wall_ms: env.machines[machine].clock.now(env.now).wall.0,
+    };
+    let node_view = node_view(&env.machines, machine, node);
+    // An offline log keeps its records. So do its followers, because their leader sends them no high watermark.
+    let is_open = |dir: &str| {
+        let (name, index) = dir.rsplit_once('-')?;
+        let topic = node.image().topics.id(name)?;
+        let index = PartitionIndex(index.parse().ok()?);
+        let replica = node.partitions().find(topic, index)?;
+        let leader = usize::try_from(replica.assignment().leader.0 - 1).ok()?;
+        let leader = env.machines.get(leader)?.node()?;
+        let led = leader.partitions().find(topic, index)?;
+        // Retention stops at the high watermark, which stands still below min.insync.replicas, and while a throttle holds the follower.
+        // Kafka's `UnifiedLog.deletableSegments` has the same bound.
+        let view = node.store().view(replica.log)?;
+        let is_stalled = node.is_held(replica.log) && view.high_watermark < view.end;
+        Some(replica.is_open() && led.is_open() && led.has_enough_replicas() && !is_stalled)
+    };
+    let mut open = dirs.clone();
+    open.retain(|(_, dir)| is_open(dir) == Some(true));
+    env.checker.audit_node(&dirs, &open, checks, &node_view);
+}

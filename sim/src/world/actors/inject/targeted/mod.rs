@@ -1,0 +1,99 @@
+//! Targeted faults wait for a particular event on a node. Each is a small state machine that owns its state and observes [`Signal`]s.
+
+pub mod duplicate_log;
+pub mod late_expansion;
+pub mod late_verification;
+pub mod later_batch;
+pub mod leftover;
+pub mod new_disks;
+pub mod rename;
+pub mod start_script;
+pub mod trigger;
+pub mod two_elections;
+pub mod voter_changes;
+pub mod worst_majority;
+
+use super::Active;
+use crate::net::MachineId;
+use crate::world::env::{Actor, Env, Hook, Signal};
+
+/// A targeted fault has finished.
+struct Done;
+
+trait Targeted: std::fmt::Debug + CloneTargeted {
+    /// Reacts to a signal of `machine`. `None`: the fault keeps waiting.
+    fn observe(
+        &mut self,
+        env: &mut Env,
+        fault: &mut Active,
+        machine: MachineId,
+        signal: &mut Signal<'_>,
+    ) -> Option<Done>;
+
+    /// Has it begun, so that neither a newer fault of its kind nor the end of the first phase cancels it?
+    fn has_begun(&self) -> bool {
+        false
+    }
+}
+
+trait CloneTargeted {
+    fn clone_targeted(&self) -> Box<dyn Targeted>;
+}
+
+impl<T: Targeted + Clone + 'static> CloneTargeted for T {
+    fn clone_targeted(&self) -> Box<dyn Targeted> {
+        Box::new(self.clone())
+    }
+}
+
+impl Clone for Box<dyn Targeted> {
+    fn clone(&self) -> Self {
+        (**self).clone_targeted()
+    }
+}
+
+/// A targeted fault that waits.
+#[derive(Clone, Debug)]
+struct Armed {
+    fault: Active,
+    state: Box<dyn Targeted>,
+}
+
+/// The targeted faults that wait. They do not observe the steps that one of them causes.
+#[derive(Clone, Debug, Default)]
+pub struct TargetedFaults {
+    armed: Vec<Armed>,
+}
+
+impl TargetedFaults {
+    /// Drops the faults that have not begun.
+    pub fn disarm(&mut self) {
+        self.armed.retain(|armed| armed.state.has_begun());
+    }
+}
+
+impl Actor for TargetedFaults {
+    fn hooks(&self) -> &'static [Hook] {
+        &[Hook::Process, Hook::Stepped, Hook::Network, Hook::Disk]
+    }
+
+    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+        self.armed.retain_mut(|Armed { fault, state }| {
+            state.observe(env, fault, machine, signal).is_none()
+        });
+    }
+}
+
+/// Arms a fault. It replaces an equal one that still waits, or both would fire at once. An observer schedules further faults, and arms none.
+fn arm(env: &mut Env, fault: Active, state: impl Targeted + 'static) {
+    let key = |fault: &Active| (fault.planned.kind, fault.machine, fault.planned.trigger);
+    env.with(|targeted: &mut TargetedFaults, _| {
+        targeted
+            .armed
+            .retain(|other| key(&other.fault) != key(&fault) || other.state.has_begun());
+        targeted.armed.push(Armed {
+            fault,
+            state: Box::new(state),
+        });
+    });
+}

@@ -1,0 +1,44 @@
+//! `death-in-rename`: a node crashes, or its disk fails, right after it begins to replace a log with its copy or to set a corrupt one aside.
+
+use trialog_core::io::DiskOp;
+
+use super::{Active, Done, Targeted};
+use crate::faults::Fault::{DiskError, PowerCut, ProcessCrash};
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::actors::inject::inject_after;
+use crate::world::env::{Env, Signal};
+
+#[derive(Clone, Debug)]
+struct InRename;
+
+pub fn arm(env: &mut Env, fault: Active) {
+    super::arm(env, fault, InRename);
+}
+
+impl Targeted for InRename {
+    fn observe(
+        &mut self,
+        env: &mut Env,
+        fault: &mut Active,
+        machine: MachineId,
+        signal: &mut Signal<'_>,
+    ) -> Option<Done> {
+        let Signal::DiskRequest(DiskOp::Rename { from, to, .. }) = signal else {
+            return None;
+        };
+        let is_swap = from.as_str().ends_with("-future") && !to.as_str().ends_with("-delete");
+        (is_swap || to.as_str().contains(".repairing-")).then_some(())?;
+        let pace = env.machines[machine].pace;
+        let delay = fault.draws.below(3 * (pace.sync + pace.disk));
+        let kind = fault
+            .draws
+            .pick(&[ProcessCrash, PowerCut, PowerCut, DiskError]);
+        env.emit_fault(machine, || Injection::Begin {
+            fault: fault.name(),
+        });
+        inject_after(env, delay, fault.step(kind, machine));
+        env.count(fault.name());
+        Some(Done)
+    }
+}

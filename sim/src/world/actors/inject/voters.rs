@@ -1,0 +1,131 @@
+//! Faults that change the voters of a dynamic quorum. The operator sends their requests.
+
+use super::network::isolate;
+use super::{Active, inject};
+use crate::check::voters::{Change, Replica};
+use crate::faults::Fault;
+use crate::machine::machine_of;
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::actors::operator::{Operator, Task};
+use crate::world::env::Env;
+
+/// A fault begins no change while this many are incomplete.
+const CHANGES_MAX: usize = 3;
+
+pub(super) fn add(env: &mut Env, mut fault: Active) {
+    // Without a spare controller, the leader must reject the request as a duplicate.
+    let target = &env.machines[fault.machine];
+    let duplicate = Some(target.replica()).filter(|_| target.roles().controller);
+    let voter = choose(spare_replicas(env), &mut fault).or(duplicate);
+    begin(env, &fault, voter.map(Change::Add).as_slice());
+}
+
+pub(super) fn remove(env: &mut Env, mut fault: Active) {
+    let voter = choose(voting_replicas(env), &mut fault);
+    begin(env, &fault, voter.map(Change::Remove).as_slice());
+}
+
+pub(super) fn upgrade(env: &mut Env, fault: Active) {
+    let has_begun = env
+        .actor::<Operator>()
+        .changes()
+        .any(|change| change == Change::Upgrade);
+    if !has_begun && !env.voters().committed().is_dynamic() {
+        env.with(|operator: &mut Operator, env| {
+            operator.begin_task(env, Task::retrying(&[Change::Upgrade], fault.draws))
+        });
+    }
+}
+
+pub(super) fn move_endpoint(env: &mut Env, mut fault: Active) {
+    let voter = choose(voting_replicas(env), &mut fault);
+    let Some(machine) = voter.and_then(|voter| machine_of(voter.id)) else {
+        return;
+    };
+    let host = env.machines[machine].rename_controller_host();
+    env.emit_fault(machine, || Injection::NewEndpoint { host });
+    env.count(fault.name());
+    inject(env, &fault.step(Fault::CleanRestart, machine));
+}
+
+/// The node misses an addition and the removal of the leader, so the next leader may be a voter that it does not know.
+pub(super) fn hide_new_leader(env: &mut Env, mut fault: Active) {
+    let is_present = |replica: &Replica| machine_of(replica.id) != Some(fault.machine);
+    let leader = env
+        .active_controller()
+        .map(|(at, _)| env.machines[at].replica());
+    let added = fault
+        .draws
+        .choose(spare_replicas(env).into_iter().filter(is_present));
+    if let Some((added, leader)) = added.zip(leader.filter(is_present)) {
+        isolate(env, fault.machine, fault.duration);
+        env.count(fault.name());
+        begin(env, &fault, &[Change::Add(added), Change::Remove(leader)]);
+    }
+}
+
+/// Gives a machine new disks. If it was a voter of a dynamic quorum, the operator replaces that voter a few seconds later.
+pub(super) fn replace_disks(env: &mut Env, fault: &mut Active, machine: MachineId) {
+    let (old, is_dynamic) = (
+        env.machines[machine].replica(),
+        env.voters().committed().is_dynamic(),
+    );
+    env.machines[machine].replace_disks(is_dynamic);
+    if is_dynamic && env.voters().committed().contains(old) {
+        let changes = [
+            Change::Remove(old),
+            Change::Add(env.machines[machine].replica()),
+        ];
+        let at = env.now + fault.draws.millis(500, 8000);
+        env.with(|operator: &mut Operator, env| {
+            operator.begin_task(
+                env,
+                Task::retrying(&changes, fault.draws.clone()).not_before(at),
+            )
+        });
+        env.count("replaced-voter");
+    }
+}
+
+pub(super) fn begin(env: &mut Env, fault: &Active, changes: &[Change]) {
+    if !changes.is_empty() && env.actor::<Operator>().changes().count() < CHANGES_MAX {
+        env.with(|operator: &mut Operator, env| {
+            operator.begin_task(env, Task::retrying(changes, fault.draws.clone()))
+        });
+    }
+}
+
+/// The fault's own node if it is a candidate, or else any.
+fn choose(candidates: Vec<Replica>, fault: &mut Active) -> Option<Replica> {
+    let mut all = candidates.iter().copied();
+    let targeted = all.find(|replica| machine_of(replica.id) == Some(fault.machine));
+    targeted.or(fault.draws.choose(candidates))
+}
+
+/// The controllers that are voters of the committed set.
+pub fn voting_replicas(env: &Env) -> Vec<Replica> {
+    let replicas = env.machines.iter().map(|machine| machine.replica());
+    replicas
+        .filter(|replica| env.voters().committed().contains(*replica))
+        .collect()
+}
+
+/// The other controllers, unless the operator is adding them already.
+pub fn spare_replicas(env: &Env) -> Vec<Replica> {
+    let controllers = env
+        .machines
+        .iter()
+        .filter(|machine| machine.roles().controller);
+    let is_spare = |replica: &Replica| {
+        !env.voters().committed().contains(*replica)
+            && env
+                .actor::<Operator>()
+                .changes()
+                .all(|change| change != Change::Add(*replica))
+    };
+    controllers
+        .map(|machine| machine.replica())
+        .filter(is_spare)
+        .collect()
+}

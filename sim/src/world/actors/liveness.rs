@@ -1,0 +1,312 @@
+//! The liveness phases. They follow the random faults, while the clients' load continues and before any node is restarted.
+//!
+//! First the cluster must recover on its own. Then a tolerable set of nodes fails and stays that way until the others have taken over.
+//! After the repair the cluster must recover again. Each phase has two [`Goal`]s with deadlines, and ends as soon as both are reached.
+
+mod bounds;
+mod goals;
+mod outage;
+
+use std::collections::VecDeque;
+
+use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::wire::batch::Compression;
+
+use super::ending::Ending;
+use super::inject::end_timed_faults;
+use super::operator::Operator;
+use super::transactions::{
+    Unstable, can_end_transactions, open_transaction, transaction_bound, unstable_partitions,
+};
+use crate::check::{Invariant, Subject};
+use crate::client::probe::{Probe, Targets};
+use crate::client::{Client, MILLISECOND, SECOND};
+use crate::faults::Fault;
+use crate::machine::Machine;
+use crate::net::MachineId;
+use crate::plan::{Plan, PlannedFault, When};
+use crate::trace::Phase;
+use crate::world::env::{Actor, Env, FIRST_PROBE, Stage, newest};
+use bounds::{bound, has_throttled_backlog, write_bound};
+use goals::unmet;
+use outage::{begin_outage, end_outage, removes_node};
+
+/// How often the current goal is checked, in nanoseconds.
+const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
+/// The load may exceed what throttled followers can fetch. After this long with a backlog the remaining phases are skipped. The followers
+/// must then catch up when the load ends, still without a restart.
+const BACKLOG_TIME_MAX: u64 = 20 * SECOND;
+
+/// After this long behind a replication throttle in one phase, the throttles are removed: the load may exceed their rate.
+const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
+/// Their removal may take this long. After that, a throttle no longer extends a deadline.
+const THROTTLE_REMOVAL: u64 = 90 * SECOND;
+
+/// The state that the cluster must reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    /// There is an active controller, the nodes have its metadata, and leaders and ISRs match the set of working brokers.
+    Converge,
+    /// Every partition that has enough working replicas serves a write and a read, or an offset commit. Open transactions
+    /// end, unless one of the partitions that they may depend on lacks replicas.
+    Serve,
+}
+
+/// Ends the first phase, and runs the liveness phases.
+#[derive(Clone, Debug, Default)]
+pub struct Liveness {
+    /// The lasting faults that are still to come, in order.
+    failovers: VecDeque<PlannedFault>,
+    current: Option<PhaseState>,
+}
+
+/// The current phase and goal.
+#[derive(Clone, Debug)]
+pub struct PhaseState {
+    /// `None` during a recovery.
+    outage: Option<Fault>,
+    victims: Vec<MachineId>,
+    goal: Goal,
+    next_goal: Option<Goal>,
+    /// When the goal's time began to count.
+    since: u64,
+    /// How long throttled followers have had a backlog in this phase.
+    backlog_time: u64,
+    /// How long a replication throttle may have delayed this phase.
+    throttled_time: u64,
+    /// The quorum epoch when the phase began.
+    epoch: Option<LeaderEpoch>,
+    /// The active controller's epoch, and the end of its log when it was first seen. The nodes must see that offset committed.
+    metadata_end: Option<(LeaderEpoch, Offset)>,
+    /// The nodes have done their part of [`Goal::Converge`], and the partitions remain.
+    nodes_converged: bool,
+    /// Partitions that have not reached the goal. It only shrinks, so an admin's later changes add no demand.
+    pending: Targets,
+    /// The partitions that had an open transaction when [`Goal::Serve`] began.
+    unstable: Unstable,
+}
+
+impl Actor for Liveness {
+    fn start(&mut self, env: &mut Env, plan: &Plan) {
+        let faults = plan.faults.iter().copied();
+        self.failovers = faults.filter(|fault| fault.at == When::Failover).collect();
+        env.set_timer::<Self>(plan.duration.0);
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        match env.stage {
+            Stage::Safety => self.begin_liveness(env),
+            _ => self.check_liveness(env),
+        }
+    }
+}
+
+impl Liveness {
+    /// The first phase ends. Only a node whose disk has failed is restarted: a restart would clear whatever is stuck in memory.
+    fn begin_liveness(&mut self, env: &mut Env) {
+        env.emit_phase(|| Phase::Heal);
+        end_timed_faults(env);
+        for (id, broker) in (FIRST_PROBE..).zip(1..).take(env.brokers) {
+            let producer = env.checker.add_producer(false, false, Compression::None);
+            env.add_client(id, Client::Probe(Probe::new(broker, producer)));
+        }
+        env.stage = Stage::Liveness;
+        self.begin_phase(env, None);
+    }
+
+    fn begin_phase(&mut self, env: &mut Env, fault: Option<PlannedFault>) {
+        let epoch = env
+            .active_controller()
+            .map(|(_, node)| node.quorum().epoch());
+        let (outage, victims) = fault
+            .map(|fault| (fault.kind, begin_outage(env, &fault)))
+            .unzip();
+        // A broker notices a full or stalled disk only when it writes.
+        let (goal, next_goal) = match outage {
+            Some(
+                Fault::LastingDiskFull
+                | Fault::LastingReserveGone
+                | Fault::LastingDiskFreeze
+                | Fault::LastingDiskHang,
+            ) => (Goal::Serve, Goal::Converge),
+            _ => (Goal::Converge, Goal::Serve),
+        };
+        self.begin_goal(
+            env,
+            PhaseState {
+                outage,
+                victims: victims.unwrap_or_default(),
+                goal,
+                next_goal: Some(next_goal),
+                since: env.now,
+                backlog_time: 0,
+                throttled_time: 0,
+                epoch,
+                metadata_end: None,
+                nodes_converged: false,
+                pending: Targets::new(),
+                unstable: Unstable::new(),
+            },
+        );
+    }
+
+    fn begin_goal(&mut self, env: &mut Env, mut state: PhaseState) {
+        env.emit_phase(|| Phase::Liveness {
+            goal: format!("{:?}", state.goal),
+            situation: state.situation(),
+        });
+        state.since = env.now;
+        state.unstable.clear();
+        if state.goal == Goal::Serve {
+            state.pending = all_partitions(env);
+            state.unstable = unstable_partitions(env);
+            assign_probes(env, &state);
+        }
+        self.keep_checking(env, state);
+    }
+
+    fn keep_checking(&mut self, env: &mut Env, state: PhaseState) {
+        self.current = Some(state);
+        env.set_timer::<Self>(env.now + CHECK_INTERVAL);
+    }
+
+    fn check_liveness(&mut self, env: &mut Env) {
+        let Some(mut state) = self.current.take() else {
+            return;
+        };
+        // The last faults take their time: a machine is still off, paused or stopping.
+        let is_held = |machine: &Machine| {
+            !machine.runs() || machine.stopping || machine.paused_until > env.now
+        };
+        if state.outage.is_none()
+            && (env.machines.iter().any(is_held)
+                || env.with(|operator: &mut Operator, env| operator.awaits_voter_changes(env)))
+        {
+            state.since = env.now;
+            return self.keep_checking(env, state);
+        }
+        let unmet = unmet(env, &mut state);
+        let hanging = open_transaction(env, &state.unstable);
+        let hanging =
+            hanging.filter(|_| unmet.is_none() && can_end_transactions(env, &state.victims));
+        let extra_time = hanging.as_ref().map_or(0, |_| transaction_bound(env));
+        let hanging =
+            hanging.map(|transaction| (Subject::Node, format!("{transaction} has not ended")));
+        let Some((subject, unmet)) = unmet.or(hanging) else {
+            return self.goal_reached(env, state);
+        };
+        let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
+        let has_work = !state.pending.is_empty() || extra_time > 0;
+        if needs_replication && has_work && waits_for_throttle(env, &mut state) {
+            state.since += CHECK_INTERVAL;
+        } else if needs_replication && has_work && has_throttled_backlog(env, &state) {
+            // No timeout bounds the time to catch up, so it does not count.
+            state.since += CHECK_INTERVAL;
+            state.backlog_time += CHECK_INTERVAL;
+        }
+        if state.backlog_time >= BACKLOG_TIME_MAX {
+            env.emit_phase(|| Phase::Undecided { unmet });
+            state.pending.clear();
+            assign_probes(env, &state);
+            end_outage(env, &state);
+            return env.with(|ending: &mut Ending, env| ending.end_liveness(env, false));
+        }
+        let bound = bound(env, &state) + extra_time;
+        if env.now < state.since + bound {
+            return self.keep_checking(env, state);
+        }
+        let (ms, situation) = (bound / MILLISECOND, state.situation());
+        let message = format!("timed out after {ms} ms {situation}: {unmet}");
+        env.checker
+            .violate_of(subject, Invariant::Progress, message);
+    }
+
+    fn goal_reached(&mut self, env: &mut Env, mut state: PhaseState) {
+        assign_probes(env, &state);
+        if let Some(goal) = state.next_goal.take() {
+            state.goal = goal;
+            return self.begin_goal(env, state);
+        }
+        end_outage(env, &state);
+        if state.outage.is_some() {
+            return self.begin_phase(env, None);
+        }
+        match self.failovers.pop_front() {
+            Some(fault) if fault.kind == Fault::QuickReboot => {
+                begin_outage(env, &fault);
+                self.begin_phase(env, None);
+            }
+            Some(outage) => self.begin_phase(env, Some(outage)),
+            None => env.with(|ending: &mut Ending, env| ending.end_liveness(env, true)),
+        }
+    }
+}
+
+/// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
+fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
+    if !env.checker.is_throttling(&env.machines, env.now) {
+        return false;
+    }
+    state.throttled_time += CHECK_INTERVAL;
+    if state.throttled_time == THROTTLED_TIME_MAX {
+        let clients = env.clients.iter();
+        let admins = clients.filter(|(_, client)| matches!(client, Client::ReplicationAdmin(_)));
+        for admin in Vec::from_iter(admins.map(|(id, _)| id)) {
+            env.clients[admin].wind_down(env.now);
+            env.wake_client(admin, 0);
+        }
+    }
+    state.throttled_time < THROTTLED_TIME_MAX + THROTTLE_REMOVAL
+}
+
+/// Gives the pending partitions to the probes of all brokers that may serve.
+fn assign_probes(env: &mut Env, state: &PhaseState) {
+    let timeout = write_bound(env, state);
+    for (machine, client) in (0..env.brokers).zip(FIRST_PROBE..) {
+        let targets = match state.is_absent(machine) {
+            true => Targets::new(),
+            false => state.pending.clone(),
+        };
+        let ((), acts) = env.with_client(client, |client, cx| {
+            if let Client::Probe(probe) = client {
+                probe.assign(cx, targets, timeout);
+            }
+        });
+        env.act(client, acts, false);
+        env.wake_client(client, 0);
+    }
+}
+
+/// The partitions of the clients' topics and of the offsets topic.
+fn all_partitions(env: &Env) -> Targets {
+    let mut all = Targets::new();
+    for topic in newest(&env.machines)
+        .into_iter()
+        .flat_map(|image| image.topics.iter())
+    {
+        for index in topic.partitions.keys() {
+            let dir = format!("{}-{index}", topic.name);
+            if let Subject::Partition(tp, _) = env.checker.subject_of_dir(&dir, None) {
+                all.insert((topic.id, *index), Some(tp));
+            } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
+                all.insert((topic.id, *index), None);
+            }
+        }
+    }
+    all
+}
+
+impl PhaseState {
+    /// Is the machine out of the other nodes' reach?
+    fn is_absent(&self, machine: MachineId) -> bool {
+        self.victims.contains(&machine) && self.outage.is_some_and(removes_node)
+    }
+
+    fn situation(&self) -> String {
+        let nodes: Vec<usize> = self.victims.iter().map(|machine| machine + 1).collect();
+        match self.outage {
+            Some(outage) => format!("with {} on nodes {nodes:?}", outage.name()),
+            None => "without faults".to_owned(),
+        }
+    }
+}

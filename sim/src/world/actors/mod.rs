@@ -1,0 +1,41 @@
+//! The actors of a world. Each has private state, and gets the environment when one of its timers expires or a node sends a signal.
+
+mod api_probes;
+pub mod audit;
+mod compaction;
+pub mod ending;
+mod guests;
+mod handover;
+pub mod inject;
+mod liveness;
+mod login_probes;
+pub mod operator;
+mod storage;
+mod transactions;
+
+use super::env::Actor;
+
+/// The actors, in the order in which they start and observe signals. A change of the order changes the hashes of runs.
+pub fn all() -> Vec<Box<dyn Actor>> {
+    vec![
+        actor::<inject::Injector>(),
+        actor::<liveness::Liveness>(),
+        actor::<ending::Ending>(),
+        actor::<audit::Audit>(),
+        actor::<compaction::Compaction>(),
+        actor::<storage::Storage>(),
+        actor::<handover::Handovers>(),
+        actor::<guests::Guests>(),
+        actor::<operator::Operator>(),
+        actor::<login_probes::LoginProbes>(),
+        actor::<api_probes::ApiProbes>(),
+        actor::<inject::FileChanges>(),
+        actor::<inject::TargetedFaults>(),
+        actor::<inject::Disasters>(),
+        actor::<inject::LostMetadata>(),
+    ]
+}
+
+fn actor<A: Actor + Default>() -> Box<dyn Actor> {
+    Box::new(A::default())
+}

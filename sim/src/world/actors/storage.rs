@@ -1,0 +1,79 @@
+//! Follows repairs and moves between log directories, and checks each completed move.
+
+use trialog_core::event::{Event as NodeEvent, StorageEvent};
+use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
+
+use crate::check::{Invariant, Subject, moved};
+use crate::net::MachineId;
+use crate::world::env::{Actor, Env, Hook, Signal};
+
+/// Observes the storage events of each node.
+#[derive(Clone, Debug, Default)]
+pub struct Storage;
+
+impl Actor for Storage {
+    fn hooks(&self) -> &'static [Hook] {
+        &[Hook::Event]
+    }
+
+    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+        if let Signal::Event(NodeEvent::Storage(event)) = *signal {
+            on_storage_event(env, machine, event);
+        }
+    }
+}
+
+fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
+    let subject = env.checker.subject_of_dir(event.log(), None);
+    match (event, subject) {
+        (StorageEvent::RepairStarted { .. }, Subject::Partition(tp, _)) => {
+            env.checker.repair_started(machine, tp)
+        }
+        (StorageEvent::Repaired { .. }, Subject::Partition(tp, _)) => {
+            env.checker.repaired(machine, tp)
+        }
+        (StorageEvent::Moved { log, .. }, subject) => {
+            env.checker.log_moved(machine, log);
+            // A fault may have changed the original after it was copied.
+            let is_damaged = matches!(subject, Subject::Partition(tp, _)
+                if env.checker.is_corrupt_on(machine, tp) || env.checker.has_corrupt_time_index(tp));
+            if let Some((invariant, message)) = check_move(env, machine, log, is_damaged) {
+                env.checker.violate_of(subject, invariant, message);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// A broker that is still moving a log.
+pub fn moving_broker(env: &Env) -> Option<MachineId> {
+    let mut nodes = env.machines.iter().map(|machine| machine.node());
+    nodes.position(|node| node.is_some_and(|node| node.store().move_count() > 0))
+}
+
+fn check_move(
+    env: &Env,
+    machine: MachineId,
+    dir: &str,
+    is_damaged: bool,
+) -> Option<(Invariant, String)> {
+    let (node, disk) = (env.machines[machine].node()?, &env.machines[machine].disk);
+    let (name, index) = dir.rsplit_once('-')?;
+    let (topic, index) = (node.image().topics.by_name(name)?, index.parse().ok()?);
+    let store = node.store();
+    let view = store.view(store.find(topic.id, PartitionIndex(index))?)?;
+    let assigned = topic
+        .partitions
+        .get(&index)?
+        .directory(NodeId(node.config().node_id()))?;
+    // The broker may have reported the replica as lost since the assignment.
+    if Some(assigned) != store.directory_id(view.dir) && assigned != Uuid::LOST {
+        let message =
+            format!("{dir} has moved, but the metadata assigns it to log directory {assigned}");
+        return Some((Invariant::Assignment, message));
+    }
+    let source =
+        (0..disk.roots()).find(|root| *root != view.dir && disk.list(*root, &[dir]).is_some());
+    let difference = moved::equals_original(disk, source.filter(|_| !is_damaged)?, &view).err()?;
+    Some((Invariant::Unsynced, difference))
+}

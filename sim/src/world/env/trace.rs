@@ -1,0 +1,129 @@
+//! The environment's hooks for its tracer. Without a tracer each is one branch, and no closure runs.
+
+use std::collections::BTreeMap;
+
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::io::{Effects, Input};
+
+use super::Env;
+use crate::check::Subject;
+use crate::client::Client;
+use crate::machine::node_id;
+use crate::net::{ClientId, MachineId};
+use crate::trace::{Event, Injection, Kind, Phase, Status, Trace, Tracer};
+
+/// The id that a simulated client sends in its requests.
+fn client_id(client: ClientId) -> String {
+    format!("client-{client}")
+}
+
+impl Env {
+    pub fn start_trace(&mut self, tracer: Tracer) {
+        self.tracer = Some(Box::new(tracer));
+        for machine in 0..self.machines.len() {
+            for (name, value) in self.machines[machine].properties().clone() {
+                self.emit_io(Some(machine), |_| format!("{name}={value}"));
+            }
+        }
+    }
+
+    /// Removes the tracer, and returns its events.
+    pub fn take_trace(&mut self) -> Trace {
+        let mut events = self
+            .tracer
+            .take()
+            .map(|tracer| tracer.into_events())
+            .unwrap_or_default();
+        let labels: BTreeMap<String, String> = self
+            .clients
+            .iter()
+            .map(|(client, _)| (client_id(client), self.label(client)))
+            .collect();
+        for client in events.iter_mut().filter_map(|event| event.client.as_mut()) {
+            if let Some(label) = labels.get(client) {
+                client.clone_from(label);
+            }
+        }
+        let violation = self.checker.violation();
+        let client = violation.and_then(|violation| match violation.subject {
+            Subject::Client(client) => Some(client),
+            Subject::Conn(conn) => self.client_of(conn),
+            Subject::Node | Subject::Topic(_) | Subject::Partition(..) | Subject::Group(..) => None,
+        });
+        Trace::new(events, violation, client.map(|client| self.label(client)))
+    }
+
+    /// A client's name in violation messages. A group member is named by its client id, which is the prefix of its member id.
+    fn label(&self, client: ClientId) -> String {
+        match &self.clients[client] {
+            Client::Member(_) | Client::GroupFuzzer(_) => client_id(client),
+            other => other.name(),
+        }
+    }
+
+    fn emit(&mut self, event: impl FnOnce(u64) -> Event) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.push(event(self.now));
+        }
+    }
+
+    /// A fault acts on a machine.
+    pub fn emit_fault(&mut self, machine: MachineId, fault: impl FnOnce() -> Injection) {
+        self.emit(|now| Event::new(now, Some(node_id(machine)), Kind::Fault(fault())));
+    }
+
+    /// A fault acts on a client.
+    pub fn emit_client_fault(&mut self, client: ClientId, fault: impl FnOnce() -> Injection) {
+        self.emit(|now| Event {
+            client: Some(client_id(client)),
+            ..Event::new(now, None, Kind::Fault(fault()))
+        });
+    }
+
+    /// The run enters a phase.
+    pub fn emit_phase(&mut self, phase: impl FnOnce() -> Phase) {
+        self.emit(|now| Event::new(now, None, Kind::Phase(phase())));
+    }
+
+    /// A debugging line for the most detailed log.
+    pub fn emit_io(&mut self, machine: Option<MachineId>, detail: impl FnOnce(&Env) -> String) {
+        if let Some(mut tracer) = self.tracer.take() {
+            tracer.io(self.now, machine.map(node_id), || detail(self));
+            self.tracer = Some(tracer);
+        }
+    }
+
+    /// Call before a step.
+    pub fn trace_input(&mut self, machine: MachineId, input: &Input) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.input(self.now, node_id(machine), input);
+            if matches!(input, Input::Disk { .. } | Input::Start) {
+                tracer.disk(self.now, node_id(machine), &self.machines[machine].disk);
+            }
+        }
+    }
+
+    /// Call after a step that did not panic, before its effects are carried out.
+    pub fn trace_step(
+        &mut self,
+        machine: MachineId,
+        group_events: &[TraceEvent<Groups>],
+        effects: &Effects,
+    ) {
+        if let Some(tracer) = &mut self.tracer
+            && let Some(node) = self.machines[machine].node()
+        {
+            tracer.coordinator(self.now, node_id(machine), group_events);
+            tracer.stepped(self.now, node, effects);
+        }
+    }
+
+    /// Call when a process has ended and its disk has lost what it loses.
+    pub fn trace_exit(&mut self, machine: MachineId) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.status(self.now, node_id(machine), Status::Down);
+            tracer.disk(self.now, node_id(machine), &self.machines[machine].disk);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The scenario commands that list, back up and destroy the disks of a machine.
+
+use super::Runner;
+use crate::check::image::METADATA_LOG;
+use crate::faults::Fault;
+use crate::machine::path;
+use crate::net::MachineId;
+use crate::world::actors::inject::{Disasters, LostMetadata};
+
+impl Runner {
+    /// The paths of a log's directories, one a line. Of a tag such as `.corrupt-…-stray`, only the words are shown.
+    /// A `repairing` directory without files is marked as `empty`.
+    pub(crate) fn directories(&self, machine: MachineId, dir: &str) -> String {
+        let disk = &self.env.machines[machine].disk;
+        let mut paths = Vec::new();
+        for root in 0..disk.roots() {
+            for name in disk.list(root, &[]).unwrap_or_default() {
+                let (log, tag) = name.rsplit_once('.').unwrap_or((&name, ""));
+                let words = tag.split('-').filter(|word| {
+                    ["repairing", "corrupt", "stray", "future", "delete"].contains(word)
+                });
+                let mut line = [vec![&*format!("{}/{log}", path(root))], words.collect()]
+                    .concat()
+                    .join(" ");
+                let files = disk.list(root, &[name.as_str()]).unwrap_or_default();
+                if tag.starts_with("repairing-") && files.is_empty() {
+                    line.push_str(" empty");
+                }
+                paths.extend((log == dir).then_some(line));
+            }
+        }
+        paths.sort_unstable();
+        match paths.is_empty() {
+            true => "none".to_owned(),
+            false => paths.join("\n"),
+        }
+    }
+
+    /// Deletes a file in `__cluster_metadata-0` of machines that are down.
+    pub(crate) fn remove_file(&mut self, name: &str, machines: &[MachineId]) -> String {
+        for at in machines {
+            let machine = &mut self.env.machines[*at];
+            if machine.runs() {
+                return format!("node {} is running", at + 1);
+            }
+            if !machine.disk.remove(0, METADATA_LOG, name) {
+                return format!("node {} has no {name}", at + 1);
+            }
+        }
+        "removed".to_owned()
+    }
+
+    pub(crate) fn back_up(&mut self, machine: MachineId) -> String {
+        self.env
+            .with(|disasters: &mut Disasters, env| disasters.back_up(env, machine));
+        "backed up".to_owned()
+    }
+
+    pub(crate) fn destroy_disks(&mut self, machine: MachineId, fault: Fault) -> String {
+        let result = self
+            .env
+            .with(|disasters: &mut Disasters, env| disasters.destroy_disks(env, machine, fault));
+        result.err().unwrap_or("done").to_owned()
+    }
+
+    pub(crate) fn survivors(&mut self) -> String {
+        self.env
+            .with(|lost: &mut LostMetadata, env| lost.describe_survivors(env))
+    }
+}
