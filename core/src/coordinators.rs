@@ -56,10 +56,14 @@ impl Coordinators {
         each!(self.mark_stale(cx));
     }
 
+    /// Starts to load the partitions that this broker now leads, and unloads those that it has lost.
+    pub fn reconcile(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
+        each!(self.reconcile(cx, logs));
+    }
+
     /// Does one chunk of loading for each coordinator. True if there was any.
     pub fn load_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> bool {
-        each!(self.reconcile(cx, logs)).contains(&true)
-            || each!(self.resume_loading(cx, logs)).contains(&true)
+        each!(self.resume_loading(cx, logs)).contains(&true)
     }
 
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {

@@ -12,7 +12,7 @@ use trialog_core::time::Now;
 /// A combination is rare until it has occurred this often. From then on, one step in this many is checked.
 const RARE: u32 = 16;
 /// One in this many checks of rare steps compares the entire state.
-const STATE_INTERVAL: u32 = 512;
+const STATE_INTERVAL: u32 = 256;
 
 #[derive(Clone, Debug, Default)]
 pub struct WakeupCheck {
@@ -61,16 +61,6 @@ impl WakeupCheck {
             .or_default();
         *count += 1;
         let is_rare = *count < RARE;
-        let mode = std::env::var("WK").unwrap_or_default(); // TEMP
-        if mode == "off" {
-            return Ok(());
-        } // TEMP
-        if mode == "state" && *count == 1 {
-            return node.check_wakeups(now, Comparison::State);
-        } // TEMP
-        if mode == "all" {
-            return node.check_wakeups(now, Comparison::Outputs);
-        } // TEMP
         self.rare_steps += u32::from(is_rare);
         match is_rare && self.rare_steps.is_multiple_of(STATE_INTERVAL) {
             true => node.check_wakeups(now, Comparison::State),

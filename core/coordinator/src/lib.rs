@@ -568,10 +568,10 @@ impl<M: Machine> Coordinator<M> {
         self.needs_reconcile = true;
     }
 
-    /// Loads the partitions that this node now leads, and unloads those that it no longer leads. Returns true if anything changed.
-    pub fn reconcile(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
+    /// Loads the partitions that this node now leads, and unloads those that it no longer leads.
+    pub fn reconcile(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         if !std::mem::take(&mut self.needs_reconcile) || self.stopped {
-            return false;
+            return;
         }
         let topic = world.image.topics.by_name(self.topic);
         let mut led = BTreeMap::new();
@@ -587,7 +587,6 @@ impl<M: Machine> Coordinator<M> {
             now != Some(&(shard.log, shard.epoch))
         });
         let ended: Vec<PartitionIndex> = ended.map(|(index, _)| *index).collect();
-        let mut changed = !ended.is_empty();
         for index in ended {
             self.unload(cx, world, index);
         }
@@ -595,7 +594,7 @@ impl<M: Machine> Coordinator<M> {
             if self.shards.contains_key(&index) {
                 continue;
             }
-            changed = true;
+            cx.wake(Trigger::Loading);
             let shard = Shard {
                 log,
                 epoch,
@@ -617,7 +616,6 @@ impl<M: Machine> Coordinator<M> {
             self.by_log.insert(log, index);
             self.loading.insert(index);
         }
-        changed
     }
 
     /// Unloads a partition that this node no longer leads. Its waiting requests fail with NOT_COORDINATOR.

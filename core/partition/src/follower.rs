@@ -121,6 +121,11 @@ struct Fetcher {
 }
 
 impl Fetcher {
+    /// False if all its replicas are held or back off, so that it has nothing to fetch or to forget.
+    fn has_partitions(&self) -> bool {
+        !self.partitions.is_empty() || !self.changed.is_empty()
+    }
+
     fn is_due(&self, now: Instant) -> bool {
         let lingers = !self.busy.is_empty() && self.linger_until > now;
         !self.in_flight && !lingers && self.backoff_until <= now
@@ -376,7 +381,13 @@ impl Followers {
         {
             self.set_phase(cx, log, Phase::Ready);
         }
-        self.grant_held(cx);
+        if self
+            .throttling
+            .next_wakeup()
+            .is_some_and(|at| at <= cx.now.mono)
+        {
+            self.grant_held(cx);
+        }
         let mut next = self.fetchers.keys().next().copied();
         while let Some(id) = next {
             next = self.fetchers.keys().copied().find(|other| *other > id);
@@ -395,8 +406,10 @@ impl Followers {
                     follow_start(cx, store, partition, replica.leader_start);
                 }
             }
-            self.hold_throttled(cx, store, partitions, id);
-            self.grant_held(cx);
+            if self.fetchers[&id].has_partitions() {
+                self.hold_throttled(cx, store, partitions, id);
+                self.grant_held(cx);
+            }
             self.fetch(cx, store, image, id);
         }
         moved
@@ -898,10 +911,10 @@ impl Followers {
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let backoff_end = self.backoffs.first().map(|(until, _)| *until);
-        let idle = self.fetchers.values().filter(|fetcher| {
-            let has_any = !fetcher.partitions.is_empty() || !fetcher.changed.is_empty();
-            has_any && !fetcher.in_flight
-        });
+        let idle = self
+            .fetchers
+            .values()
+            .filter(|fetcher| fetcher.has_partitions() && !fetcher.in_flight);
         let lingers = idle.map(|fetcher| match fetcher.busy.is_empty() {
             true => fetcher.backoff_until,
             false => fetcher.backoff_until.max(fetcher.linger_until),

@@ -595,7 +595,7 @@ impl Connections {
         self.checks.first().map(|(due, _)| *due)
     }
 
-    /// Whether [`Connections::next_request`] would resume a starved connection.
+    /// Whether a starved connection can be resumed. [`Connections::check_idle`] does that, also while no listener is served.
     pub fn has_resumable(&self) -> bool {
         !self.starved.is_empty() && !self.is_full()
     }

@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 23] = [
+pub(super) const TASKS: [Task; 24] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -103,6 +103,13 @@ pub(super) const TASKS: [Task; 23] = [
         triggers: &[Metadata, Storage, Partitions],
         run: Run::Repeat(Node::assign_partitions),
         ..CHUNKED
+    },
+    // It never waits for a chunk: a coordinator must not write with the state of an earlier leader epoch.
+    Task {
+        name: "coordinator assignment",
+        triggers: &[Loading],
+        run: Run::Once(|node, cx| node.coordinators.reconcile(cx, &mut logs!(node))),
+        ..SHORT
     },
     Task {
         name: "controller jobs",
