@@ -315,6 +315,7 @@ const STD: &[&str] = &[
     "hint",
     "io",
     "iter",
+    "marker",
     "mem",
     "ops",
     "panic",

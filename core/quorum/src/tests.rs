@@ -376,7 +376,8 @@ impl World {
 
     fn with<T>(&mut self, call: impl FnOnce(&mut Quorum, &mut Cx, &mut Fake) -> T) -> T {
         let mut out = Effects::default();
-        let mut cx = Cx::new(self.now, &mut out, &Rng::new([1; 32]), &mut self.mutants);
+        let rng = Rng::new([1; 32]);
+        let mut cx = Cx::new(self.now, &mut out, &rng, &mut self.mutants);
         let result = call(&mut self.quorum, &mut cx, &mut self.store);
         while let Some(event) = self.quorum.next_event() {
             self.events.push(event);

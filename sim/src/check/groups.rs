@@ -1,9 +1,9 @@
 //! The invariants of consumer groups, as far as their members can observe them.
 //!
 //! - *One owner.* In one generation (KIP-848: epoch) a partition belongs to one member. When a member is assigned a partition, the
-//! previous owner has revoked it, or its session has expired.
+//!   previous owner has revoked it, or its session has expired.
 //! - *Offsets do not go back.* OffsetFetch returns the last acknowledged commit, or a commit with an unknown outcome that may have
-//! been applied later. A previous owner's commit has no effect once the next owner has received the assignment.
+//!   been applied later. A previous owner's commit has no effect once the next owner has received the assignment.
 //! - *Nothing is skipped.* The next owner resumes at an offset that the group has reached, or at the log start if none is committed.
 //!
 //! The members, with [`Groups::is_fully_assigned`], check that a group stabilizes after the faults.

@@ -10,6 +10,7 @@ use trialog_wire::*;
 use super::clients::{create_topic, topic_request};
 use super::world::World;
 use crate::node::Phase;
+use crate::node::scheduler::Scheduler;
 
 fn of(kind: i8, names: &[Str]) -> DescribeConfigsRequest {
     let resources = names.iter().map(|name| DescribeConfigsResource {
@@ -156,6 +157,7 @@ fn a_quota_for_a_host_name_is_reported_at_the_start() {
     );
     world.node.image.quotas.insert(quota, F64Bits(0));
     world.node.phase = Phase::Starting;
+    world.node.scheduler = Scheduler::new();
     world.step(Input::Wakeup);
     assert!(world.events.iter().any(is_warning));
 }

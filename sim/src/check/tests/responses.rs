@@ -301,9 +301,9 @@ fn a_fetch_may_wait_only_for_the_move_of_a_log_that_it_reads() {
     ] {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
-        let waiting = std::mem::take(&mut node.checker.responses.waiting);
+        node.conn = ConnId(2);
         node.appends(200 * MILLISECOND, 1);
-        node.checker.responses.waiting = waiting;
+        node.conn = CONN;
         node.checker.at(at * MILLISECOND);
         node.checker.log_moved(0, moved);
         node.fetched(600 * MILLISECOND, 2, &[record(1)]);
