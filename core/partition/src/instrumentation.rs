@@ -44,7 +44,7 @@ trialog_base::mutants! {
     RedirectOutsideIsr = 256,
     ReplaceLogOfFuture = 272,
     AwaitFetchOfDeadLeader = 298,
-    ExemptRestartedFollower = 340,
+    ExemptRestartedFollower = 310,
 }
 
 trialog_base::marks! {

@@ -139,7 +139,7 @@ impl Quorum {
             partition.fetch_offset = witness.base.0;
             partition.last_fetched_epoch = witness.epoch.0;
         }
-        self.set_fetching(Fetching::Verifying);
+        self.set_fetching(Fetching::Verifying(witness));
         let timeout = self.config.request_timeout;
         self.send(
             cx,
@@ -159,16 +159,26 @@ impl Quorum {
         epoch: LeaderEpoch,
         response: Option<FetchResponse>,
     ) {
-        let is_awaited = matches!(&self.role, Role::Follower(following) if following.fetching == Fetching::Verifying);
-        if epoch != self.state.epoch || !is_awaited {
-            return;
-        }
+        let requested = match &self.role {
+            Role::Follower(following)
+                if epoch == self.state.epoch
+                    && let Fetching::Verifying(witness) = following.fetching =>
+            {
+                witness
+            }
+            _ => return,
+        };
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
         let records = partition.records.unwrap_or_default().to_bytes();
         let first = batch::batches(&records).next().and_then(Result::ok);
-        let differs = self.divergence.witness.is_some_and(|local| {
+        // This node may have applied further batches meanwhile, and so have a newer witness than the one that the response is about.
+        let latest = || self.divergence.witness;
+        let witness = cx
+            .mutants
+            .instead(Mutant::CompareLatestWitness, Some(requested), latest);
+        let differs = witness.is_some_and(|local| {
             let is_committed = local.base < self.committed_end();
             match first.as_ref().map(Witness::of) {
                 Some(theirs) if theirs == local => false,

@@ -19,6 +19,7 @@ use trialog_wire::{
     FetchSnapshotRequest, Parts, Str, VoteRequest, batch,
 };
 
+use super::divergence::Witness;
 use super::joining::Joining;
 use super::membership::address_in;
 use super::voting::TOPIC;
@@ -53,8 +54,8 @@ pub(super) enum Fetching {
     /// The next Fetch is sent at this time, or later when the log is synced.
     Due(Instant),
     InFlight,
-    /// The leader's batch at the offset of the witness is requested.
-    Verifying,
+    /// The leader's batch at the offset of this witness is requested.
+    Verifying(Witness),
     /// The log is being truncated.
     Truncating,
     /// A snapshot is being fetched to replace the log.

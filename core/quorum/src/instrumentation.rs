@@ -30,6 +30,7 @@ trialog_base::mutants! {
     ForgetCommittedMetadata = 189,
     SkipHistoryCheck = 190,
     TrustForeignSnapshot = 191,
+    CompareLatestWitness = 309,
     LeadWithoutMajority = 288,
     ObserveDeadLeader = 289,
 }

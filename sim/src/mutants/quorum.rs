@@ -120,6 +120,11 @@ bank! {
     SkipHistoryCheck: on 3 [InconsistentOffset]
         missed "no fault destroys a majority of the voters; a scenario covers it",
 
+    /// An observer compares the leader's batch with a later one of its own, which it applied while the request was in flight. It then exits
+    /// at every start, although the leader has all committed records.
+    CompareLatestWitness: on 3 [NodeInvariant]
+        missed "an observer must apply committed batches from a slow disk during the one round trip of its history check",
+
     /// A broker replaces its metadata log with the snapshot of a newly formatted controller.
     TrustForeignSnapshot: on 3 [Lost]
         missed "no fault destroys a majority of the voters; a scenario covers it",
