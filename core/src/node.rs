@@ -254,7 +254,6 @@ impl Node {
                 peer,
             } => {
                 cx.wake(Trigger::Requests);
-
                 let login_limit = self.api.logins.opened(now, conn, listener);
                 self.conns
                     .opened(now, conn, listener, peer, login_limit, cx.out);

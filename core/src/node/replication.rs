@@ -4,7 +4,6 @@ use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 
 use super::Node;
-
 use crate::instrumentation::Mutant;
 
 impl Node {
