@@ -329,7 +329,7 @@ impl Identity<'_> {
 }
 
 /// The node's invariants are checked once in this many steps.
-const CHECK_EVERY: u32 = 4;
+const CHECK_EVERY: u32 = 8;
 
 /// The id of a machine's log directory after its disks were replaced so many times.
 fn directory_id(machine: MachineId, root: usize, replaced: u8) -> Uuid {

@@ -359,7 +359,7 @@ impl Admin {
         let spread = cx.below(self.settings.interval, 1);
         self.next = match matches!(task, Task::Create(_)) {
             true => cx.now + MILLISECOND,
-            false => cx.now + self.settings.interval / 2 + spread,
+            false => cx.now + cx.paced(self.settings.interval / 2 + spread),
         };
         self.attempts += 1;
         self.send(cx, task);

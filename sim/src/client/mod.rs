@@ -72,6 +72,8 @@ pub struct Cx<'a> {
     pub me: ClientId,
     /// How many nodes there are in its `bootstrap.servers`.
     pub nodes: usize,
+    /// The factor for the pauses between operations: 1, or more while the run exceeds its budget of events.
+    pub slowdown: u64,
     /// The connection that the event, if any, belongs to.
     pub line: Line,
     /// The source of random choices.
@@ -87,6 +89,12 @@ impl Cx<'_> {
     pub fn below(&mut self, bound: u64, kind: u64) -> u64 {
         let subject = (self.me as u64) << 8 | kind;
         self.choices.below(bound, Subsystem::Client, subject)
+    }
+
+    /// A `pause` between two operations, extended by the run's slowdown. It grows by a second at most, so no deadline depends on that.
+    #[must_use]
+    pub fn paced(&self, pause: u64) -> u64 {
+        pause + (pause * (self.slowdown - 1)).min(SECOND)
     }
 }
 

@@ -424,7 +424,7 @@ impl Producer {
             return;
         }
         let spread = cx.below(self.settings.interval, 1);
-        self.next_batch = cx.now + self.settings.interval / 2 + spread;
+        self.next_batch = cx.now + cx.paced(self.settings.interval / 2 + spread);
         if self.settings.bumps_epoch && cx.below(30, 6) == 0 {
             self.bump_epoch();
         }

@@ -46,6 +46,8 @@ pub struct Clients {
     pub replication_admins: Vec<replication_admin::Settings>,
     /// The mean time between API probes; 0 for none.
     pub probe_interval: Nanos,
+    /// The clients slow down while the run has more events than this in a simulated second; 0 for no limit.
+    pub events_per_second: u32,
     /// The client that creates the topics. Its id is 0.
     pub admin: admin::Settings,
 }

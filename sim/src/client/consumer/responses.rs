@@ -243,7 +243,7 @@ impl Consumer {
             self.empty_polls = 0;
         } else {
             self.empty_polls += 1;
-            let pause = idle_pause(self.empty_polls).max(self.settings.pause);
+            let pause = idle_pause(self.empty_polls).max(cx.paced(self.settings.pause));
             self.not_before = self.not_before.max(cx.now + pause);
         }
     }

@@ -74,7 +74,7 @@ impl Reader {
         let next = streams.find(|stream| **stream > self.current);
         self.current = next.copied().unwrap_or(self.pipeline.stream(false, 0));
         let pause = cx.below(2 * self.settings.interval.0, 2);
-        self.link.pause(cx.now, pause);
+        self.link.pause(cx.now, cx.paced(pause));
         if !self.is_winding_down && cx.below(8, 3) == 0 {
             let back = cx.below(30, 4) as i64;
             let position = self.positions.entry(self.current).or_default();

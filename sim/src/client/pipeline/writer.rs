@@ -536,7 +536,7 @@ impl Writer {
 
     fn pause(&mut self, cx: &mut Cx<'_>) {
         let pause = cx.below(4 * self.settings.interval.0, 16);
-        self.link.pause(cx.now, pause);
+        self.link.pause(cx.now, cx.paced(pause));
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {

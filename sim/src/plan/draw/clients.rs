@@ -43,6 +43,7 @@ pub(in crate::plan) fn clients(
         "quota_admins",
         "replication_admins",
         "probe_interval",
+        "events_per_second",
     ])?;
     let list = |name: &str, counts: &[usize]| {
         let count = if field.is_written() || topics.is_empty() {
@@ -188,8 +189,18 @@ pub(in crate::plan) fn clients(
             .get("probe_interval")
             .read()?
             .unwrap_or(Nanos(probe_ms * MILLISECOND)),
+        events_per_second: field
+            .get("events_per_second")
+            .read()?
+            .unwrap_or_else(|| event_budget(cx)),
         admin,
     })
+}
+
+/// A run with the user's settings keeps its full load, so that its counts of lost records are comparable.
+fn event_budget(cx: &Context<'_>) -> u32 {
+    let budget = cx.draws("event budget", 0).pick(&[1200, 1200, 1600, 4000]);
+    if cx.is_custom() { 0 } else { budget }
 }
 
 fn each<'a, T>(

@@ -10,6 +10,7 @@ pub mod inject;
 mod liveness;
 mod login_probes;
 pub mod operator;
+mod pacing;
 mod storage;
 mod transactions;
 
@@ -21,6 +22,7 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<inject::Injector>(),
         actor::<liveness::Liveness>(),
         actor::<ending::Ending>(),
+        actor::<pacing::Pacing>(),
         actor::<audit::Audit>(),
         actor::<compaction::Compaction>(),
         actor::<storage::Storage>(),

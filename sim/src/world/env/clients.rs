@@ -24,9 +24,20 @@ pub const FINAL_READER: ClientId = FIRST_PROBE + NODES_MAX;
 pub const SLOTS: usize = FINAL_READER + 1;
 
 /// The clients by id, with their timers and connections.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Clients {
     slots: Vec<Option<Box<Slot>>>,
+    /// See [`Cx::slowdown`].
+    pub slowdown: u64,
+}
+
+impl Default for Clients {
+    fn default() -> Clients {
+        Clients {
+            slots: Vec::new(),
+            slowdown: 1,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -169,6 +180,7 @@ impl Env {
             wall_ms: EPOCH_MS + i64::try_from(self.now / MILLISECOND).unwrap_or(i64::MAX),
             me: client,
             nodes: self.brokers,
+            slowdown: self.clients.slowdown,
             line: Line::First,
             choices: &mut self.choices,
             checker: &mut self.checker,
