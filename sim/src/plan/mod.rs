@@ -5,6 +5,7 @@
 
 pub mod acls;
 mod clients;
+mod clocks;
 mod cluster;
 mod document;
 mod draw;

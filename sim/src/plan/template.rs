@@ -118,6 +118,7 @@ impl Template {
             plan.duration.0 >= MILLISECOND,
             "expected 1ms to 24h",
         )?;
+        draw::fit_clocks(&cx, &mut plan);
         validate::clients(&plan, &config)?;
         plan.faults = draw::faults(&cx, &plan, self.only.as_ref(), &self.without)?;
         self.check_selection()?;

@@ -290,7 +290,8 @@ impl Term {
                     &metadata.configs,
                     &name,
                     topic_key::UNCLEAN_LEADER_ELECTION_ENABLE.name,
-                ) == Some("true"),
+                )
+                .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
         };
         // An old metadata.version has no directories in which to record that a replica is offline.
         let is_unexplained = |broker: &i32| {
@@ -395,7 +396,7 @@ fn rebalance_interval(cx: Context<'_>) -> Option<u64> {
         .machine
         .property(broker_key::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS);
     enabled
-        .is_none_or(|value| value == "true")
+        .is_none_or(|flag| flag.eq_ignore_ascii_case("true"))
         .then_some(seconds.unsigned_abs() * SECOND)
 }
 

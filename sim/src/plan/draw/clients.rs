@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_core::config::Config;
+use trialog_core::config::{Config, broker_key, topic_key};
 use trialog_core::wire::batch::Compression;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
@@ -103,9 +103,17 @@ pub(in crate::plan) fn clients(
         .iter()
         .flat_map(|topic| topic.all_partitions())
         .collect();
-    let admin = field
-        .get("admin")
-        .over(draw_admin(cx, config, has_throttles), &[])?;
+    // DeleteRecords is rejected unless the policy has `delete`.
+    let is_trimmable = |id: &TopicNo| {
+        let topic = topics.iter().find(|topic| topic.id == *id);
+        topic
+            .and_then(|topic| topic.configs.get(topic_key::CLEANUP_POLICY.name))
+            .or(config.set().get(broker_key::LOG_CLEANUP_POLICY.name))
+            .is_none_or(|policy| policy.contains("delete"))
+    };
+    let mut admin = draw_admin(cx, config, has_throttles);
+    admin.trimmed_topics.retain(is_trimmable);
+    let admin = field.get("admin").over(admin, &[])?;
     let all: Vec<TopicNo> = shared.iter().map(|topic| topic.id).collect();
     let kept: Vec<TopicNo> = all
         .iter()
@@ -124,16 +132,8 @@ pub(in crate::plan) fn clients(
             config,
         )?);
     }
-    // DeleteRecords is rejected unless the policy has `delete`.
-    let is_compact_only = |id: &TopicNo| {
-        let policy = topics
-            .iter()
-            .find(|topic| topic.id == *id)
-            .and_then(|topic| topic.configs.get("cleanup.policy"));
-        policy.is_some_and(|policy| policy == "compact")
-    };
     for producer in &mut producers {
-        producer.trimmed_topics.retain(|id| !is_compact_only(id));
+        producer.trimmed_topics.retain(is_trimmable);
     }
     let mut group_ids = Ids::new(&groups)?;
     let mut pipeline_ids = Ids::new(&pipelines)?;

@@ -11,10 +11,10 @@ use trialog_core::log::Sizes;
 
 use super::cluster::{Cluster, MetadataVersion};
 use super::document::Field;
-use super::{PlanError, Properties};
+use super::{Plan, PlanError, Properties};
 use crate::choice::Draws;
 use crate::client::{MILLISECOND, Profile, SECOND};
-use crate::hardware::Hardware;
+use crate::hardware::{Hardware, SKEW_MS_MAX};
 use crate::machine::DynamicQuorum;
 pub(super) use clients::clients;
 pub(super) use faults::faults;
@@ -175,6 +175,25 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
     };
     field.over(drawn, &["machines"])
+}
+
+/// Scales the drawn clock errors down to what the user's settings tolerate.
+pub(super) fn fit_clocks(cx: &Context<'_>, plan: &mut Plan) {
+    // In a cluster, a leader whose clock is ahead would expire the producers that its predecessor has just served.
+    let skew_ms_max = match producers_expire(&cx.fixed) {
+        true => 0,
+        false => plan.skew_ms_max(),
+    };
+    let machines = cx.root.get("cluster").get("machines");
+    for (index, machine) in plan.cluster.machines.iter_mut().enumerate() {
+        let field = machines.at(index);
+        if !field.get("skew_ms").is_written() {
+            machine.skew_ms = machine.skew_ms * skew_ms_max / SKEW_MS_MAX;
+        }
+        if !field.get("drift_ppm").is_written() {
+            machine.drift_ppm = machine.drift_ppm * skew_ms_max / SKEW_MS_MAX;
+        }
+    }
 }
 
 fn dynamic_quorum(cx: &Context<'_>, controllers: usize, mut draws: Draws) -> DynamicQuorum {

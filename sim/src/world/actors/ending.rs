@@ -207,7 +207,11 @@ fn progress_within(env: &Env) -> u64 {
     let session = env
         .timeout(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS)
         .max(env.timeout(broker_key::GROUP_MIN_SESSION_TIMEOUT_MS));
+    // It also covers the defaults of these waits.
+    let beyond = |key, default| env.timeout(key).saturating_sub(default * SECOND);
     2 * session.saturating_sub(6 * SECOND)
+        + 2 * beyond(broker_key::BROKER_SESSION_TIMEOUT_MS, 9)
+        + 2 * beyond(broker_key::GROUP_INITIAL_REBALANCE_DELAY_MS, 3)
         + match env.is_cluster
             && limits
                 .iter()

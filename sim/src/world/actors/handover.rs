@@ -46,7 +46,9 @@ impl Handovers {
             .active_controller()
             .is_some_and(|(active, _)| active == machine);
         let is_fast = work < env.timeout(broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);
-        self.graceful = (work < STALL_TIMEOUT).then_some(machine);
+        // Without `controlled.shutdown.enable`, a broker keeps its partitions until it is fenced (Kafka's `BrokerServer.shutdown`).
+        let hands_over = env.machines[machine].config().controlled_shutdown_enable();
+        self.graceful = (hands_over && work < STALL_TIMEOUT).then_some(machine);
         self.resigning = (leads && is_fast).then(|| (machine, fetch_timeouts(env)));
     }
 

@@ -35,6 +35,8 @@ pub struct Injector {
     /// The faults of the plan and their later steps, in the order of their timers.
     scheduled: VecDeque<(u64, PlannedFault)>,
     lost_controller: Option<MachineId>,
+    /// The largest error of a wall clock after a jump.
+    skew_ms_max: i64,
 }
 
 impl Injector {
@@ -52,6 +54,7 @@ impl Injector {
 
 impl Actor for Injector {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
+        self.skew_ms_max = plan.skew_ms_max();
         for fault in &plan.faults {
             if let Some(at) = fault.time() {
                 self.schedule(env, at, *fault);

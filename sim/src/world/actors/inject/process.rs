@@ -3,7 +3,6 @@
 use super::{Active, Injector, inject, inject_after};
 use crate::client::{Client, SECOND};
 use crate::faults::Fault;
-use crate::hardware::SKEW_MS_MAX;
 use crate::net::MachineId;
 use crate::trace::Injection;
 use crate::world::env::Env;
@@ -55,7 +54,7 @@ pub(super) fn slow_work(env: &mut Env, fault: Active) {
 }
 
 pub(super) fn set_clock(env: &mut Env, mut fault: Active) {
-    let offset_ms = fault.draws.around_zero(SKEW_MS_MAX);
+    let offset_ms = fault.draws.around_zero(env.actor::<Injector>().skew_ms_max);
     env.emit_fault(fault.machine, || Injection::ClockJump { offset_ms });
     env.machines[fault.machine].clock.set(offset_ms);
     env.checker.clock_is_set();

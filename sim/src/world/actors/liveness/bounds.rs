@@ -40,7 +40,8 @@ pub fn bound(env: &Env, state: &PhaseState) -> u64 {
         (Some(Fault::LastingReserveGone), _) => FULL_DISK_RETRIES + session,
         (Some(Fault::LastingDiskFreeze), _) => session.max(STALL_SESSION_MIN),
         (Some(Fault::LastingDiskHang), _) => 3 * session.max(STALL_SESSION_MIN),
-        (Some(Fault::LastingDiskFull | Fault::LastingStop), _) | (_, Goal::Serve) => 0,
+        (Some(Fault::LastingStop), _) if env.machines[0].config().controlled_shutdown_enable() => 0,
+        (Some(Fault::LastingDiskFull), _) | (_, Goal::Serve) => 0,
         (_, Goal::Converge) => session,
     };
     // A new controller gives every broker a new session.

@@ -1,0 +1,29 @@
+//! How wrong the clocks of a plan may be.
+//!
+//! Brokers reject a timestamp that is too far from their own clock.
+//! An operator who tightens these limits keeps the clocks within them, so drawn clock errors do too.
+
+use super::Plan;
+use crate::hardware::SKEW_MS_MAX;
+
+impl Plan {
+    /// The smallest distance between a record's timestamp and a broker's clock that some topic rejects, in milliseconds.
+    fn timestamp_limit_ms(&self) -> i64 {
+        let configs = self.topics.iter().flat_map(|topic| &topic.configs);
+        let limits = configs.chain(&self.properties).filter(|(name, _)| {
+            matches!(
+                name.strip_prefix("log.").unwrap_or(name),
+                "message.timestamp.after.max.ms" | "message.timestamp.before.max.ms"
+            )
+        });
+        limits
+            .filter_map(|(_, ms)| ms.trim().parse().ok())
+            .min()
+            .unwrap_or(i64::MAX)
+    }
+
+    /// The largest error of a wall clock that the seed may draw, in milliseconds. It leaves half of the limit to latency and drift.
+    pub(crate) fn skew_ms_max(&self) -> i64 {
+        SKEW_MS_MAX.min(self.timestamp_limit_ms() / 2)
+    }
+}
