@@ -173,7 +173,7 @@ catalogue! {
     DisksRestored "disks-restored": Operator, on Node, nodes 2, seeds 66 every 8, involves [ProcessCrash];
     /// After the final read, all nodes crash, and one broker is rolled back to a snapshot, which it cannot detect.
     DisksRolledBack "disks-rolled-back": Operator, on Node, nodes 2, seeds 66 every 8, involves [ProcessCrash, Pause];
-    /// A node returns with newly formatted disks, while the others have all the data.
+    /// A node returns with newly formatted disks. Unless the fault has `force`, the others have all the data.
     DisksReplaced "disks-replaced": Operator, on Node, nodes 2, seeds 30 every 10, involves [PowerCut];
     /// Two voters have a metadata change. One loses power before its sync, and the other is isolated.
     WorstMajority "worst-majority": Targeted, on Any, nodes 2, seeds 30 every 15, involves [PowerCut, Isolation, LinkClog, SlowDisk];

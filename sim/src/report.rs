@@ -59,6 +59,8 @@ pub struct Report {
     pub live: bool,
     /// The minimum activity for the run to count.
     pub minimum: Minimum,
+    /// Why the run has not tested its [`Expect`](crate::plan::Expect), if it has one.
+    pub untested: Option<&'static str>,
     /// The losses, outages and redeliveries that violate no invariant.
     pub risk: Risk,
     /// The outcome.
@@ -89,6 +91,10 @@ impl Report {
         if !self.live {
             lacking.push("no liveness phase".to_owned());
         }
+        lacking.extend(
+            self.untested
+                .map(|why| format!("no-loss was not tested, because {why}")),
+        );
         lacking
     }
 

@@ -15,6 +15,9 @@ pub struct Args {
     /// Directories that `sim run --out` wrote, their parent, or files with the output of `sim run --json`. `-` is stdin.
     #[arg(required = true, value_name = "DIR|FILE")]
     inputs: Vec<PathBuf>,
+    /// Also list the rare branches, APIs and error codes that the seeds reached or missed.
+    #[arg(long)]
+    coverage: bool,
     /// One JSON object per seed on stdout.
     #[arg(long)]
     json: bool,
@@ -48,7 +51,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         true => records
             .values()
             .try_for_each(|record| exit::print(record.json()))?,
-        false => print(summary.text())?,
+        false => print(summary.text(args.coverage))?,
     }
     for gap in batches
         .iter()

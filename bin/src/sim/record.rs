@@ -50,6 +50,9 @@ pub struct RiskRecord {
     pub acknowledged_records: u64,
     /// By the setting that permits the loss.
     pub lost_records: BTreeMap<String, u64>,
+    /// The causes of loss that the configuration permits, but that never occurred.
+    #[serde(default)]
+    pub untested_causes: Vec<String>,
     pub duplicate_records: u64,
     pub redelivered_records: u64,
     pub longest_write_outage: Option<OutageRecord>,
@@ -143,6 +146,7 @@ impl Record {
                     .iter()
                     .map(|(cause, count)| (cause.name().to_owned(), *count))
                     .collect(),
+                untested_causes: owned(risk.untested.iter().map(|cause| cause.name()).collect()),
                 duplicate_records: risk.duplicates,
                 redelivered_records: risk.redeliveries,
                 longest_write_outage: risk.outage.map(|outage| OutageRecord {

@@ -37,6 +37,9 @@ pub struct Args {
     /// Number of threads; results do not depend on it. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
+    /// Also list the rare branches, APIs and error codes that the seeds reached or missed.
+    #[arg(long)]
+    coverage: bool,
     /// One JSON object per seed on stdout.
     #[arg(long)]
     json: bool,
@@ -120,7 +123,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if !args.json {
         print(format_args!(
             "{}\n\n{}",
-            summary.text(),
+            summary.text(args.coverage),
             summary.speed(start.elapsed().as_secs_f64())
         ))?;
     }

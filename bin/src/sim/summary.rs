@@ -1,4 +1,4 @@
-//! Totals over many seeds: coverage, what the configuration risks, and failures grouped by invariant.
+//! Totals over many seeds: what the configuration risks, coverage, and failures grouped by invariant.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +39,8 @@ pub struct Summary {
 struct Risks {
     acknowledged: Tally,
     lost: BTreeMap<String, Tally>,
+    /// The permitted causes of loss that no seed has tested.
+    untested: Vec<String>,
     duplicates: Tally,
     redeliveries: Tally,
     longest_outage: Option<(u64, OutageRecord)>,
@@ -122,8 +124,18 @@ impl Risks {
                 .iter()
                 .map(|(cause, tally)| tally.row(&format!("lost: {cause}"))),
         );
-        if self.lost.is_empty() {
-            table.add_row(Tally::default().row("lost"));
+        for cause in &self.untested {
+            table.add_row([&format!("lost: {cause}"), "not tested"]);
+        }
+        if self.acknowledged.total == 0 {
+            table.add_row(["lost", "not tested"]);
+        } else if self.lost.is_empty() {
+            let name = if self.untested.is_empty() {
+                "lost"
+            } else {
+                "lost: other causes"
+            };
+            table.add_row(Tally::default().row(name));
         }
         table.add_row(self.duplicates.row("duplicated by retries"));
         table.add_row(self.redeliveries.row("redelivered to a group"));
@@ -185,11 +197,12 @@ impl Summary {
         for mark in record.marks.keys() {
             *self.marks.entry(mark.clone()).or_default() += 1;
         }
-        for (never, unexercised) in self
-            .unexercised
-            .iter_mut()
-            .zip([&record.unexercised_apis, &record.unexercised_errors])
-        {
+        let [apis, errors] = &mut self.unexercised;
+        for (never, unexercised) in [
+            (apis, &record.unexercised_apis),
+            (errors, &record.unexercised_errors),
+            (&mut self.risks.untested, &record.risk.untested_causes),
+        ] {
             match self.seeds {
                 1 => never.clone_from(unexercised),
                 _ => never.retain(|name| unexercised.contains(name)),
@@ -211,7 +224,7 @@ impl Summary {
     }
 
     /// The report. It depends only on the seeds' results.
-    pub fn text(&self) -> String {
+    pub fn text(&self, with_coverage: bool) -> String {
         let Summary {
             seeds,
             violated,
@@ -239,11 +252,11 @@ impl Summary {
                 "{seeds} seeds: {} passed, {violated} violated, {inconclusive} inconclusive",
                 seeds - violated - inconclusive
             ),
+            self.risks.text(),
             spreads.trim_fmt(),
             faults.trim_fmt(),
-            self.coverage(),
-            self.risks.text(),
         ];
+        sections.extend(with_coverage.then(|| self.coverage()));
         sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
             let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
             let listed = list(failures.iter().take(LISTED_MAX).map(|(seed, _)| seed.to_string()));

@@ -11,6 +11,7 @@ use trialog_core::log::LogView;
 use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
+use trialog_core::wire::Str;
 
 use super::ids::TopicPartition;
 use super::invariant::Invariant;
@@ -40,8 +41,8 @@ struct History {
     loose_flush: bool,
     /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
     unflushed: BTreeSet<MachineId>,
-    /// All electable replicas were `unflushed`, or an election was unclean. Committed records may be lost, as in Kafka, and the replicas are
-    /// not compared any more.
+    /// All electable replicas were `unflushed` or destroyed, or an election was unclean. Committed records may be lost, as in Kafka, and the
+    /// replicas are not compared any more.
     is_rolled_back: bool,
 }
 
@@ -170,6 +171,37 @@ impl Replicas {
             history.electable = electable;
             history.check_electable(key, machines, model);
         }
+    }
+
+    /// Rolls back the partitions whose only electable replica was on the destroyed disks of `machine`. Returns those that have other
+    /// replicas, and so need an unclean election.
+    pub fn disks_lost(
+        &mut self,
+        machine: MachineId,
+        image: &Image,
+        model: &mut Model,
+    ) -> Vec<(Str, i32)> {
+        let mut offline = Vec::new();
+        let is_lost = |id: &i32| machine_of(*id) == Some(machine);
+        for (topic, index, partition) in image.topics.partitions_after(None) {
+            if let Some(history) = self.histories.get_mut(&(topic, PartitionIndex(index)))
+                && partition.replicas.iter().any(is_lost)
+                && history.electable.iter().all(is_lost)
+            {
+                history.is_rolled_back = true;
+                let cause = match partition.replicas.len() {
+                    1 => Cause::OneReplica,
+                    _ => Cause::OneInSyncReplica,
+                };
+                model.roll_back(&history.name, cause);
+                let topic = image
+                    .topics
+                    .by_id(topic)
+                    .filter(|_| cause == Cause::OneInSyncReplica);
+                offline.extend(topic.map(|topic| (topic.name.clone(), index)));
+            }
+        }
+        offline
     }
 
     /// The power of `machine` has failed.

@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use trialog_core::ids::ConnId;
+use trialog_core::metadata::Image;
+use trialog_core::wire::Str;
 
 use super::checker::Checker;
 use super::compaction::Replica;
@@ -355,6 +357,11 @@ impl Checker {
     /// The run is a scenario, which may request unclean elections. Its replicas are not compared.
     pub fn exempt_scenario(&mut self) {
         self.replicas.exempt_scenario();
+    }
+
+    /// The disks of `machine` are destroyed. `image` is the newest metadata. Returns the partitions that need an unclean election.
+    pub fn disks_lost(&mut self, machine: MachineId, image: &Image) -> Vec<(Str, i32)> {
+        self.replicas.disks_lost(machine, image, &mut self.model)
     }
 
     /// The APIs and error codes of all responses so far.

@@ -30,6 +30,8 @@ pub struct Risk {
     pub acknowledged: u64,
     /// Those that were lost.
     pub lost: BTreeMap<Cause, u64>,
+    /// The causes of loss that the configuration permits, but that never occurred.
+    pub untested: BTreeSet<Cause>,
     /// The longest write outage.
     pub outage: Option<Outage>,
     /// Records that retries wrote more than once.
@@ -142,6 +144,12 @@ impl Ledger {
         for (_, cause) in &losses {
             *self.risk.lost.entry(*cause).or_default() += 1;
         }
+        let written = || self.writes.keys().copied();
+        if written().any(|tp| model.rules(tp.topic).unclean && model.is_replicated(tp))
+            && written().all(|tp| model.rollback_cause(tp) != Some(Cause::UncleanElection))
+        {
+            self.risk.untested.insert(Cause::UncleanElection);
+        }
         if let Some((ack, cause)) = losses.first().filter(|_| is_failure) {
             let Ack {
                 record,
@@ -162,6 +170,12 @@ impl Ledger {
     fn cause_of_loss(&self, ack: &Ack, model: &Model) -> Option<Cause> {
         let tp = ack.partition;
         let (start, _) = model.partitions.get(&tp)?.final_range?;
+        // The new log reuses the offsets, so its start and its compaction say nothing about the old one.
+        if model.was_emptied(tp, ack.at) {
+            let is_lost =
+                ack.offset >= model.kept_from(tp) && !self.survivors.contains_key(&ack.record);
+            return is_lost.then_some(Cause::OneReplica);
+        }
         // Retention may delete records during the final read.
         if ack.offset < start.max(model.kept_from(tp))
             || self.survivors.contains_key(&ack.record)

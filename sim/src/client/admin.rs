@@ -17,13 +17,14 @@ use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use trialog_core::wire::delete_topics_request::DeleteTopicState;
+use trialog_core::wire::elect_leaders_request::TopicPartitions;
 use trialog_core::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest,
-    MetadataRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, ErrorCode,
+    IncrementalAlterConfigsRequest, MetadataRequest, Str,
 };
 
 use super::leaders::Leaders;
@@ -49,6 +50,8 @@ enum Task {
     ShrinkOffsets,
     /// Reassigns a partition.
     Move(&'static str, TopicNo, i32, Vec<i32>),
+    /// Gives an offline partition a leader by an unclean election.
+    Elect(Str, i32),
     /// A topic creation that must be rejected and have no effect.
     Wrong(NewTopic),
     List,
@@ -85,6 +88,8 @@ fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task
 
 /// The resource type of a topic in the config APIs.
 const TOPIC_RESOURCE: i8 = 2;
+/// An election type of ElectLeaders.
+const UNCLEAN_ELECTION: i8 = 1;
 
 fn alteration(
     topic: String,
@@ -140,7 +145,7 @@ pub const EXTRA_TOPICS: TopicNo = 100;
 impl Task {
     fn kind(&self) -> Option<TaskKind> {
         Some(match self {
-            Task::Create(_) | Task::List => return None,
+            Task::Create(_) | Task::Elect(..) | Task::List => return None,
             Task::Grow(..) => TaskKind::AddPartitions,
             Task::Delete(_) => TaskKind::DeleteTopics,
             Task::DeleteRecords(..) => TaskKind::DeleteRecords,
@@ -222,6 +227,12 @@ impl Admin {
             stopped: false,
             has_final_listing: false,
         }
+    }
+
+    /// Recovers a partition whose last electable replica is lost, as an operator would.
+    pub(crate) fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
+        self.tasks.push_back(Task::Elect(topic, index));
+        self.next = self.next.min(now);
     }
 
     pub(super) fn name(&self) -> String {
@@ -523,6 +534,21 @@ impl Admin {
                 };
                 self.session.request(cx, &body, sent)
             }
+            Task::Elect(topic, index) => {
+                let body = ElectLeadersRequest {
+                    election_type: UNCLEAN_ELECTION,
+                    topic_partitions: Some(vec![TopicPartitions {
+                        topic,
+                        partitions: vec![index],
+                        ..Default::default()
+                    }]),
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                // Version 0 has no election type.
+                let version = ApiKey::ElectLeaders.latest_stable_version();
+                self.session.request_in(cx, version, &body, sent)
+            }
             Task::Create(new) | Task::Wrong(new) => {
                 cx.checker.name_topic(new.id, &topic_name(new.id));
                 if matches!(sent.task, Task::Create(_)) {
@@ -629,6 +655,20 @@ impl Admin {
                         self.created(cx, new)
                     }
                     Some(ErrorCode::NONE) => self.created(cx, new),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
+                }
+            }
+            Task::Elect(..) => {
+                let response =
+                    Session::<SentTask>::decode::<ElectLeadersRequest>(cx, version, frame);
+                let error = response.map(|response| {
+                    let topic = response.replica_election_results.first();
+                    let partition = topic.and_then(|topic| topic.partition_result.first());
+                    partition.map_or(response.error_code, |result| result.error_code)
+                });
+                match error {
+                    Some(ErrorCode::NONE | ErrorCode::ELECTION_NOT_NEEDED) => self.done(cx),
                     Some(error) => self.on_error(cx, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }

@@ -23,7 +23,7 @@ use crate::text::Nanos;
 /// The clients of a plan have ids below this. The world's own clients follow.
 pub const CLIENT_IDS: ClientId = 100;
 /// The client id of the admin.
-const ADMIN: ClientId = 0;
+pub(crate) const ADMIN: ClientId = 0;
 
 /// The workload. Client ids are unique across all lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

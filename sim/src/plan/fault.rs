@@ -36,6 +36,9 @@ pub struct PlannedFault {
     /// The event on its node that a crash or restart waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
+    /// `disks-replaced` also destroys records that no other node has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// A time in the first phase, or a point in a later one.
@@ -97,6 +100,7 @@ impl PlannedFault {
             client: None,
             duration: None,
             trigger: None,
+            force: false,
         }
     }
 
@@ -131,6 +135,7 @@ impl fmt::Display for PlannedFault {
             self.duration.map(|duration| format!("for {duration}")),
             self.trigger
                 .map(|trigger| format!("trigger {}", serde_json::json!(trigger))),
+            self.force.then(|| "forced".to_owned()),
         ];
         details
             .iter()

@@ -22,6 +22,7 @@ use trialog_core::mutant::Mutant;
 use crate::client::admin::NewTopic;
 pub use crate::machine::DynamicQuorum;
 use crate::text::Nanos;
+pub(crate) use clients::ADMIN;
 pub use clients::{CLIENT_IDS, Clients};
 pub use cluster::{Cluster, is_node_specific};
 pub use document::{Document, PlanError};

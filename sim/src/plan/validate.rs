@@ -531,6 +531,7 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
             fault.trigger.is_some(),
             (is_crash || kind == Fault::CleanRestart) && fault.time().is_some(),
         ),
+        ("force", fault.force, kind == Fault::DisksReplaced),
     ] {
         field.require(
             name,
@@ -540,6 +541,11 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
             ),
         )?;
     }
+    field.require(
+        "force",
+        !fault.force || plan.clients.pipelines.is_empty(),
+        "expected false in a plan with pipelines, whose transactions must survive",
+    )?;
     for (name, target) in [("node", fault.node), ("peer", fault.peer)] {
         match target {
             Some(NodeTarget::Id(id)) => field.within(name, id, 1..=plan.nodes)?,

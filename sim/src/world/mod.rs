@@ -13,6 +13,7 @@ use trialog_core::mutant::{self, Mutant};
 use crate::check::Invariant;
 use crate::choice::Draws;
 use crate::clock::MILLISECOND;
+use crate::faults::Fault;
 use crate::hardware::draw_link;
 use crate::machine::{self, Incarnation, Machine};
 use crate::net::Net;
@@ -36,6 +37,10 @@ pub struct RunOptions {
 pub struct World {
     env: Env,
     minimum: Minimum,
+    /// The plan expects that no record of its producers is lost. Pipelines have invariants of their own.
+    needs_acks: bool,
+    /// The plan expects that of a loss of disks.
+    needs_lost_disks: bool,
     stop_at: Option<u64>,
 }
 
@@ -69,6 +74,8 @@ impl World {
         World {
             env,
             minimum: plan.minimum,
+            needs_acks: plan.expect.is_some() && plan.clients.pipelines.is_empty(),
+            needs_lost_disks: plan.expect.is_some() && plan.faults.iter().any(|fault| fault.force),
             stop_at: options.stop_at,
         }
     }
@@ -148,7 +155,17 @@ impl World {
         let violation = env.checker.violation().cloned();
         let mutants = || env.machines.iter().map(Machine::mutants);
         let is_reached = |mutant: &Mutant| mutants().any(|mutants| mutants.has_reached(*mutant));
+        let untested = if self.needs_acks && env.checker.risk().acknowledged == 0 {
+            Some("no record was acknowledged")
+        } else if self.needs_lost_disks
+            && !env.fault_counts.contains_key(Fault::DisksReplaced.name())
+        {
+            Some("no disks were replaced")
+        } else {
+            None
+        };
         let mut report = Report {
+            untested,
             seed: env.seed,
             minimum: self.minimum,
             risk: env.checker.risk().clone(),

@@ -45,6 +45,7 @@ mod sim_disk;
 mod sim_explain;
 mod sim_plans;
 mod sim_report;
+mod sim_risk;
 mod sim_scenarios;
 mod sim_seeds;
 mod stalled_moves;

@@ -12,10 +12,10 @@ use trialog_tests::broker::{binary, finish, full_or_smoke, root};
 const TINY: &str = r#"{"duration": "1s", "topics": 1, "clients": {"producers": 1}, "faults": []}"#;
 
 /// A working directory with the examples in it.
-struct Home(tempfile::TempDir);
+pub struct Home(tempfile::TempDir);
 
 impl Home {
-    fn new() -> Home {
+    pub fn new() -> Home {
         let home = tempfile::tempdir().expect("a directory");
         for (name, target) in [("sim", root().join("sim")), ("trialog", binary())] {
             std::os::unix::fs::symlink(target, home.path().join(name)).expect("a link");
@@ -24,7 +24,7 @@ impl Home {
     }
 
     /// Runs a shell command that must exit with `code`. Returns stdout and stderr.
-    fn run(&self, code: i32, line: &str) -> (String, String) {
+    pub fn run(&self, code: i32, line: &str) -> (String, String) {
         let mut command = Command::new("sh");
         command
             .args(["-c", &format!("PATH=$PWD:$PATH; {line}")])
@@ -34,7 +34,7 @@ impl Home {
         (out, err)
     }
 
-    fn json(&self, code: i32, arguments: &str) -> Vec<Value> {
+    pub fn json(&self, code: i32, arguments: &str) -> Vec<Value> {
         let (out, _) = self.run(code, &format!("trialog sim {arguments} --json"));
         out.lines()
             .map(|line| serde_json::from_str(line).expect("JSON"))
@@ -45,7 +45,7 @@ impl Home {
         std::fs::read_to_string(self.0.path().join(name)).expect(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.0.path().join(name), text).expect(name);
     }
 }

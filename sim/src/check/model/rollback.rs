@@ -1,7 +1,8 @@
 //! Partitions whose committed records may have been rolled back, as their configuration permits.
 //!
 //! Kafka elects a replica that lacks committed records if `unclean.leader.election.enable` is set (`PartitionChangeBuilder.electAnyLeader`),
-//! and loses unflushed ones when all replicas lose power (`LogManager.flushDirtyLogs`). Offsets are then reused. From that event on,
+//! and loses unflushed ones when all replicas lose power (`LogManager.flushDirtyLogs`). The disk of the only electable replica takes
+//! its records with it. Offsets are then reused. From that event on,
 //! the partition's history is exempt from checks, and `risk` counts what was lost. Seeds with default options never get here.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,10 @@ pub enum Cause {
     Flush,
     /// `unclean.leader.election.enable` let a lagging replica lead.
     UncleanElection,
+    /// The partition had one replica, and its disk was lost.
+    OneReplica,
+    /// `min.insync.replicas` let the ISR shrink to one replica, and its disk was lost.
+    OneInSyncReplica,
 }
 
 impl Cause {
@@ -33,6 +38,8 @@ impl Cause {
             Cause::AcksOne => "acks=1",
             Cause::Flush => "loose-flush",
             Cause::UncleanElection => "unclean-election",
+            Cause::OneReplica => "one-replica",
+            Cause::OneInSyncReplica => "one-in-sync-replica",
         }
     }
 }
@@ -40,6 +47,8 @@ impl Cause {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rollbacks {
     partitions: BTreeMap<TopicPartition, Cause>,
+    /// When each partition last lost its only replica.
+    emptied: BTreeMap<TopicPartition, u64>,
     /// A partition of the offsets topic was rolled back, and with it the state of groups.
     has_offsets: bool,
     /// Topics without consumers and idempotent producers. No client notices when they lose unflushed records, so they need no exemption.
@@ -71,6 +80,14 @@ impl Model {
     /// The setting that permitted the first rollback of `tp`.
     pub(in crate::check) fn rollback_cause(&self, tp: TopicPartition) -> Option<Cause> {
         self.rollbacks.partitions.get(&tp).copied()
+    }
+
+    /// Has `tp` lost its only replica since the time `since`?
+    pub(in crate::check) fn was_emptied(&self, tp: TopicPartition, since: u64) -> bool {
+        self.rollbacks
+            .emptied
+            .get(&tp)
+            .is_some_and(|at| since <= *at)
     }
 
     /// How often `tp` was rolled back. Observations from before the last time are void.
@@ -122,6 +139,9 @@ impl Model {
             return;
         }
         self.rollbacks.partitions.entry(tp).or_insert(cause);
+        if cause == Cause::OneReplica {
+            self.rollbacks.emptied.insert(tp, self.now);
+        }
         let partition = self.partitions.entry(tp).or_default();
         partition.truncate(0);
         (

@@ -46,6 +46,13 @@ pub(in crate::plan) fn faults(
     )?;
     let items = field.items(0)?;
     let mut ids = Ids::new(&items)?;
+    // A user who requests the loss of disks to test their own settings gets it. A saved plan states `force` itself.
+    let is_forced = |kind| {
+        kind == Fault::DisksReplaced
+            && cx.is_custom()
+            && !cx.root.get("release").is_written()
+            && plan.clients.pipelines.is_empty()
+    };
     let (mut faults, mut listed) = (Vec::new(), Kinds::new());
     for item in &items {
         if let Some(name) = item.value.and_then(serde_json::Value::as_str) {
@@ -67,6 +74,7 @@ pub(in crate::plan) fn faults(
         ));
         let fault = PlannedFault {
             node: item.get("node").read()?,
+            force: is_forced(kind),
             ..PlannedFault::new(id, kind, at)
         };
         let fault = item.over(complete(plan, fault, &mut draws), &[])?;
@@ -90,6 +98,7 @@ pub(in crate::plan) fn faults(
     schedule.later_phases();
     faults.extend(schedule.faults.into_iter().map(|fault| PlannedFault {
         id: ids.of(&Default::default(), fault.id),
+        force: selected.is_some() && is_forced(fault.kind),
         ..fault
     }));
     faults.retain(|fault| {

@@ -1,9 +1,16 @@
 //! `disks-replaced`: a machine loses power, and returns with new disks if no committed data is lost with the old ones.
+//!
+//! With `force`, only the metadata must survive, and the admin recovers the partitions that are left without an electable replica.
+
+use trialog_core::config::broker_key;
+use trialog_core::wire::Str;
 
 use super::{Active, Done, Targeted};
+use crate::client::{Client, SECOND};
 use crate::faults::Fault;
 use crate::machine::node_id;
 use crate::net::MachineId;
+use crate::plan::ADMIN;
 use crate::trace::Injection;
 use crate::world::actors::inject::inject;
 use crate::world::actors::inject::voters::replace_disks;
@@ -11,22 +18,23 @@ use crate::world::actors::operator::Operator;
 use crate::world::env::{Env, Signal, newest};
 
 /// How long the machine waits for the others to take over. Its session ends sooner.
-const WAIT_SECONDS: u32 = 15;
+const WAIT_SECONDS: u64 = 15;
 
 #[derive(Clone, Debug)]
 struct NewDisks {
-    seconds_left: u32,
+    seconds_left: u64,
 }
 
 pub fn arm(env: &mut Env, mut fault: Active) {
+    // The lost disks are the cause of a loss, not the power cut or an unclean election that follows it.
+    lose_partitions(env, &fault);
     inject(env, &fault.step(Fault::PowerCut, fault.machine));
-    super::arm(
-        env,
-        fault,
-        NewDisks {
-            seconds_left: WAIT_SECONDS,
-        },
-    );
+    // The user's session may be longer, and starts again with a new controller.
+    let seconds_left = match fault.planned.force {
+        true => 4 * WAIT_SECONDS + 2 * env.timeout(broker_key::BROKER_SESSION_TIMEOUT_MS) / SECOND,
+        false => WAIT_SECONDS,
+    };
+    super::arm(env, fault, NewDisks { seconds_left });
 }
 
 impl Targeted for NewDisks {
@@ -44,11 +52,17 @@ impl Targeted for NewDisks {
         if env.machines[machine].is_powered() {
             return Some(Done);
         }
-        if is_dispensable(env, machine)
+        if is_dispensable(env, machine, fault.planned.force)
             && env.actor::<Operator>().can_lose_replica(env, machine)
             && env.checker.others_hold_metadata(machine, &env.machines)
         {
             env.emit_fault(machine, || Injection::DisksReplaced);
+            for (topic, index) in lose_partitions(env, fault) {
+                if let Client::Admin(admin) = &mut env.clients[ADMIN] {
+                    admin.elect_uncleanly(env.now, topic, index);
+                }
+                env.wake_client(ADMIN, 0);
+            }
             replace_disks(env, fault, machine);
             env.count(fault.name());
             return Some(Done);
@@ -63,8 +77,18 @@ impl Targeted for NewDisks {
     }
 }
 
+/// Reports a forced fault to the checkers. Returns the partitions that need an unclean election.
+fn lose_partitions(env: &mut Env, fault: &Active) -> Vec<(Str, i32)> {
+    let image = newest(&env.machines).filter(|_| fault.planned.force);
+    image.map_or_else(Vec::new, |image| {
+        env.checker.disks_lost(fault.machine, image)
+    })
+}
+
 /// Do all other nodes serve the newest metadata, and is the machine in no ISR? As a member it could be elected with its empty disks.
-fn is_dispensable(env: &Env, machine: MachineId) -> bool {
+///
+/// With `force`, it may be the last replica that can lead a partition.
+fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
     let Some(image) = newest(&env.machines) else {
         return false;
     };
@@ -82,5 +106,11 @@ fn is_dispensable(env: &Env, machine: MachineId) -> bool {
         && image
             .topics
             .partitions_after(None)
-            .all(|(.., state)| !state.isr.is_empty() && !state.isr.contains(&node_id(machine)))
+            .all(|(.., state)| match force {
+                // Without an ELR, a fenced broker stays the last member of the ISR.
+                true => {
+                    !state.isr.contains(&node_id(machine)) || !image.is_unfenced(node_id(machine))
+                }
+                false => !state.isr.is_empty() && !state.isr.contains(&node_id(machine)),
+            })
 }
