@@ -11,6 +11,7 @@ mod record;
 mod recording;
 mod replay;
 mod report;
+mod risk;
 mod run;
 mod script;
 mod shrink;
@@ -32,6 +33,8 @@ use crate::exit::{self, Failure};
 pub enum Command {
     /// Run one simulation per seed: inject faults into the broker code and check invariants.
     Run(run::Args),
+    /// Put configurations through the same incidents, and compare their lost records, write outages and duplicates.
+    Risk(risk::Args),
     /// Run a seed or plan again with its event log, or re-execute a recording of a real node.
     Replay(replay::Args),
     /// Write an offline HTML report of a seed or plan: a timeline of the nodes, their offsets and their messages.
@@ -52,6 +55,7 @@ pub enum Command {
 pub fn run(command: Command) -> Result<(), Failure> {
     let outcome = match command {
         Command::Run(args) => run::run(&args),
+        Command::Risk(args) => risk::run(&args),
         Command::Replay(args) => replay::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Shrink(args) => shrink::run(&args),

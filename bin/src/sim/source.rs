@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use trialog_core::config::effective::is_effective;
-use trialog_core::config::{properties, table, unknown};
+use trialog_core::config::{broker_key, properties, table, unknown};
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim::faults::Fault;
-use trialog_sim::plan::{self, Expect, PlanError, Properties, SavedFailure};
+use trialog_sim::plan::{self, Expect, Incident, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
 
 use super::{Span, warn};
@@ -39,6 +39,9 @@ pub struct Source {
     /// A plan in JSON. The seed draws what it leaves out.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
+    /// One of the incidents of `sim risk`, instead of a plan.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["plan", "nodes", "duration", "faults"])]
+    incident: Option<Incident>,
     /// Fail if an acknowledged record is lost, even where the configuration permits it.
     #[arg(long, value_parser = ["no-loss"])]
     expect: Option<String>,
@@ -51,6 +54,8 @@ pub struct Source {
 pub struct Planner {
     source: Source,
     template: Template,
+    /// The configuration file sets `broker.rack`.
+    has_racks: bool,
     /// The seed in the plan file.
     pub seed: Option<u64>,
 }
@@ -64,6 +69,16 @@ pub struct Loaded {
 }
 
 impl Source {
+    /// The options of an incident with this configuration.
+    pub fn of_incident(incident: Incident, config: &Path, overrides: &[Override]) -> Source {
+        Source {
+            incident: Some(incident),
+            config: Some(config.to_owned()),
+            overrides: overrides.to_vec(),
+            ..Source::default()
+        }
+    }
+
     /// Reads the files.
     pub fn planner(&self) -> Result<Planner, Failure> {
         let kinds = |names: &[String]| -> BTreeSet<Fault> {
@@ -78,13 +93,18 @@ impl Source {
                 .parse()
                 .map_err(|error| self.invalid(&error))
         });
+        let config = self
+            .config
+            .as_deref()
+            .map(|path| read_config(path, self.incident.is_some()));
+        let (config, has_racks) = config.transpose()?.unzip();
         let template = Template {
             document: document.transpose()?.unwrap_or_default(),
             nodes: self.nodes,
             duration: self.duration.map(|span| Nanos(span.ms * 1_000_000)),
             mutant: self.mutant,
             expect: self.expect.as_ref().map(|_| Expect::NoLoss),
-            config: self.config.as_deref().map(read_config).transpose()?,
+            config,
             overrides: self
                 .overrides
                 .iter()
@@ -94,10 +114,15 @@ impl Source {
             without: kinds(&self.without),
         };
         let seed = template.seed().map_err(|error| self.invalid(&error))?;
-        Ok(Planner {
+        let planner = Planner {
             source: self.clone(),
             template,
+            has_racks: has_racks == Some(true),
             seed,
+        };
+        Ok(match self.incident {
+            Some(incident) => planner.with_incident(incident),
+            None => planner,
         })
     }
 
@@ -108,6 +133,11 @@ impl Source {
                 let planner = self.planner()?;
                 let loaded = planner.draw(seed)?;
                 (planner, loaded)
+            }
+            (Err(_), _) if self.incident.is_some() => {
+                return Err(Failure::usage(format!(
+                    "with --incident, `{what}` must be a seed"
+                )));
             }
             (Err(_), Some(_)) => {
                 return Err(Failure::usage(format!(
@@ -146,6 +176,10 @@ impl Source {
                 self.mutant.map(|mutant| mutant.name().to_owned()),
             ),
             ("--plan", path(&self.plan)),
+            (
+                "--incident",
+                self.incident.map(|incident| incident.name().to_owned()),
+            ),
             ("--faults", list(&self.faults)),
             ("--without", list(&self.without)),
             ("--expect", self.expect.clone()),
@@ -175,6 +209,23 @@ impl Source {
 }
 
 impl Planner {
+    /// The same settings in this incident.
+    pub fn with_incident(&self, incident: Incident) -> Planner {
+        let mut properties = self.template.config.clone().unwrap_or_default();
+        properties.extend(self.template.overrides.clone());
+        Planner {
+            source: Source {
+                incident: Some(incident),
+                ..self.source.clone()
+            },
+            template: Template {
+                document: incident.document(&properties, self.has_racks),
+                ..self.template.clone()
+            },
+            ..*self
+        }
+    }
+
     pub fn draw(&self, seed: u64) -> Result<Loaded, Failure> {
         let plan = self
             .template
@@ -330,13 +381,18 @@ pub fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
 }
 
 /// The properties of a server.properties that apply to every simulated node. The others are reported.
-fn read_config(path: &Path) -> Result<Properties, Failure> {
+///
+/// With `uses_racks`, also returns whether the file sets `broker.rack`.
+fn read_config(path: &Path, uses_racks: bool) -> Result<(Properties, bool), Failure> {
     let file = path.display();
     let entries = properties::entries(&read_text(path)?)
         .map_err(|error| Failure::config(format_args!("{file}, line {}: {error}", error.line)))?;
     let (mut shared, mut replaced) = (Properties::new(), Vec::new());
+    let mut has_racks = false;
     for entry in entries {
-        if plan::is_node_specific(&entry.name) {
+        if uses_racks && entry.name == broker_key::BROKER_RACK.name {
+            has_racks = !entry.value.trim().is_empty();
+        } else if plan::is_node_specific(&entry.name) {
             replaced.push(entry.name);
         } else if let Some(row) = table::position(&table::BROKER, &entry.name) {
             table::BROKER[row].parse(&entry.value).map_err(|error| {
@@ -360,7 +416,7 @@ fn read_config(path: &Path) -> Result<Properties, Failure> {
             replaced.join(", ")
         ));
     }
-    Ok(shared)
+    Ok((shared, has_racks))
 }
 
 fn failure_of(report: &Report) -> Option<SavedFailure> {

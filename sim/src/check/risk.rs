@@ -30,6 +30,8 @@ pub struct Risk {
     pub acknowledged: u64,
     /// Those that were lost.
     pub lost: BTreeMap<Cause, u64>,
+    /// The simulated time of the first acknowledgement.
+    pub first_ack: Option<u64>,
     /// The causes of loss that the configuration permits, but that never occurred.
     pub untested: BTreeSet<Cause>,
     /// The longest write outage.
@@ -104,6 +106,7 @@ impl Ledger {
         model.partitions.entry(partition).or_default();
         self.risk.acknowledged += records.len() as u64;
         let at = model.now;
+        self.risk.first_ack.get_or_insert(at);
         self.acks
             .extend((base..).zip(records).map(|(offset, &record)| Ack {
                 record,

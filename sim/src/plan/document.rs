@@ -61,6 +61,10 @@ impl std::str::FromStr for Document {
 }
 
 impl Document {
+    pub(super) fn of(object: Value) -> Document {
+        Document(Some(object))
+    }
+
     pub(super) fn root(&self) -> Field<'_> {
         Field {
             value: self.0.as_ref(),

@@ -10,6 +10,7 @@ mod cluster;
 mod document;
 mod draw;
 mod fault;
+mod incident;
 pub mod sasl;
 mod template;
 mod validate;
@@ -27,6 +28,7 @@ pub use clients::{CLIENT_IDS, Clients};
 pub use cluster::{Cluster, is_node_specific};
 pub use document::{Document, PlanError};
 pub use fault::{NodeTarget, PlannedFault, Trigger, When};
+pub use incident::Incident;
 pub use template::Template;
 
 /// The version of the plan format.

@@ -81,3 +81,65 @@ fn the_summary_begins_with_the_risks() {
     let (out, _) = home.run(0, "trialog sim merge runs --coverage");
     assert!(out.contains("rare branches"), "{out}");
 }
+
+const SAFE: &str = "broker.rack=a\ndefault.replication.factor=3\nmin.insync.replicas=2";
+
+#[test]
+fn one_replica_risks_more_than_three() {
+    let home = Home::new();
+    home.write("one.properties", "");
+    home.write("three.properties", SAFE);
+    let cells = home.json(
+        0,
+        "risk one.properties three.properties --incident broker-dies,disk-lost --seeds 1..1 --jobs 1",
+    );
+    let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
+    let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
+    assert!(
+        outages[0] >= 30_000 && (5000..20_000).contains(&outages[1]),
+        "{outages:?}"
+    );
+    assert_eq!([0, 1, 3].map(|cell| figure(cell, "lost_records")), [0; 3]);
+    let (lost, loss) = (figure(2, "lost_records"), &cells[2]["figures"]["losses"][0]);
+    assert!(lost > 0);
+    assert_eq!(
+        loss["setting"],
+        "default.replication.factor=1 (the default)"
+    );
+    let replay = cells[2]["replay"].as_str().expect("a command");
+    let (_, explanation) = home.run(1, &format!("{replay} > events"));
+    assert!(
+        explanation.contains(&format!("lost records: {lost}")),
+        "{explanation}"
+    );
+}
+
+#[test]
+fn the_table_names_the_setting_that_permits_a_loss() {
+    let home = Home::new();
+    home.write(
+        "a.properties",
+        &format!("{SAFE}\nlog.flush.interval.ms=60000"),
+    );
+    let command = "trialog sim risk a.properties --incident power-fails --seeds 1..1";
+    let (out, _) = home.run(0, command);
+    for expected in [
+        "as log.flush.interval.ms=60000 permits",
+        "replay with: trialog sim replay 1 --incident power-fails -c a.properties --expect no-loss",
+    ] {
+        assert!(out.contains(expected), "{out}");
+    }
+    let (two, _) = home.run(
+        0,
+        "trialog sim risk a.properties --incident broker-then-disk --seeds 1..1 -X default.replication.factor=2 -X min.insync.replicas=1",
+    );
+    assert!(two.contains("as min.insync.replicas=1 permits"), "{two}");
+    let (out, _) = home.run(2, &format!("{command} -X acks=0"));
+    assert!(
+        out.contains("not tested: no record was acknowledged") && !out.contains("0 lost"),
+        "{out}"
+    );
+    home.write("bad.properties", "default.replication.factor=9");
+    let (_, err) = home.run(78, "trialog sim risk a.properties bad.properties");
+    assert!(err.contains("bad.properties: "), "{err}");
+}

@@ -1,0 +1,133 @@
+//! `trialog sim risk`: puts configurations through the same incidents, and prints what each run has measured.
+
+mod outcome;
+
+use std::path::PathBuf;
+
+use comfy_table::ContentArrangement;
+use trialog_sim::plan::Incident;
+
+use super::source::Source;
+use super::{Seeds, pool, print, summary};
+use crate::exit::{self, Failure};
+use crate::properties::Override;
+use outcome::{Outcome, Status};
+
+/// The arguments of `trialog sim risk`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The server.properties files to compare.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Set a broker property in all files, or `acks` for the producers. Repeatable.
+    #[arg(short = 'X', value_name = "NAME=VALUE")]
+    overrides: Vec<Override>,
+    /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails, network-splits, rolling-restart, broker-then-broker, broker-then-disk.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    incident: Vec<Incident>,
+    /// Run each incident with the seeds from A to B, and report the worst figures.
+    #[arg(long, value_name = "A..B", default_value = "1..3")]
+    seeds: Seeds,
+    /// Number of threads; results do not depend on it. Default: one per core.
+    #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: Option<u16>,
+    /// One JSON object per incident and file on stdout.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The exit code is 1 if an invariant was violated, else 2 if an incident was not tested. A permitted loss is no failure.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut incidents = Incident::ALL.to_vec();
+    incidents.retain(|incident| args.incident.is_empty() || args.incident.contains(incident));
+    let outcomes = measure(args, &incidents)?;
+    match args.json {
+        true => outcomes
+            .iter()
+            .try_for_each(|outcome| exit::print(serde_json::json!(outcome)))?,
+        false => print(text(args, &outcomes))?,
+    }
+    let code = match outcomes.iter().map(|outcome| outcome.status).max() {
+        Some(Status::Violated) => 1,
+        Some(Status::NotTested) => 2,
+        Some(Status::Tested) | None => return Ok(()),
+    };
+    Err(Failure {
+        code,
+        message: String::new(),
+    })
+}
+
+/// The outcomes by incident, and within one by file.
+fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure> {
+    let Seeds { first, last } = args.seeds;
+    let mut planners = Vec::new();
+    for file in &args.files {
+        let planner = Source::of_incident(incidents[0], file, &args.overrides).planner()?;
+        let example = planner
+            .draw(first)
+            .map_err(|Failure { code, message }| Failure {
+                code,
+                message: format!("{}: {message}", file.display()),
+            })?;
+        planner.warn_of_ineffective_settings(&example.plan);
+        planners.push((file, planner));
+    }
+    let mut cells = Vec::new();
+    for &incident in incidents {
+        for (file, planner) in &planners {
+            cells.push((incident, file, planner.with_incident(incident)));
+        }
+    }
+    let runs = (last - first)
+        .saturating_add(1)
+        .saturating_mul(cells.len() as u64);
+    let progress = pool::progress(runs, "{bar:30} {pos}/{len} runs, {eta} left");
+    let runs = (0..cells.len()).flat_map(|cell| (first..=last).map(move |seed| (cell, seed)));
+    let run = |(cell, seed): (usize, u64)| {
+        let (incident, file, planner) = &cells[cell];
+        let loaded = planner.draw(seed)?;
+        let report = pool::timed(seed, || trialog_sim::run_plan(&loaded.plan)).report;
+        Ok((cell, Outcome::new(*incident, file, &loaded, &report)))
+    };
+    pool::silence_panics();
+    let (mut outcomes, mut failure) = (Vec::<Outcome>::new(), None);
+    pool::ordered(
+        runs,
+        pool::jobs(args.jobs),
+        run,
+        |result: Result<_, Failure>| {
+            progress.inc(1);
+            match result {
+                Ok((cell, outcome)) if cell < outcomes.len() => outcomes[cell].merge(outcome),
+                Ok((_, outcome)) => outcomes.push(outcome),
+                Err(error) => failure = Some(error),
+            }
+            failure.is_none()
+        },
+    );
+    progress.finish_and_clear();
+    failure.map_or(Ok(outcomes), Err)
+}
+
+fn text(args: &Args, outcomes: &[Outcome]) -> String {
+    let rows = || outcomes.chunks(args.files.len());
+    let files = outcomes
+        .iter()
+        .take(args.files.len())
+        .map(|outcome| outcome.file.as_str());
+    let mut table = summary::table(&Vec::from_iter(["incident"].into_iter().chain(files)));
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    for row in rows() {
+        let cells = row.iter().map(Outcome::cell);
+        table.add_row([row[0].incident.to_owned()].into_iter().chain(cells));
+    }
+    let Seeds { first, last } = args.seeds;
+    let legend = format!(
+        "Each figure is the worst of the seeds {first}..{last}: acknowledged records that were lost, the longest time without writes to a\n\
+         partition, and records that retries wrote twice. The topic has the file's default.replication.factor."
+    );
+    let mut sections = vec![table.trim_fmt(), legend];
+    sections.extend(outcomes.iter().filter_map(Outcome::explanation));
+    sections.join("\n\n")
+}

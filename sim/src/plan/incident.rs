@@ -1,0 +1,210 @@
+//! Named incidents: plans that differ only in their faults, so that configurations can be compared.
+//!
+//! The cluster has three controllers and at least four brokers, on equal hardware. One topic has the brokers' default settings, except that it
+//! keeps every record. Each of its partitions has two producers of its own, so the outage of one does not delay another.
+
+use serde_json::{Value, json};
+use trialog_core::config::{BrokerKey, broker_key};
+
+use super::validate::REPLICA_COUNTS;
+use super::{Document, NODES_MAX, Properties};
+use crate::faults::Fault;
+use crate::text::lookup;
+
+const CONTROLLERS: usize = 3;
+const BROKERS_MIN: usize = 4;
+const RACKS: usize = 3;
+const PARTITIONS: usize = 4;
+/// The time of the first fault, in seconds.
+const START: u64 = 8;
+/// How long a failed node or link stays that way, in seconds. It is well above the default broker session.
+const REPAIR: u64 = 30;
+/// The target of an incident on one broker.
+const LEADER: &str = "leader:topic-0-0";
+
+/// An event that a cluster should expect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Incident {
+    /// A leader is killed, and restarts later.
+    BrokerDies,
+    /// A leader fails, and returns with empty disks.
+    DiskLost,
+    /// Two brokers and a controller lose power.
+    RackLost,
+    /// All machines lose power at once.
+    PowerFails,
+    /// A leader is isolated from the other nodes, but not from its clients.
+    NetworkSplits,
+    /// All nodes restart cleanly, one after the other.
+    RollingRestart,
+    /// A follower is killed. Shortly before it returns, its leader is killed too.
+    BrokerThenBroker,
+    /// A follower is killed. Shortly before it returns, its leader loses its disks.
+    BrokerThenDisk,
+}
+
+impl Incident {
+    /// Every incident.
+    pub const ALL: [Incident; 8] = [
+        Incident::BrokerDies,
+        Incident::DiskLost,
+        Incident::RackLost,
+        Incident::PowerFails,
+        Incident::NetworkSplits,
+        Incident::RollingRestart,
+        Incident::BrokerThenBroker,
+        Incident::BrokerThenDisk,
+    ];
+
+    /// Its name on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Incident::BrokerDies => "broker-dies",
+            Incident::DiskLost => "disk-lost",
+            Incident::RackLost => "rack-lost",
+            Incident::PowerFails => "power-fails",
+            Incident::NetworkSplits => "network-splits",
+            Incident::RollingRestart => "rolling-restart",
+            Incident::BrokerThenBroker => "broker-then-broker",
+            Incident::BrokerThenDisk => "broker-then-disk",
+        }
+    }
+
+    /// The plan for brokers with these `properties`. They know their racks only if `has_racks`.
+    #[must_use]
+    pub fn document(self, properties: &Properties, has_racks: bool) -> Document {
+        let count = |key: BrokerKey<i64>| properties.get(key.name)?.parse::<usize>().ok();
+        let brokers = REPLICA_COUNTS.into_iter().filter_map(count).max();
+        let brokers = brokers.unwrap_or(0).clamp(BROKERS_MIN, NODES_MAX);
+        let replicas = count(broker_key::DEFAULT_REPLICATION_FACTOR).unwrap_or(1);
+        let faults = self.faults(brokers, replicas);
+        let end = faults.iter().map(|step| step.at + step.duration).max();
+        let machine = json!({
+            "latency": {"disk": "100us", "sync": "2ms", "work": "50us", "chunk": "10us"},
+            "skew_ms": 0,
+            "drift_ppm": 0,
+        });
+        let producers = (0..PARTITIONS)
+            .flat_map(|index| [true, false].map(|idempotent| producer(index, idempotent)));
+        Document::of(json!({
+            "description": self.name(),
+            "nodes": NODES_MAX,
+            "duration": seconds(end.unwrap_or(START)),
+            "cluster": {
+                "brokers": brokers,
+                "controllers": CONTROLLERS,
+                "racks": if has_racks { RACKS } else { 0 },
+                "log_dirs": 1,
+                "machines": vec![machine; NODES_MAX],
+            },
+            "properties": {},
+            "topics": [{
+                "partitions": PARTITIONS,
+                "replication_factor": replicas,
+                "configs": {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1},
+            }],
+            "clients": {
+                "producers": Vec::from_iter(producers),
+                "admin": {"interval": "5s", "connection": connection()},
+            },
+            "faults": Vec::from_iter(faults.iter().map(Step::to_json)),
+        }))
+    }
+
+    fn faults(self, brokers: usize, replicas: usize) -> Vec<Step> {
+        let step = |kind, node: &str, at, duration| Step {
+            kind,
+            node: node.to_owned(),
+            at,
+            duration,
+        };
+        let power_cut =
+            |duration| move |id: usize| step(Fault::PowerCut, &id.to_string(), START, duration);
+        // Without followers, another broker fails first.
+        let first = if replicas > 1 {
+            "follower:topic-0-0"
+        } else {
+            "leader:topic-0-1"
+        };
+        let first = step(Fault::ProcessCrash, first, START, REPAIR);
+        let second = START + REPAIR - 5;
+        match self {
+            Incident::BrokerDies => vec![step(Fault::ProcessCrash, LEADER, START, REPAIR)],
+            Incident::DiskLost => vec![step(Fault::DisksReplaced, LEADER, START, REPAIR)],
+            Incident::RackLost => (1..=NODES_MAX)
+                .step_by(RACKS)
+                .map(power_cut(REPAIR))
+                .collect(),
+            Incident::PowerFails => (1..=NODES_MAX).map(power_cut(5)).collect(),
+            Incident::NetworkSplits => vec![step(Fault::Isolation, LEADER, START, REPAIR)],
+            Incident::RollingRestart => {
+                let mut next = START;
+                let restarts = (1..=NODES_MAX).map(|id| {
+                    let at = next;
+                    next += if id <= brokers { 15 } else { 5 };
+                    step(Fault::CleanRestart, &id.to_string(), at, 3)
+                });
+                restarts.collect()
+            }
+            Incident::BrokerThenBroker => {
+                vec![first, step(Fault::ProcessCrash, LEADER, second, REPAIR)]
+            }
+            Incident::BrokerThenDisk => {
+                vec![first, step(Fault::DisksReplaced, LEADER, second, REPAIR)]
+            }
+        }
+    }
+}
+
+impl std::str::FromStr for Incident {
+    type Err = String;
+    fn from_str(name: &str) -> Result<Incident, String> {
+        lookup(
+            &Incident::ALL.map(|incident| (incident.name(), incident)),
+            name,
+        )
+    }
+}
+
+/// One fault of an incident. Times are in seconds.
+struct Step {
+    kind: Fault,
+    node: String,
+    at: u64,
+    duration: u64,
+}
+
+impl Step {
+    fn to_json(&self) -> Value {
+        // A node with new disks returns as soon as the others can do without its old ones.
+        let duration = self.kind.spec().duration_ms.map(|_| seconds(self.duration));
+        json!({"kind": self.kind, "node": self.node, "at": seconds(self.at), "duration": duration})
+    }
+}
+
+fn producer(partition: usize, idempotent: bool) -> Value {
+    json!({
+        "partitions": [format!("topic-0-{partition}")],
+        "idempotent": idempotent,
+        "max_in_flight": 5,
+        "records_max": 3,
+        "value_bytes_max": 60,
+        "interval": "250ms",
+        "delivery_timeout": "120s",
+        "retry_backoff": "100ms",
+        "disorder_ms": 0,
+        "compression": "none",
+        "bumps_epoch": false,
+        "connection": connection(),
+    })
+}
+
+/// The request timeout is short, so that an outage shows the cluster's failover rather than the client's wait.
+fn connection() -> Value {
+    json!({"versions_behind": 0, "request_timeout": "3s", "backoff": "50ms"})
+}
+
+fn seconds(count: u64) -> String {
+    format!("{count}s")
+}
