@@ -6,6 +6,7 @@ use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 
 use super::acls::Acls;
+use super::names::rack_name;
 use super::sasl::Sasl;
 use super::{PlanError, Properties};
 use crate::choice::Choices;
@@ -115,6 +116,11 @@ impl Cluster {
         parse(0)
     }
 
+    /// The number of a machine's rack.
+    pub(crate) fn rack_of(&self, machine: MachineId) -> Option<usize> {
+        machine.checked_rem(self.racks)
+    }
+
     /// The formatted machines.
     pub(crate) fn build(
         &self,
@@ -132,8 +138,8 @@ impl Cluster {
             let mut properties = properties.clone();
             properties.extend(self.acls.into_iter().flat_map(Acls::properties));
             properties.extend(self.sasl.into_iter().flat_map(Sasl::properties));
-            if let Some(rack) = index.checked_rem(self.racks) {
-                properties.insert("broker.rack".to_owned(), format!("rack-{rack}"));
+            if let Some(rack) = self.rack_of(index) {
+                properties.insert("broker.rack".to_owned(), rack_name(rack));
             }
             let (identity, choices) = (
                 self.identity(index, &names),

@@ -50,7 +50,10 @@ impl std::str::FromStr for Document {
     type Err = PlanError;
     fn from_str(text: &str) -> Result<Document, PlanError> {
         match serde_json::from_slice(&strict_json(text)?) {
-            Ok(object @ Value::Object(_)) => Ok(Document(Some(object))),
+            Ok(mut object @ Value::Object(_)) => {
+                super::names::resolve(&mut object)?;
+                Ok(Document::of(object))
+            }
             Ok(_) => Err(PlanError::new(
                 "",
                 "expected a JSON object, such as {\"nodes\": 3}",

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::names::rack_name;
 use crate::check::TopicPartition;
 use crate::client::{topic_name, topic_number};
 use crate::faults::{Family, Fault};
@@ -61,6 +62,8 @@ pub enum NodeTarget {
     Id(usize),
     /// Every node.
     All,
+    /// Every node in the rack with this number, from 0.
+    Rack(usize),
     /// The active controller.
     Controller,
     /// The broker that leads the most replicated partitions.
@@ -180,12 +183,16 @@ impl FromStr for NodeTarget {
         match text.split_once(':') {
             Some(("leader", name)) => parse_partition(name.trim()).map(NodeTarget::Leader),
             Some(("follower", name)) => parse_partition(name.trim()).map(NodeTarget::Follower),
+            Some(("rack", name)) => (0..super::NODES_MAX)
+                .find(|rack| rack_name(*rack) == name)
+                .map(NodeTarget::Rack)
+                .ok_or_else(|| format!("unknown rack {name:?}")),
             _ => text
                 .parse()
                 .map(NodeTarget::Id)
                 .or_else(|_| lookup(&roles, text))
                 .map_err(|why| {
-                    format!("{why}, leader:PARTITION, follower:PARTITION, or a node id")
+                    format!("{why}, leader:PARTITION, follower:PARTITION, rack:NAME, or a node id")
                 }),
         }
     }
@@ -196,6 +203,7 @@ impl fmt::Display for NodeTarget {
         match self {
             NodeTarget::Id(id) => id.fmt(f),
             NodeTarget::All => f.write_str("all"),
+            NodeTarget::Rack(rack) => write!(f, "rack:{}", rack_name(*rack)),
             NodeTarget::Controller => f.write_str("controller"),
             NodeTarget::Busiest => f.write_str("busiest"),
             NodeTarget::Leader(tp) => write!(f, "leader:{}", partition_name(*tp)),

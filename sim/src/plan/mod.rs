@@ -11,6 +11,7 @@ mod document;
 mod draw;
 mod fault;
 mod incident;
+mod names;
 pub mod sasl;
 mod template;
 mod validate;

@@ -552,7 +552,7 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
             Some(NodeTarget::Leader(tp) | NodeTarget::Follower(tp)) => {
                 partitions(field, name, &[tp], plan)?
             }
-            Some(NodeTarget::All) => field.require(
+            Some(NodeTarget::All | NodeTarget::Rack(_)) => field.require(
                 name,
                 !is_failover,
                 "expected a single node, so that the others can take over",
@@ -562,9 +562,9 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
     }
     field.require(
         "peer",
-        fault
-            .peer
-            .is_none_or(|peer| peer == NodeTarget::All || Some(peer) != fault.node),
+        fault.peer.is_none_or(|peer| {
+            matches!(peer, NodeTarget::All | NodeTarget::Rack(_)) || Some(peer) != fault.node
+        }),
         "expected another node than `node`",
     )?;
     if let Some(duration) = fault.duration.filter(|_| fault.time().is_none()) {

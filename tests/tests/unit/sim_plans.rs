@@ -370,6 +370,43 @@ fn the_summary_gives_the_command_that_explains_a_permitted_loss() {
 }
 
 #[test]
+fn topics_and_racks_can_have_names() {
+    let plan = |topics: Value, racks: Value, [topic, rack]: [&str; 2], subscribed: Value| {
+        let plan = json!({
+            "nodes": 5, "duration": "4s", "topics": topics, "cluster": {"racks": racks},
+            "clients": {"producers": [{"partitions": [format!("{topic}-0")]}], "groups": [{"topics": [subscribed], "members": 1}]},
+            "faults": [
+                {"kind": "pause", "at": "3s", "node": format!("leader:{topic}-0")},
+                {"kind": "clock-jump", "at": "3s", "node": format!("rack:{rack}")},
+            ],
+        });
+        load(&plan.to_string(), 1)
+    };
+    let named = |names| {
+        let topics = json!([{"name": "eu-orders"}, {"id": 0}]);
+        plan(topics, json!(["east", "west"]), names, json!("eu-orders"))
+    };
+    let numbered = plan(
+        json!([{}, {"id": 0}]),
+        json!(2),
+        ["topic-1", "rack-1"],
+        json!(1),
+    );
+    assert_eq!(named(["eu-orders", "west"]), numbered);
+    let numbered = numbered.expect("a plan");
+    assert_eq!(load(&numbered.to_json(), 1).as_ref(), Ok(&numbered));
+    assert_eq!(trialog_sim::run_plan(&numbered).faults["clock-jump"], 2);
+    let error = named(["eu-orders", "north"]).expect_err("an unknown rack");
+    assert!(
+        error.starts_with("faults[1].node: ") && error.contains("east"),
+        "{error}"
+    );
+    let error =
+        load(r#"{"topics": [{"name": "a"}, {"name": "a"}]}"#, 1).expect_err("a repeated name");
+    assert!(error.starts_with("topics[1].name: "), "{error}");
+}
+
+#[test]
 fn comments_and_trailing_commas_are_accepted() {
     let plan = load("// größer\r\n{\"description\": \"a \\\" // b,]\", /* c */ \"duration\": \"1.5s\", \"faults\": [],}", 1).expect("a plan");
     assert_eq!(

@@ -12,7 +12,6 @@ mod targeted;
 mod voters;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
 use crate::check::TopicPartition;
 use crate::choice::Draws;
@@ -37,6 +36,8 @@ pub struct Injector {
     lost_controller: Option<MachineId>,
     /// The largest error of a wall clock after a jump.
     skew_ms_max: i64,
+    /// The rack of each machine; empty without racks.
+    racks: Vec<usize>,
 }
 
 impl Injector {
@@ -55,6 +56,9 @@ impl Injector {
 impl Actor for Injector {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         self.skew_ms_max = plan.skew_ms_max();
+        self.racks = (0..plan.nodes)
+            .filter_map(|at| plan.cluster.rack_of(at))
+            .collect();
         for fault in &plan.faults {
             if let Some(at) = fault.time() {
                 self.schedule(env, at, *fault);
@@ -112,7 +116,7 @@ impl Active {
 
 /// Injects a fault now. It has no effect if no node has the role that it targets.
 pub fn inject(env: &mut Env, planned: &PlannedFault) {
-    for machine in planned.node.map_or(0..1, |target| resolve(env, target)) {
+    for machine in planned.node.map_or(vec![0], |target| resolve(env, target)) {
         let fault = Active {
             planned: *planned,
             machine,
@@ -127,7 +131,7 @@ pub fn inject(env: &mut Env, planned: &PlannedFault) {
 }
 
 /// The machines that `target` stands for now.
-pub fn resolve(env: &Env, target: NodeTarget) -> Range<MachineId> {
+pub fn resolve(env: &Env, target: NodeTarget) -> Vec<MachineId> {
     let partition = |tp: TopicPartition| {
         newest(&env.machines)?
             .topics
@@ -136,7 +140,11 @@ pub fn resolve(env: &Env, target: NodeTarget) -> Range<MachineId> {
             .get(&tp.index)
     };
     let machine = match target {
-        NodeTarget::All => return 0..env.machines.len(),
+        NodeTarget::All => return (0..env.machines.len()).collect(),
+        NodeTarget::Rack(rack) => {
+            let racks = &env.actor::<Injector>().racks;
+            return (0..racks.len()).filter(|at| racks[*at] == rack).collect();
+        }
         NodeTarget::Id(id) => Some(id - 1),
         NodeTarget::Controller => env.active_controller().map(|(machine, _)| machine),
         NodeTarget::Leader(tp) => partition(tp).and_then(|state| machine_of(state.leader.0)),
@@ -153,7 +161,7 @@ pub fn resolve(env: &Env, target: NodeTarget) -> Range<MachineId> {
                 .count()
         }),
     };
-    machine.map_or(0..0, |machine| machine..machine + 1)
+    Vec::from_iter(machine)
 }
 
 /// Disarms the targeted faults and repairs everything.

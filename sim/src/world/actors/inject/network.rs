@@ -73,7 +73,11 @@ pub(super) fn reset(env: &mut Env, mut fault: Active) {
 }
 
 fn peers(env: &Env, fault: &Active) -> Vec<MachineId> {
-    let peers = fault.planned.peer.map_or(0..0, |peer| resolve(env, peer));
+    let peers = fault
+        .planned
+        .peer
+        .into_iter()
+        .flat_map(|peer| resolve(env, peer));
     peers.filter(|peer| *peer != fault.machine).collect()
 }
 

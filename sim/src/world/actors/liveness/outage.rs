@@ -89,7 +89,9 @@ fn select_victims(env: &Env, fault: &PlannedFault) -> Vec<MachineId> {
                 )
         };
         let spare: Vec<MachineId> = all.clone().filter(is_spare).collect();
-        let named = resolve(env, target).find(|machine| spare.contains(machine));
+        let named = resolve(env, target)
+            .into_iter()
+            .find(|machine| spare.contains(machine));
         victims.extend(named.or(draws.choose(spare)));
     }
     victims
