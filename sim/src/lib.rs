@@ -108,7 +108,10 @@ pub fn run_with(plan: &Plan, options: RunOptions) -> Report {
 #[must_use]
 pub fn trace_plan(plan: &Plan, detail: Rank) -> (Report, Trace) {
     let run = |watched: Option<&str>| {
-        World::new(plan, RunOptions::default()).run_traced(Tracer::of_simulation(detail, watched))
+        let (report, mut trace) = World::new(plan, RunOptions::default())
+            .run_traced(Tracer::of_simulation(detail, watched));
+        trace.mutant = plan.mutant;
+        (report, trace)
     };
     let (report, trace) = run(None);
     // Reading files is too slow for all logs, and only the violation identifies the one that matters.

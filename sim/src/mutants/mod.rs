@@ -25,17 +25,24 @@ pub fn expected(mutant: Mutant) -> &'static [Invariant] {
     entry(mutant).expected
 }
 
+/// The bug, in a sentence or two.
+pub(crate) fn description(mutant: Mutant) -> &'static str {
+    entry(mutant).description.trim_start()
+}
+
 struct Entry {
     mutant: Mutant,
+    description: &'static str,
     nodes: usize,
     expected: &'static [Invariant],
     missed: Option<&'static str>,
 }
 
 macro_rules! bank {
-    ($($(#[$doc:meta])+ $name:ident: on $nodes:literal [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident: on $nodes:literal [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
         pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
             mutant: trialog_core::mutant::named(stringify!($name)),
+            description: concat!($($doc),+),
             nodes: $nodes,
             expected: &[$(super::Invariant::$invariant),*],
             missed: [$($why)?].first().copied(),

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use super::cleaning::Cleaning;
 use super::injection::{Injection, Phase};
+use super::recovery::Recovery;
+use super::transactions::{Batch, Transaction};
 
 /// The metadata log. Traces treat it as a partition that the quorum leader leads.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -30,6 +33,9 @@ pub struct Event {
     /// The consumer group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The transactional id of the producer that takes part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactional_id: Option<String>,
     /// The kind of event, with its fields.
     #[serde(flatten)]
     pub kind: Kind,
@@ -77,6 +83,14 @@ pub enum Kind {
     Offsets {
         offsets: BTreeMap<String, Option<i64>>,
     },
+    /// A transaction takes a step in its coordinator. The partition is the coordinator's.
+    Transaction(Box<Transaction>),
+    /// The leader writes records of a transaction, or a marker.
+    Batch(Batch),
+    /// The node's cleaner takes a step.
+    Cleaning(Cleaning),
+    /// The node repairs or opens the log at its start.
+    Recovery(Recovery),
     /// The part of a request or response that concerns one partition, topic or group.
     Message(Box<Message>),
     /// The segment files end at `end`, and would end at `synced` after a power loss.
@@ -108,7 +122,7 @@ pub enum Rank {
     /// Appends, syncs, reads and commits.
     #[default]
     Routine,
-    /// An error, or a message that changes a leader, ISR or group.
+    /// An error, a step of a transaction, cleaner or recovery, or a message that changes a leader, ISR or group.
     Notable,
     /// A fault, or a change of roles or membership.
     Change,
@@ -177,6 +191,8 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
+    /// Whether the leader has yet to recover from an unclean election (KIP-704).
+    pub recovering: bool,
 }
 
 /// A group in its coordinator.
@@ -254,6 +270,23 @@ impl Replica {
     }
 }
 
+impl Partition {
+    /// Whether the change from `before` has elected a leader.
+    pub fn is_election(&self, before: Option<&Partition>) -> bool {
+        self.leader.is_some() && before.is_some_and(|before| before.leader != self.leader)
+    }
+
+    /// The leader that the change from `before` has elected, if it may lack committed records.
+    pub fn unclean_leader(&self, before: &Partition) -> Option<i32> {
+        let leader = self.leader?;
+        let is_outsider = !before.isr.contains(&leader) && !before.elr.contains(&leader);
+        // Under a leader, one change can add a replica to the ISR and elect it. That is clean.
+        let is_unclean = (is_outsider && (self.recovering || before.leader.is_none()))
+            || (self.recovering && !before.recovering);
+        is_unclean.then_some(leader)
+    }
+}
+
 impl Event {
     /// An event without a client, topic, partition or group.
     #[must_use]
@@ -265,6 +298,7 @@ impl Event {
             topic: None,
             partition: None,
             group: None,
+            transactional_id: None,
             kind,
         }
     }
@@ -283,7 +317,14 @@ impl Event {
             Kind::Fault(Injection::Armed { .. }) => Rank::Idle,
             Kind::Disk { .. } | Kind::File { .. } => Rank::Routine,
             Kind::Offsets { offsets } if offsets.values().all(Option::is_some) => Rank::Routine,
-            Kind::Log { .. } => Rank::Notable,
+            Kind::Batch(batch) if batch.marker.is_none() => Rank::Routine,
+            Kind::Cleaning(Cleaning::SwapInterrupted { .. })
+            | Kind::Recovery(Recovery::SwapCompleted { .. }) => Rank::Change,
+            Kind::Log { .. }
+            | Kind::Transaction(_)
+            | Kind::Batch(_)
+            | Kind::Cleaning(_)
+            | Kind::Recovery(_) => Rank::Notable,
             Kind::Replica(change) => {
                 let now = &change.now;
                 let only_advanced = change.before.as_ref().is_some_and(|before| {
@@ -317,10 +358,11 @@ impl Event {
                 .is_some_and(|message| message.peer == Some(node))
     }
 
-    /// Whether it concerns this partition, directly or through its topic.
+    /// Whether it concerns this partition, directly, through its topic, or as part of a transaction.
     pub(super) fn concerns(&self, partition: &str) -> bool {
         self.partition.as_deref() == Some(partition)
             || self.topic.as_deref() == Some(topic_of(partition))
+            || matches!(&self.kind, Kind::Transaction(transaction) if transaction.partitions.iter().any(|name| name == partition))
     }
 
     /// Whether it can affect any partition or group.

@@ -1,12 +1,19 @@
 //! Selects the events that explain a violation.
 //!
 //! Every leader, ISR and replica change of the affected log is kept. Around these go the history of the affected offsets, the faults near
-//! their acknowledgement, and the last events of each kind before the violation.
+//! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
+//! instead, and leaves out what preceded it.
+
+mod storage;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::mutant::Mutant;
+
 use super::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use super::focus::Focus;
+use super::injection::Injection;
 use super::text::seconds;
 use crate::check::{Invariant, Violation};
 use crate::client::SECOND;
@@ -23,6 +30,8 @@ pub struct Trace {
     /// In order of time.
     pub events: Vec<Event>,
     pub(super) failure: Option<Failure>,
+    /// The bug that the run has enabled.
+    pub(crate) mutant: Option<Mutant>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,16 +56,10 @@ impl Trace {
             let mut selection = Selection {
                 events: &events[..end],
                 focus: &focus,
+                from: 0,
                 selected: BTreeSet::from([end]),
             };
-            let acknowledgement = selection.guarantee(violation.invariant);
-            selection.changes();
-            // The final read finds a permitted loss long after it happened.
-            if violation.invariant != Invariant::PermittedLoss {
-                selection.recent(violation);
-                selection.participants(violation);
-            }
-            selection.faults(acknowledgement);
+            let acknowledgement = selection.select(violation);
             let selected = selection.selected;
             let kind = Kind::Violation {
                 invariant: violation.invariant.name(),
@@ -69,7 +72,11 @@ impl Trace {
                 selected,
             }
         });
-        Trace { events, failure }
+        Trace {
+            events,
+            failure,
+            mutant: None,
+        }
     }
 
     /// The partition whose log the violation concerns.
@@ -107,34 +114,109 @@ impl Trace {
         };
         let subject = focus.subject();
         let omitted: usize = self.gaps().values().sum();
-        let mut lines = vec![printable(format!(
+        let mut lines = Vec::new();
+        if let Some(mutant) = self.mutant {
+            wrap("MUTANT".to_owned(), &mutant_notice(mutant), 6, &mut lines);
+        }
+        lines.push(printable(format!(
             "What happened to {subject}; {omitted} other events omitted:"
-        ))];
+        )));
         for event in selected.iter().map(|index| &self.events[*index]) {
-            let mut line = format!("{:>10} ", seconds(event.at_ns));
-            for word in printable(event.sentence(Some(subject))).split(' ') {
-                if line.chars().count() + word.chars().count() >= COLUMNS {
-                    lines.push(std::mem::replace(&mut line, " ".repeat(13)));
-                }
-                line = line + " " + word;
-            }
-            lines.push(line);
+            let time = format!("{:>10} ", seconds(event.at_ns));
+            wrap(
+                time,
+                &printable(event.sentence(Some(subject))),
+                13,
+                &mut lines,
+            );
         }
         lines
     }
 }
 
+/// Says that a failure may come from a bug that was enabled on purpose.
+pub(super) fn mutant_notice(mutant: Mutant) -> String {
+    let (name, bug) = (mutant.name(), crate::mutants::description(mutant));
+    format!("{name} is on, so this run has a deliberate bug: {bug}")
+}
+
+/// Appends `text` to `line`, and continues it on indented lines.
+fn wrap(mut line: String, text: &str, indent: usize, lines: &mut Vec<String>) {
+    for word in text.split(' ') {
+        if line.chars().count() + word.chars().count() >= COLUMNS {
+            lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
+        }
+        line = line + " " + word;
+    }
+    lines.push(line);
+}
+
+/// Whether it is a fault that ends a process.
+fn is_stop(event: &Event) -> bool {
+    matches!(
+        event.kind,
+        Kind::Fault(Injection::Kill | Injection::PowerLoss { .. } | Injection::Shutdown)
+    )
+}
+
 struct Selection<'a> {
     events: &'a [Event],
     focus: &'a Focus,
+    /// The index before which [`Selection::before`] selects nothing.
+    from: usize,
     selected: BTreeSet<usize>,
 }
 
 impl Selection<'_> {
+    /// Selects the explanation, and returns the broken acknowledgement.
+    fn select(&mut self, violation: &Violation) -> Option<usize> {
+        let mut acknowledgement = None;
+        if let Some(start) = self.named_transactions(&violation.message) {
+            self.from = start;
+            if self.focus.partition != METADATA_LOG {
+                self.changes();
+                self.thin_elections();
+            }
+            let focus = self.focus;
+            self.last(2, &|event| {
+                focus.includes(event) && event.message().is_some()
+            });
+            self.last(1, &|event| matches!(event.kind, Kind::Phase(_)));
+        } else {
+            acknowledgement = self.guarantee(violation.invariant);
+            self.changes();
+            self.last_transaction();
+            // The final read finds a permitted loss long after it happened.
+            if violation.invariant != Invariant::PermittedLoss {
+                self.recent(violation);
+                self.participants(violation);
+            }
+        }
+        self.storage(acknowledgement);
+        self.faults(acknowledgement);
+        // A node repeats its report of a lasting problem at every start.
+        let (events, mut reports) = (self.events, BTreeSet::new());
+        self.selected.retain(|index| match events.get(*index) {
+            Some(Event {
+                kind: Kind::Log { message },
+                node,
+                group: None,
+                ..
+            }) => reports.insert((node, message)),
+            _ => true,
+        });
+        acknowledgement
+    }
+
+    /// The first matching event after `index`.
+    fn after(&self, index: usize, matches: &dyn Fn(&Event) -> bool) -> Option<usize> {
+        (index + 1..self.events.len()).find(|index| matches(&self.events[*index]))
+    }
+
     /// Selects the last `count` matching events before index `end`.
     fn before(&mut self, end: usize, count: usize, matches: &dyn Fn(&Event) -> bool) {
         self.selected.extend(
-            (0..end)
+            (self.from..end)
                 .rev()
                 .filter(|index| matches(&self.events[*index]))
                 .take(count),
@@ -268,8 +350,17 @@ impl Selection<'_> {
     /// Selects what led up to the violation.
     fn recent(&mut self, violation: &Violation) {
         let focus = self.focus;
-        let is_file = |event: &Event| matches!(event.kind, Kind::File { .. });
-        let is_in_focus = |event: &Event| focus.includes(event) && !is_file(event);
+        let is_in_focus = |event: &Event| {
+            let has_own_rules = matches!(
+                event.kind,
+                Kind::File { .. }
+                    | Kind::Transaction(_)
+                    | Kind::Batch(_)
+                    | Kind::Cleaning(_)
+                    | Kind::Recovery(_)
+            );
+            focus.includes(event) && !has_own_rules
+        };
         self.last(10, &|event| {
             is_in_focus(event) && event.rank() == Rank::Change
         });
@@ -405,14 +496,14 @@ impl Selection<'_> {
                 let end = event.at_ns.saturating_add(fault.duration_ns().unwrap_or(0));
                 is_fault(event) && event.at_ns <= at_ns + NEAR && at_ns <= end.saturating_add(NEAR)
             });
-            let is_stop = |event: &Event| {
+            let is_down = |event: &Event| {
                 event.node == node
                     && event.kind
                         == Kind::Process {
                             status: Status::Down,
                         }
             };
-            if let Some(stop) = events[index..].iter().position(is_stop) {
+            if let Some(stop) = events[index..].iter().position(is_down) {
                 self.before(index + stop, 1, &|event| {
                     is_fault(event) && event.node == node
                 });

@@ -19,6 +19,8 @@ pub struct Focus {
     pub consumed: Option<String>,
     pub topic: Option<String>,
     pub client: Option<String>,
+    /// The transactional id that the violation or its client names.
+    pub transactional_id: Option<String>,
 }
 
 impl Focus {
@@ -54,6 +56,16 @@ impl Focus {
                 }
             }
         }
+        focus.transactional_id = first_named(
+            &format!(
+                "{} {}",
+                violation.message,
+                focus.client.as_deref().unwrap_or_default()
+            ),
+            events
+                .iter()
+                .filter_map(|event| event.transactional_id.as_deref()),
+        );
         let stored = events
             .iter()
             .find(|event| matches!(event.kind, Kind::Group(_)) && event.group == focus.group);
@@ -70,7 +82,8 @@ impl Focus {
             .as_ref()
             .or(self.topic.as_ref())
             .or(partition)
-            .or(self.client.as_ref());
+            .or(self.client.as_ref())
+            .or(self.transactional_id.as_ref());
         named.unwrap_or(&self.partition)
     }
 
@@ -88,9 +101,12 @@ impl Focus {
             return event.topic == self.topic
                 || (is_metadata && event.partition.as_deref().map(topic_of) == Some(topic));
         }
-        match self.client.is_some() && self.partition == METADATA_LOG {
-            true => event.client == self.client,
-            false => event.group.is_none() && event.concerns(&self.partition),
+        match self.partition == METADATA_LOG {
+            true if self.client.is_some() => event.client == self.client,
+            true if self.transactional_id.is_some() => {
+                event.transactional_id == self.transactional_id
+            }
+            _ => event.group.is_none() && event.concerns(&self.partition),
         }
     }
 }

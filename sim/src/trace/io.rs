@@ -3,6 +3,7 @@
 use trialog_core::event::{CleanerEvent, Event as NodeEvent, GroupEvent, Level};
 use trialog_core::io::{DiskDone, Effect, Input, Token};
 
+use super::cleaning::Cleaning;
 use super::event::{Event, Kind, Status};
 use crate::check::coordinator::short_id;
 use crate::disk::Disk;
@@ -54,20 +55,25 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
     let log_line = |message| Event::new(at, Some(node), Kind::Log { message });
     Some(match event {
         NodeEvent::Ready { .. } => Event::new(at, Some(node), Kind::Process { status: Status::Up }),
-        NodeEvent::LogOpened {
+        NodeEvent::Cleaner(CleanerEvent::Cleaned {
             log,
-            start,
             end,
-            recovered: true,
-        } => log_line(format!("recovers the log: start {start}, end {end}")).in_partition(log),
-        NodeEvent::TailTruncated { log, end, bytes } => {
-            log_line(format!("truncates {bytes} damaged bytes: end {end}")).in_partition(log)
-        }
-        NodeEvent::Cleaner(CleanerEvent::Cleaned { log, end, .. }) => {
-            log_line(format!("has compacted the log below {end}")).in_partition(log)
+            bytes_before,
+            bytes_after,
+            ..
+        }) => {
+            let step = Cleaning::PassCompleted {
+                end: end.0,
+                bytes_before: *bytes_before,
+                bytes_after: *bytes_after,
+            };
+            Event::new(at, Some(node), Kind::Cleaning(step)).in_partition(log)
         }
         NodeEvent::Cleaner(CleanerEvent::Failed { log, message, .. }) => {
-            log_line(format!("cannot compact the log: {message}")).in_partition(log)
+            let step = Cleaning::PassFailed {
+                message: message.clone(),
+            };
+            Event::new(at, Some(node), Kind::Cleaning(step)).in_partition(log)
         }
         NodeEvent::Storage(change) => log_line(change.to_string()).in_partition(change.log()),
         NodeEvent::PartitionOffline { log, message } => log_line(message.clone()).in_partition(log),

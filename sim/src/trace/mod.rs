@@ -3,9 +3,11 @@
 //! A [`Tracer`] observes nodes from outside, so it never changes a run. An untraced run has no tracer and builds no event. The views
 //! ([`Filter`], [`Snapshot`], the text explanation and the HTML report) read events only.
 
+mod cleaning;
 mod disk;
 mod event;
 mod explain;
+mod files;
 mod filter;
 mod focus;
 mod groups;
@@ -14,10 +16,12 @@ mod injection;
 mod io;
 mod messages;
 mod metadata;
+mod recovery;
 mod replicas;
 mod snapshot;
 mod text;
 mod tracer;
+mod transactions;
 mod wire;
 
 pub use crate::text::printable;

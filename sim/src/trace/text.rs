@@ -61,7 +61,7 @@ impl Event {
         let partition = self
             .partition
             .as_ref()
-            .filter(|_| !matches!(self.kind, Kind::Group(_)));
+            .filter(|_| !matches!(self.kind, Kind::Group(_) | Kind::Transaction(_)));
         let subjects = [self.group.as_ref(), self.topic.as_ref(), partition]
             .into_iter()
             .flatten();
@@ -126,6 +126,12 @@ impl Event {
                 });
                 offsets.collect::<Vec<_>>().join(", ")
             }
+            Kind::Transaction(transaction) => {
+                transaction.describe(self.transactional_id.as_deref().unwrap_or_default())
+            }
+            Kind::Batch(batch) => batch.to_string(),
+            Kind::Cleaning(step) => step.to_string(),
+            Kind::Recovery(step) => step.to_string(),
             Kind::Message(message) => message.to_string(),
             Kind::Disk { start, end, synced } => {
                 format!(
@@ -243,7 +249,7 @@ fn or_none(node: Option<i32>) -> String {
     node.map_or("none".to_owned(), |id| id.to_string())
 }
 
-fn offsets(first: i64, last: i64) -> String {
+pub fn offsets(first: i64, last: i64) -> String {
     match first == last {
         true => format!("offset {first}"),
         false => format!("offsets {first} to {last}"),
@@ -329,7 +335,15 @@ pub fn partition(now: &Partition, before: Option<&Partition>) -> String {
             ("removing", list(&state.removing)),
         ]
     };
-    let mut text = String::new();
+    let mut text = match before.and_then(|before| Some((now.unclean_leader(before)?, before))) {
+        Some((leader, before)) if before.last_known_elr.contains(&leader) => {
+            "unclean election of the last known leader: ".to_owned()
+        }
+        Some((leader, _)) => {
+            format!("UNCLEAN ELECTION of broker {leader}, which may lack committed records: ")
+        }
+        None => String::new(),
+    };
     for ((name, new), (_, old)) in fields(now).into_iter().zip(fields(before.unwrap_or(now))) {
         if new != old {
             text += &format!("{name} {old} → {new}, ");

@@ -5,18 +5,22 @@ use std::collections::BTreeMap;
 use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group;
-use trialog_core::io::{Effect, Effects, Input};
+use trialog_core::io::{DiskDone, DiskOp, Effect, Effects, Input, Token};
 use trialog_core::node::Node;
 use trialog_core::time::Now;
 
+use super::cleaning::Cleaner;
 use super::disk::WatchedLog;
 use super::event::{Event, Kind, Rank, Status};
+use super::files::Files;
 use super::groups::Groups;
 use super::io;
 use super::messages::{Connections, Frame, InTransit};
-use super::metadata::Metadata;
+use super::metadata::{Elections, Metadata};
+use super::recovery::Recoveries;
 use super::replicas::Replicas;
 use super::text::SLOW;
+use super::transactions::Transactions;
 use crate::disk::Disk;
 
 /// The properties that a reader needs to understand the timing of failovers and evictions.
@@ -39,6 +43,7 @@ pub struct Tracer {
     detail: Rank,
     processes: BTreeMap<i32, Process>,
     metadata: Metadata,
+    transactions: Transactions,
     /// In a simulation only.
     in_transit: Option<InTransit>,
     watched: Option<WatchedLog>,
@@ -51,6 +56,10 @@ struct Process {
     connections: Connections,
     replicas: Replicas,
     groups: Groups,
+    elections: Elections,
+    files: Files,
+    cleaner: Cleaner,
+    recoveries: Recoveries,
 }
 
 impl Tracer {
@@ -67,6 +76,7 @@ impl Tracer {
     pub(crate) fn of_simulation(detail: Rank, watched: Option<&str>) -> Tracer {
         Tracer {
             detail,
+            transactions: Transactions::of_simulation(),
             in_transit: Some(InTransit::default()),
             watched: watched.map(WatchedLog::new),
             ..Tracer::default()
@@ -115,6 +125,7 @@ impl Tracer {
     }
 
     pub(crate) fn push(&mut self, event: Event) {
+        self.transactions.expire(event.at_ns, &mut self.events);
         self.events.push(event);
     }
 
@@ -125,8 +136,13 @@ impl Tracer {
     }
 
     pub(crate) fn status(&mut self, at: u64, node: i32, status: Status) {
-        if status == Status::Down {
-            self.processes.remove(&node);
+        if status == Status::Down
+            && let Some(process) = self.processes.remove(&node)
+        {
+            self.transactions.process_ended(node);
+            for step in process.cleaner.interrupted() {
+                self.push_step((at, node), Kind::Cleaning, Some(step));
+            }
         }
         self.push(Event::new(at, Some(node), Kind::Process { status }));
     }
@@ -134,6 +150,7 @@ impl Tracer {
     /// Call before a step.
     pub(crate) fn input(&mut self, at: u64, node: i32, input: &Input) {
         self.io(at, Some(node), || format!("<- {}", io::input(input)));
+        self.transactions.expire(at, &mut self.events);
         let connections = &mut self.processes.entry(node).or_default().connections;
         match input {
             Input::Start => self.status(at, node, Status::Starting),
@@ -148,11 +165,13 @@ impl Tracer {
             Input::Connected { token, conn } => connections.connected(*token, Some(*conn)),
             Input::ConnectFailed { token, .. } => connections.connected(*token, None),
             Input::Closed { conn, .. } => connections.closed(*conn),
+            Input::Disk { token, result } => {
+                self.disk_completed((at, node), *token, result.as_ref().ok())
+            }
             Input::Opened { .. }
             | Input::Certified { .. }
             | Input::Sasl { .. }
             | Input::Sent { .. }
-            | Input::Disk { .. }
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
             | Input::Wakeup => {}
@@ -183,9 +202,18 @@ impl Tracer {
             );
             self.push(Event::new(at, Some(id), Kind::Settings { properties }));
         }
+        let elections = &mut self.processes.entry(id).or_default().elections;
+        elections.observe(at, node, &self.metadata, &mut self.events);
         self.metadata.observe(at, node.image(), &mut self.events);
         for event in &out.events {
             self.io(at, Some(id), || format!("   {event:?}"));
+            let step = self
+                .processes
+                .entry(id)
+                .or_default()
+                .recoveries
+                .reported(event);
+            self.push_step((at, id), Kind::Recovery, step);
             self.events.extend(io::reported(at, id, event));
         }
         self.processes
@@ -204,6 +232,8 @@ impl Tracer {
                     .or_default()
                     .connections
                     .connecting(*token, node, host, *port);
+            } else if let Effect::Disk { token, op } = effect {
+                self.disk_issued(at, node, *token, op);
             } else if let Effect::Send { conn, parts } = effect {
                 let mut rest = parts.to_bytes();
                 while let Some(length) = rest
@@ -232,11 +262,54 @@ impl Tracer {
         }
     }
 
+    fn disk_issued(&mut self, at: u64, node: &Node, token: Token, op: &DiskOp) {
+        let id = node.config().node_id();
+        let Process { files, cleaner, .. } = self.processes.entry(id).or_default();
+        files.issued(token, op);
+        self.transactions
+            .issued(at, node, op, files, &mut self.events);
+        let step = cleaner.issued(op, files);
+        self.push_step((at, id), Kind::Cleaning, step);
+    }
+
+    /// Without `done`, the operation has failed.
+    fn disk_completed(&mut self, (at, node): (u64, i32), token: Token, done: Option<&DiskDone>) {
+        let Process {
+            files,
+            cleaner,
+            recoveries,
+            ..
+        } = self.processes.entry(node).or_default();
+        if let Some((op, done)) = files.completed(token, done.is_some()).zip(done) {
+            let (cleaning, recovery) = (
+                cleaner.completed(&op, files),
+                recoveries.completed(&op, done, files),
+            );
+            self.push_step((at, node), Kind::Cleaning, cleaning);
+            self.push_step((at, node), Kind::Recovery, recovery);
+        }
+    }
+
+    /// Adds a step of a cleaner or a recovery, which comes with its partition.
+    fn push_step<T>(
+        &mut self,
+        (at, node): (u64, i32),
+        kind: fn(T) -> Kind,
+        step: Option<(String, T)>,
+    ) {
+        if let Some((log, step)) = step {
+            self.push(Event::new(at, Some(node), kind(step)).in_partition(&log));
+        }
+    }
+
     fn frame(&mut self, frame: &Frame) {
         let connections = &mut self.processes.entry(frame.node).or_default().connections;
         if let Some((client_id, mut events)) =
             connections.decode(frame, &self.metadata, self.in_transit.is_some())
         {
+            for event in &mut events {
+                self.transactions.message(event);
+            }
             if let Some(in_transit) = &mut self.in_transit {
                 in_transit.link(frame, client_id, &mut events, &mut self.events);
             }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::records::Compression;
 use serde_json::Value;
 use trialog_core::mutant::{self, Mutant};
-use trialog_sim::trace::{Kind, Rank};
+use trialog_sim::trace::{Kind, Rank, Trace};
 use trialog_sim::{Options, Plan, Subject, Template, run_plan, trace_plan};
 use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch, text};
@@ -30,6 +30,40 @@ pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Pl
         .map(|seed| options.plan(seed))
         .find(fails)
         .expect("a failing seed")
+}
+
+/// The explanation on one line.
+fn explanation(trace: &Trace) -> String {
+    let text = trace.explanation().join(" ");
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+/// The explanation of the first single-node failure of a mutant that contains `cause`.
+fn explanation_with(mutant: Mutant, first_seed: u64, cause: &str) -> String {
+    let options = Options {
+        mutant: Some(mutant),
+        ..Options::default()
+    };
+    let mut texts = (first_seed..first_seed + 100).filter_map(|seed| {
+        let plan = options.plan(seed);
+        let report = run_plan(&plan);
+        report.violation.as_ref()?;
+        let (traced, trace) = trace_plan(&plan, Rank::Idle);
+        assert_eq!(traced, report, "tracing changed the run");
+        assert!(trace.events.is_sorted_by_key(|event| event.at_ns));
+        Some(explanation(&trace))
+    });
+    texts.find(|text| text.contains(cause)).expect(cause)
+}
+
+fn assert_in_order(text: &str, steps: &[&str]) {
+    let mut rest = text;
+    for step in steps {
+        let found = rest.split_once(step);
+        rest = found
+            .unwrap_or_else(|| panic!("no {step:?} in order: {text}"))
+            .1;
+    }
 }
 
 /// The exit code, stdout and stderr of `sim replay`.
@@ -62,16 +96,13 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
     );
     let (report, trace) = trace_plan(&plan, Rank::Io);
     assert_eq!(report, run_plan(&plan), "tracing changed the run");
-    let text = trace
-        .explanation()
-        .join(" ")
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ");
-    let partition = text
-        .trim_start_matches("What happened to ")
-        .split(';')
-        .next();
+    let text = explanation(&trace);
+    let (notice, rest) = text.split_once("What happened to ").expect("a subject");
+    assert!(
+        notice.starts_with("MUTANT CutToHighWatermark is on"),
+        "{notice}"
+    );
+    let partition = rest.split(';').next();
     let changes = trace.events.iter().filter(|event| {
         matches!(event.kind, Kind::Partition(_)) && event.partition.as_deref() == partition
     });
@@ -103,6 +134,70 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
 }
 
 #[test]
+fn an_explanation_follows_a_transaction_from_its_timeout_to_its_commit() {
+    let mutant = const { mutant::named("AbortWithoutEpochBump") };
+    assert_in_order(
+        &explanation_with(mutant, 11, "after its TIMEOUT"),
+        &[
+            "begins a transaction",
+            "decides to abort",
+            "keeps the epoch",
+            "ABORT marker",
+            "completes the abort",
+            "EndTxn response OK",
+        ],
+    );
+}
+
+#[test]
+fn an_explanation_shows_a_timeout_without_a_decision() {
+    let mutant = const { mutant::named("NeverTimeOutTransactions") };
+    let text = explanation_with(mutant, 2, "reaches its TIMEOUT");
+    assert_in_order(&text, &["begins a transaction", "writes offset", "TIMEOUT"]);
+    assert!(!text.contains("decides to"), "{text}");
+}
+
+#[test]
+fn an_explanation_follows_an_interrupted_swap_through_its_recovery() {
+    let mutant = const { mutant::named("KeepSegmentsOfInterruptedSwap") };
+    let text = explanation_with(mutant, 38, "OVERLAPS");
+    assert_in_order(
+        &text,
+        &[
+            "starts to swap in",
+            "INTERRUPTED",
+            "completes the interrupted swap",
+            "removes no segment",
+            "and fails",
+        ],
+    );
+    assert!(!text.contains("UNSYNCED"), "{text}");
+}
+
+#[test]
+fn an_explanation_shows_an_unsynced_swap_before_the_power_loss() {
+    let mutant = const { mutant::named("SwapUnsyncedSegment") };
+    let text = explanation_with(mutant, 4, "UNSYNCED");
+    assert_in_order(&text, &["UNSYNCED", "power loss", "recovery "]);
+}
+
+#[test]
+fn an_unclean_election_is_labelled() {
+    let options = Options {
+        nodes: 3,
+        mutant: Some(const { mutant::named("ElectOutsideIsr") }),
+        ..Options::default()
+    };
+    let mut texts =
+        (3..100).map(|seed| explanation(&trace_plan(&options.plan(seed), Rank::Idle).1));
+    let text = texts.find(|text| text.contains("elected from outside"));
+    assert_in_order(
+        &text.expect("a failing seed"),
+        &["UNCLEAN ELECTION of broker", "VIOLATED election"],
+    );
+}
+
+#[test]
 fn a_failover_is_described_in_words() {
     let document = r#"{"nodes": 3, "duration": "3s", "topics": 1, "clients": {}, "faults": [{"kind": "lasting-crash", "node": 2}]}"#;
     let template = Template {
@@ -119,6 +214,7 @@ fn a_failover_is_described_in_words() {
             1,
         ),
         ("broker 2 is fenced", 1),
+        ("UNCLEAN ELECTION", 0),
         ("broker 2 registers and is", 2),
     ] {
         assert_eq!(text.matches(expected).count(), count, "{expected}");

@@ -66,6 +66,7 @@ fn a_passing_run_has_a_working_report() {
     assert!(
         markup.contains("no checker found a violation") && markup.contains("add --expect no-loss")
     );
+    assert!(markup.contains("<p id=\"mutant\" hidden"));
 }
 
 #[test]
@@ -77,9 +78,14 @@ fn hostile_names_stay_text_in_a_narrow_window() {
     let (mut report, mut trace) = trace_plan(&plan, Rank::Idle);
     report.violation.as_mut().expect("a violation").message = HOSTILE.to_owned();
     for event in &mut trace.events {
-        let names = [&mut event.client, &mut event.group, &mut event.partition]
-            .into_iter()
-            .flatten();
+        let names = [
+            &mut event.client,
+            &mut event.group,
+            &mut event.partition,
+            &mut event.transactional_id,
+        ]
+        .into_iter()
+        .flatten();
         for name in names.filter(|name| !name.starts_with("__")) {
             name.insert_str(0, HOSTILE);
         }
@@ -99,6 +105,7 @@ fn hostile_names_stay_text_in_a_narrow_window() {
         .replace('>', "&gt;");
     for expected in [
         format!("\"description\">{escaped}"),
+        "<p id=\"mutant\"><b>Mutant</b> IgnoreHeartbeat is on".to_owned(),
         format!("<p>{escaped}</p>"),
         format!("replay {escaped}"),
         format!(">{escaped}group-"),

@@ -128,9 +128,10 @@ function drawLanes(chart, subject) {
   if (subject.membership.length) drawGroup(chart, subject.membership);
   if (subject.metadata.length) {
     chart.lane('Metadata');
-    chart.strip('', subject.metadata, ({ change: { leader, epoch, isr, replicas } }) => {
+    chart.strip('', subject.metadata, ({ text, change: { leader, epoch, isr, replicas } }) => {
       if (!isr) return null;
       const label = `leader ${leader ?? 'none'} e${epoch}, ISR ${isr.join() || 'empty'}`;
+      if (text.startsWith('UNCLEAN')) return ['bad', `unclean election: ${label}`, 'unclean election', 'unclean'];
       return leader == null ? ['bad', label, 'no leader'] : ['metadata', `${label} of ${replicas}`, label, `ISR ${isr}`, `${isr}`];
     });
     chart.y += 2;

@@ -11,6 +11,8 @@ function showSummary() {
   byId('replay').append(run.replay);
   byId('plan').append(run.plan);
   byId('description').append(run.description);
+  byId('mutant').append(run.mutant ?? '');
+  byId('mutant').hidden = !run.mutant;
   if (run.omitted) byId('omitted').append(`This file omits ${counted(run.omitted, 'routine event')}; the replay command prints them all.`);
   if (failure) {
     const { invariant, subject, at, rule, acknowledgement, message } = failure;
@@ -120,9 +122,9 @@ class EventList {
 
   row(event, position) {
     const subjects = [event.group, event.topic, event.type !== 'group' && event.partition].filter(name => name && name !== this.implied);
-    // Errors and truncations are upper case, and secondary facts are in trailing parentheses.
+    // Errors and dangerous steps are upper case, and secondary facts are in trailing parentheses.
     const [, main, aside] = event.type === 'violation' ? [null, event.text] : event.text.match(/^(.*?)( \([^()]*\))?$/s);
-    const words = main.split(/\b(TRUNCATES|[A-Z]{2,}(?:_[A-Z]+)+)\b/).map((text, index) => (index % 2 ? html('em', {}, text) : text));
+    const words = main.split(/\b(TRUNCATES|UNCLEAN ELECTION|UNSYNCED|INTERRUPTED|OVERLAPS|TIMEOUT|ABORT|[A-Z]{2,}(?:_[A-Z]+)+)\b/).map((text, index) => (index % 2 ? html('em', {}, text) : text));
     return html('div', { class: `event ${this.tone(event)}`, id: `event-${position}`, role: 'option', 'data-position': position },
       this.showsGaps && event.gap > 0 && html('span', { class: 'gap' }, `${event.gap} omitted`),
       html('time', {}, seconds(event.at, 4).slice(0, -2)),

@@ -27,6 +27,8 @@ pub fn produce(exchange: &Exchange) -> Parts {
                 .as_ref()
                 .and_then(|bytes| batch::BatchHeader::decode(bytes).ok());
             let idempotent = batch.filter(|batch| response.is_none() && batch.base_sequence >= 0);
+            // A response names its producer only in a transaction.
+            let producer = idempotent.or(batch.filter(batch::BatchHeader::is_transactional));
             exchange
                 .partition(&topic.name, topic.topic_id, sent.index)
                 .with("acks", acks.as_str())
@@ -40,8 +42,7 @@ pub fn produce(exchange: &Exchange) -> Parts {
                 .with("count", batch.map(|batch| batch.count))
                 .with(
                     "producer",
-                    idempotent
-                        .map(|batch| format!("{}/{}", batch.producer_id, batch.producer_epoch)),
+                    producer.map(|batch| format!("{}/{}", batch.producer_id, batch.producer_epoch)),
                 )
                 .with("sequence", idempotent.map(|batch| batch.base_sequence))
         },
