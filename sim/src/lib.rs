@@ -110,7 +110,7 @@ pub fn trace_plan(plan: &Plan, detail: Rank) -> (Report, Trace) {
     let run = |watched: Option<&str>| {
         let (report, mut trace) = World::new(plan, RunOptions::default())
             .run_traced(Tracer::of_simulation(detail, watched));
-        trace.mutant = plan.mutant;
+        trace.mutant_notice = plan.mutant.map(mutants::notice);
         (report, trace)
     };
     let (report, trace) = run(None);

@@ -25,9 +25,10 @@ pub fn expected(mutant: Mutant) -> &'static [Invariant] {
     entry(mutant).expected
 }
 
-/// The bug, in a sentence or two.
-pub(crate) fn description(mutant: Mutant) -> &'static str {
-    entry(mutant).description.trim_start()
+/// Says that a failure may come from a bug that was enabled on purpose.
+pub(crate) fn notice(mutant: Mutant) -> String {
+    let (name, bug) = (mutant.name(), entry(mutant).description.trim_start());
+    format!("{name} is on, so this run has a deliberate bug: {bug}")
 }
 
 struct Entry {

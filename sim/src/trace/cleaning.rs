@@ -157,6 +157,16 @@ impl Cleaner {
     }
 }
 
+impl Cleaning {
+    /// The `message` of its `log` event. Scripts may match it, unlike the description.
+    pub(super) fn message(&self) -> String {
+        match self {
+            Self::PassCompleted { end, .. } => format!("has compacted the log below {end}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Cleaning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::cleaning::Cleaning;
 use super::injection::{Injection, Phase};
@@ -88,8 +88,10 @@ pub enum Kind {
     /// The leader writes records of a transaction, or a marker.
     Batch(Batch),
     /// The node's cleaner takes a step.
+    #[serde(rename = "log", serialize_with = "cleaning_as_log")]
     Cleaning(Cleaning),
     /// The node repairs or opens the log at its start.
+    #[serde(rename = "log", serialize_with = "recovery_as_log")]
     Recovery(Recovery),
     /// The part of a request or response that concerns one partition, topic or group.
     Message(Box<Message>),
@@ -250,6 +252,14 @@ pub struct Body {
 
 fn as_map<S: Serializer>(fields: &[(&'static str, Value)], to: S) -> Result<S::Ok, S::Error> {
     to.collect_map(fields.iter().map(|(name, value)| (name, value)))
+}
+
+fn cleaning_as_log<S: Serializer>(step: &Cleaning, to: S) -> Result<S::Ok, S::Error> {
+    json!({"message": step.message(), "cleaning": step}).serialize(to)
+}
+
+fn recovery_as_log<S: Serializer>(step: &Recovery, to: S) -> Result<S::Ok, S::Error> {
+    json!({"message": step.message(), "recovery": step}).serialize(to)
 }
 
 impl Body {

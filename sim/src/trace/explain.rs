@@ -9,8 +9,6 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::mutant::Mutant;
-
 use super::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
 use super::focus::Focus;
 use super::injection::Injection;
@@ -30,8 +28,8 @@ pub struct Trace {
     /// In order of time.
     pub events: Vec<Event>,
     pub(super) failure: Option<Failure>,
-    /// The bug that the run has enabled.
-    pub(crate) mutant: Option<Mutant>,
+    /// Names and describes the bug that the run has enabled.
+    pub(crate) mutant_notice: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -75,7 +73,7 @@ impl Trace {
         Trace {
             events,
             failure,
-            mutant: None,
+            mutant_notice: None,
         }
     }
 
@@ -115,8 +113,8 @@ impl Trace {
         let subject = focus.subject();
         let omitted: usize = self.gaps().values().sum();
         let mut lines = Vec::new();
-        if let Some(mutant) = self.mutant {
-            wrap("MUTANT".to_owned(), &mutant_notice(mutant), 6, &mut lines);
+        if let Some(notice) = &self.mutant_notice {
+            wrap("MUTANT".to_owned(), notice, 6, &mut lines);
         }
         lines.push(printable(format!(
             "What happened to {subject}; {omitted} other events omitted:"
@@ -132,12 +130,6 @@ impl Trace {
         }
         lines
     }
-}
-
-/// Says that a failure may come from a bug that was enabled on purpose.
-pub(super) fn mutant_notice(mutant: Mutant) -> String {
-    let (name, bug) = (mutant.name(), crate::mutants::description(mutant));
-    format!("{name} is on, so this run has a deliberate bug: {bug}")
 }
 
 /// Appends `text` to `line`, and continues it on indented lines.
@@ -171,7 +163,7 @@ impl Selection<'_> {
     /// Selects the explanation, and returns the broken acknowledgement.
     fn select(&mut self, violation: &Violation) -> Option<usize> {
         let mut acknowledgement = None;
-        if let Some(start) = self.named_transactions(&violation.message) {
+        if let Some(start) = self.named_transactions(violation) {
             self.from = start;
             if self.focus.partition != METADATA_LOG {
                 self.changes();

@@ -55,6 +55,9 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
     let log_line = |message| Event::new(at, Some(node), Kind::Log { message });
     Some(match event {
         NodeEvent::Ready { .. } => Event::new(at, Some(node), Kind::Process { status: Status::Up }),
+        NodeEvent::TailTruncated { log, end, bytes } => {
+            log_line(format!("truncates {bytes} damaged bytes: end {end}")).in_partition(log)
+        }
         NodeEvent::Cleaner(CleanerEvent::Cleaned {
             log,
             end,

@@ -175,6 +175,18 @@ fn scan(segments: &[i64], scanned: &[i64]) -> String {
     }
 }
 
+impl Recovery {
+    /// The `message` of its `log` event. Scripts may match it, unlike the description.
+    pub(super) fn message(&self) -> String {
+        match self {
+            Self::Opened { start, end, .. } => {
+                format!("recovers the log: start {start}, end {end}")
+            }
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Recovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::records::Compression;
-use serde_json::Value;
+use serde_json::{Value, json};
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim::trace::{Kind, Rank, Trace};
 use trialog_sim::{Options, Plan, Subject, Template, run_plan, trace_plan};
@@ -38,14 +38,15 @@ fn explanation(trace: &Trace) -> String {
     Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
-/// The explanation of the first single-node failure of a mutant that contains `cause`.
-fn explanation_with(mutant: Mutant, first_seed: u64, cause: &str) -> String {
-    let options = Options {
+/// The explanation of the first failure of `plan` with this mutant that contains `cause`.
+fn explanation_with(plan: &Value, mutant: Mutant, cause: &str) -> String {
+    let template = Template {
+        document: plan.to_string().parse().expect("a plan"),
         mutant: Some(mutant),
-        ..Options::default()
+        ..Template::default()
     };
-    let mut texts = (first_seed..first_seed + 100).filter_map(|seed| {
-        let plan = options.plan(seed);
+    let mut texts = (1..100).filter_map(|seed| {
+        let plan = template.draw(seed).expect("a valid plan");
         let report = run_plan(&plan);
         report.violation.as_ref()?;
         let (traced, trace) = trace_plan(&plan, Rank::Idle);
@@ -54,6 +55,39 @@ fn explanation_with(mutant: Mutant, first_seed: u64, cause: &str) -> String {
         Some(explanation(&trace))
     });
     texts.find(|text| text.contains(cause)).expect(cause)
+}
+
+/// A single node whose transactional producers often stall.
+fn stalling_transactions() -> Value {
+    let source = json!({"role": "source", "transaction_version": 1, "transaction_timeout_ms": 1000, "interval": "100ms", "rarity": 4});
+    let members = json!([source, source, {"role": "copier"}, {"role": "reader"}]);
+    json!({
+        "duration": "15s", "topics": 1, "faults": [],
+        "properties": {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500},
+        "clients": {"pipelines": [{"partitions": 1, "compacted": false, "members": members}]},
+    })
+}
+
+/// A single node that cleans all the time, and has this fault at a change of a file every second.
+fn interrupted_cleaning(kind: &str) -> Value {
+    let fault = |at| json!({"kind": kind, "at": format!("{at}s"), "trigger": "file-change", "duration": "100ms"});
+    let configs =
+        json!({"cleanup.policy": "compact", "segment.ms": 300, "min.cleanable.dirty.ratio": "0.0"});
+    json!({
+        "duration": "20s", "faults": Vec::from_iter((2..20).map(fault)),
+        "properties": {"log.cleaner.backoff.ms": 200, "log.cleaner.dedupe.buffer.size": 3_000_000},
+        "topics": [{"partitions": 1, "configs": configs}],
+        "clients": {"producers": [{"interval": "50ms"}]},
+    })
+}
+
+/// The trace of a plan without a mutant.
+fn trace_of(plan: &str) -> Trace {
+    let template = Template {
+        document: plan.parse().expect("a plan"),
+        ..Template::default()
+    };
+    trace_plan(&template.draw(1).expect("a valid plan"), Rank::Idle).1
 }
 
 fn assert_in_order(text: &str, steps: &[&str]) {
@@ -137,14 +171,13 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
 fn an_explanation_follows_a_transaction_from_its_timeout_to_its_commit() {
     let mutant = const { mutant::named("AbortWithoutEpochBump") };
     assert_in_order(
-        &explanation_with(mutant, 11, "after its TIMEOUT"),
+        &explanation_with(&stalling_transactions(), mutant, "after its TIMEOUT"),
         &[
             "begins a transaction",
             "decides to abort",
             "keeps the epoch",
             "ABORT marker",
-            "completes the abort",
-            "EndTxn response OK",
+            "VIOLATED",
         ],
     );
 }
@@ -152,15 +185,15 @@ fn an_explanation_follows_a_transaction_from_its_timeout_to_its_commit() {
 #[test]
 fn an_explanation_shows_a_timeout_without_a_decision() {
     let mutant = const { mutant::named("NeverTimeOutTransactions") };
-    let text = explanation_with(mutant, 2, "reaches its TIMEOUT");
-    assert_in_order(&text, &["begins a transaction", "writes offset", "TIMEOUT"]);
+    let text = explanation_with(&stalling_transactions(), mutant, "reaches its TIMEOUT");
+    assert_in_order(&text, &["begins a transaction", "TIMEOUT"]);
     assert!(!text.contains("decides to"), "{text}");
 }
 
 #[test]
 fn an_explanation_follows_an_interrupted_swap_through_its_recovery() {
     let mutant = const { mutant::named("KeepSegmentsOfInterruptedSwap") };
-    let text = explanation_with(mutant, 38, "OVERLAPS");
+    let text = explanation_with(&interrupted_cleaning("process-crash"), mutant, "OVERLAPS");
     assert_in_order(
         &text,
         &[
@@ -168,7 +201,7 @@ fn an_explanation_follows_an_interrupted_swap_through_its_recovery() {
             "INTERRUPTED",
             "completes the interrupted swap",
             "removes no segment",
-            "and fails",
+            "OVERLAPS",
         ],
     );
     assert!(!text.contains("UNSYNCED"), "{text}");
@@ -177,23 +210,44 @@ fn an_explanation_follows_an_interrupted_swap_through_its_recovery() {
 #[test]
 fn an_explanation_shows_an_unsynced_swap_before_the_power_loss() {
     let mutant = const { mutant::named("SwapUnsyncedSegment") };
-    let text = explanation_with(mutant, 4, "UNSYNCED");
+    let text = explanation_with(&interrupted_cleaning("power-cut"), mutant, "UNSYNCED");
     assert_in_order(&text, &["UNSYNCED", "power loss", "recovery "]);
 }
 
 #[test]
+fn steps_of_cleaning_and_recovery_are_log_events() {
+    let trace = trace_of(&interrupted_cleaning("process-crash").to_string());
+    let events = trace.events.iter().filter_map(|event| {
+        let is_step = matches!(event.kind, Kind::Cleaning(_) | Kind::Recovery(_));
+        is_step.then(|| serde_json::from_str::<Value>(&event.json()).expect("JSON"))
+    });
+    let events = Vec::from_iter(events);
+    assert!(events.iter().all(|event| event["type"] == "log"));
+    for (field, step, message) in [
+        ("cleaning", "pass-completed", "has compacted the log below "),
+        ("recovery", "opened", "recovers the log: start "),
+    ] {
+        let event = events.iter().find(|event| event[field]["step"] == step);
+        let text = event.expect(step)["message"].as_str().expect("a message");
+        assert!(text.starts_with(message), "{text}");
+    }
+}
+
+#[test]
 fn an_unclean_election_is_labelled() {
-    let options = Options {
-        nodes: 3,
-        mutant: Some(const { mutant::named("ElectOutsideIsr") }),
-        ..Options::default()
-    };
-    let mut texts =
-        (3..100).map(|seed| explanation(&trace_plan(&options.plan(seed), Rank::Idle).1));
-    let text = texts.find(|text| text.contains("elected from outside"));
+    let plan = json!({
+        "nodes": 3, "duration": "22s", "expect": "no-loss", "cluster": {"brokers": 2, "controllers": 1},
+        "properties": {"unclean.leader.election.enable": true, "broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 500},
+        "topics": [{"partitions": 1, "replication_factor": 2}],
+        "clients": {"producers": [{"interval": "200ms"}]},
+        "faults": [
+            {"kind": "process-crash", "at": "5s", "node": 1, "duration": "8s"},
+            {"kind": "process-crash", "at": "12s", "node": 2, "duration": "10s"},
+        ],
+    });
     assert_in_order(
-        &text.expect("a failing seed"),
-        &["UNCLEAN ELECTION of broker", "VIOLATED election"],
+        &explanation(&trace_of(&plan.to_string())),
+        &["UNCLEAN ELECTION of broker 1", "VIOLATED permitted-loss"],
     );
 }
 

@@ -3,16 +3,29 @@
 use std::collections::BTreeSet;
 
 use super::{Selection, is_stop};
+use crate::check::{Invariant, Violation};
 use crate::trace::event::{Event, Kind};
 use crate::trace::transactions::{Batch, Step};
 
 /// A longer history keeps half this number of events at each end.
 const HISTORY_MAX: usize = 28;
 
+/// The invariants that a transaction's history can explain. A lost or diverging record needs that of its replicas, even in a transaction.
+const TRANSACTIONAL: [Invariant; 5] = [
+    Invariant::Atomicity,
+    Invariant::ExactlyOnce,
+    Invariant::Progress,
+    Invariant::Fencing,
+    Invariant::Protocol,
+];
+
 impl Selection<'_> {
-    /// Selects the transactions that `message` names by their number, an offset or their transactional id. Returns their first event.
-    pub(super) fn named_transactions(&mut self, message: &str) -> Option<usize> {
-        let (focus, events) = (self.focus, self.events);
+    /// Selects the transactions that `violation` names by their number, an offset or their transactional id. Returns their first event.
+    pub(super) fn named_transactions(&mut self, violation: &Violation) -> Option<usize> {
+        if !TRANSACTIONAL.contains(&violation.invariant) {
+            return None;
+        }
+        let (focus, events, message) = (self.focus, self.events, &violation.message);
         let batches = |matches: &dyn Fn(&Event, &Batch) -> bool| {
             Vec::from_iter((0..events.len()).filter(|index| {
                 matches!(&events[*index].kind, Kind::Batch(batch) if matches(&events[*index], batch))

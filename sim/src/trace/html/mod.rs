@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use trialog_core::escape::is_invisible;
 
 use super::event::{Event, Kind, Rank};
-use super::explain::{Trace, mutant_notice};
+use super::explain::Trace;
 use crate::plan::Plan;
 use crate::report::Report;
 
@@ -82,7 +82,7 @@ pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String
         "replay": replay,
         "plan": plan.to_json(),
         "description": plan.description,
-        "mutant": plan.mutant.map(mutant_notice),
+        "mutant": trace.mutant_notice,
         "acknowledged": report.risk.acknowledged,
         "lost": report.risk.lost.iter().map(|(cause, count)| (cause.name(), count)).collect::<Vec<_>>(),
         "outage": report.risk.outage.map(|outage| (outage.partition.to_string(), outage.since, outage.duration)),
