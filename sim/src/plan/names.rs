@@ -113,7 +113,10 @@ fn take_topics(plan: &mut Value) -> Result<Vec<(String, TopicNo)>, PlanError> {
 
 /// The names of the racks that the plan lists or counts.
 fn take_racks(plan: &mut Value) -> Result<Vec<String>, PlanError> {
-    let Some(racks) = plan.pointer_mut("/cluster/racks") else {
+    let Some(racks) = plan
+        .get_mut("cluster")
+        .and_then(|cluster| cluster.get_mut("racks"))
+    else {
         return Ok(Vec::new());
     };
     let Some(list) = racks.as_array() else {

@@ -46,7 +46,7 @@ pub(in crate::plan) fn faults(
     )?;
     let items = field.items(0)?;
     let mut ids = Ids::new(&items)?;
-    // A user who requests the loss of disks to test their own settings gets it. A saved plan states `force` itself.
+    // A user who names the loss of disks to test their own settings gets it, and not just a power cut. A saved plan states `force` itself.
     let is_forced = |kind| {
         kind == Fault::DisksReplaced
             && cx.is_custom()
@@ -89,6 +89,12 @@ pub(in crate::plan) fn faults(
     } else {
         only
     };
+    // The choice of a whole family does not name any of its kinds.
+    let is_named = |kind: Fault| {
+        let is_relative = |other: &Fault| other.spec().family == kind.spec().family;
+        let mut family = Fault::ALL.into_iter().filter(is_relative);
+        selected.is_some_and(|kinds| !family.all(|other| kinds.contains(&other)))
+    };
     let mut schedule = Schedule {
         plan,
         selected,
@@ -98,7 +104,7 @@ pub(in crate::plan) fn faults(
     schedule.later_phases();
     faults.extend(schedule.faults.into_iter().map(|fault| PlannedFault {
         id: ids.of(&Default::default(), fault.id),
-        force: selected.is_some() && is_forced(fault.kind),
+        force: is_forced(fault.kind) && is_named(fault.kind),
         ..fault
     }));
     faults.retain(|fault| {

@@ -5,7 +5,7 @@
 use trialog_core::config::broker_key;
 use trialog_core::wire::Str;
 
-use super::{Active, Done, Targeted};
+use super::{Active, Done, Targeted, TargetedFaults};
 use crate::client::{Client, SECOND};
 use crate::faults::Fault;
 use crate::machine::node_id;
@@ -26,6 +26,11 @@ struct NewDisks {
 }
 
 pub fn arm(env: &mut Env, mut fault: Active) {
+    // This machine would stay down until the other serves, which may need it for a quorum.
+    if fault.planned.force && is_replacing(env) {
+        inject(env, &fault.step(Fault::PowerCut, fault.machine));
+        return;
+    }
     // The lost disks are the cause of a loss, not the power cut or an unclean election that follows it.
     lose_partitions(env, &fault);
     inject(env, &fault.step(Fault::PowerCut, fault.machine));
@@ -75,6 +80,14 @@ impl Targeted for NewDisks {
     fn has_begun(&self) -> bool {
         true
     }
+}
+
+/// Does a machine wait for new disks, or has it yet to serve with them?
+fn is_replacing(env: &Env) -> bool {
+    let mut armed = env.actor::<TargetedFaults>().armed.iter();
+    let mut machines = env.machines.iter();
+    armed.any(|other| other.fault.planned.force)
+        || machines.any(|machine| machine.has_new_disks() && !machine.serves())
 }
 
 /// Reports a forced fault to the checkers. Returns the partitions that need an unclean election.
