@@ -22,12 +22,12 @@ use super::model::Model;
 use super::observation::{Check, PeerRequest};
 use super::traffic::response_body;
 use super::voters::{Replica, State};
-use crate::clock::SECOND;
+use crate::clock::{MILLISECOND, SECOND};
 use crate::disk::Disk;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 
-/// A quorum leader that no majority fetches from must resign within this many nanoseconds: three fetch timeouts.
+/// A quorum leader that no majority fetches from must resign within three fetch timeouts. This is their default, in nanoseconds.
 const RESIGN_TIMEOUT: u64 = 6 * SECOND;
 
 /// Partitions that a response must reject, each with the reason.
@@ -253,7 +253,9 @@ impl Fencing {
     /// Checks that no quorum leader keeps leading after it has lost its majority, or after its removal is committed.
     fn audit(&self, machines: &[Machine], model: &mut Model) {
         let now = model.now;
-        let is_recent = |at: &u64| at + RESIGN_TIMEOUT > now;
+        let fetch_timeout_ms = machines[0].config().controller_quorum_fetch_timeout_ms();
+        let timeout = RESIGN_TIMEOUT.max(3 * fetch_timeout_ms.unsigned_abs() * MILLISECOND);
+        let is_recent = |at: &u64| at + timeout > now;
         for (at, machine) in machines.iter().enumerate() {
             let quorum = machine
                 .node()
@@ -289,7 +291,7 @@ impl Fencing {
                 let message = format!(
                     "node {} still leads the quorum, though no majority has fetched for {} s",
                     at + 1,
-                    RESIGN_TIMEOUT / SECOND
+                    timeout / SECOND
                 );
                 model.violate(Invariant::Progress, message);
             }

@@ -37,6 +37,8 @@ pub(super) const AGE_MAX: i16 = 7;
 const PARTITIONS_MAX: i32 = 100;
 /// `message.max.bytes` also limits the records of `__consumer_offsets`. The group model expects them to fit.
 const GROUP_RECORD_BYTES: i64 = 2000;
+/// The digits in the number of a run's last transaction.
+const TRANSACTION_DIGITS: i64 = 6;
 /// Clients keep retrying during a pause, and the node gets their connections at one instant. Too many would count as a livelock.
 const PAUSE_MS_MAX: u64 = 600_000;
 
@@ -371,6 +373,11 @@ fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config
     ] {
         properties.within(key.name, config.get(key), 1..=most)?;
     }
+    properties.require(
+        broker_key::OFFSET_METADATA_MAX_BYTES.name,
+        config.offset_metadata_max_bytes() >= TRANSACTION_DIGITS,
+        format_args!("expected at least {TRANSACTION_DIGITS}, because a pipeline commits a transaction's number with its offsets"),
+    )?;
     let is_safe = !offsets_expire(config)
         && config.transaction_partition_verification_enable()
         && !config.unclean_leader_election_enable()

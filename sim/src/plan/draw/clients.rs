@@ -287,11 +287,14 @@ fn draw_producer(
         .acks
         .or(item.get("acks").read_with(text::acks::deserialize)?)
         .unwrap_or(acks);
+    // A broker that forgets a producer between two attempts cannot detect the duplicate, so the risk report counts it instead.
+    let deduplicates =
+        config.producer_id_expiration_ms().unsigned_abs() > DELIVERY_TIMEOUT_MS + DISORDER_MS_MAX;
     let idempotent = item
         .get("idempotent")
         .read()?
         .filter(|_| cx.acks.is_none_or(|acks| acks == -1))
-        .unwrap_or(prefers_idempotence && acks == -1);
+        .unwrap_or(prefers_idempotence && acks == -1 && deduplicates);
     let codec = draws.pick(&[
         Compression::None,
         Compression::None,

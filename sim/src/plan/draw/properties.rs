@@ -121,13 +121,16 @@ impl Drawn<'_> {
     /// Passes run often, and many have small buffers. The smallest key map holds 7 keys.
     fn cleaner(&mut self) {
         self.set("log.cleaner.backoff.ms", &[200, 700, 2000]);
-        self.set("log.cleaner.dedupe.buffer.size", &[3_000_000]);
+        // Each thread needs a megabyte of the buffer.
+        if !self.cx.fixes_any("log.cleaner.threads") && !self.cx.fixes_any("log.cleaner.dedupe.") {
+            self.set("log.cleaner.dedupe.buffer.size", &[3_000_000]);
+            self.set("log.cleaner.threads", &[1, 1, 2]);
+        }
         self.set(
             "log.cleaner.io.buffer.load.factor",
             &["0.0001", "0.001", "0.9"],
         );
         self.set("log.cleaner.io.buffer.size", &[2000, 20_000, 1 << 19]);
-        self.set("log.cleaner.threads", &[1, 1, 2]);
         self.set("log.cleaner.delete.retention.ms", &[5000, 86_400_000]);
         if self.one_in(5, "cleaner rate") {
             self.set("log.cleaner.io.max.bytes.per.second", &[500_000]);
