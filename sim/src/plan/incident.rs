@@ -19,6 +19,8 @@ const PARTITIONS: usize = 4;
 const START: u64 = 8;
 /// How long a failed node or link stays that way, in seconds. It is well above the default broker session.
 const REPAIR: u64 = 30;
+/// The producers' `delivery.timeout.ms`, in seconds.
+const DELIVERY_TIMEOUT: u64 = 120;
 /// The target of an incident on one broker.
 const LEADER: &str = "leader:topic-0-0";
 
@@ -41,11 +43,13 @@ pub enum Incident {
     BrokerThenBroker,
     /// A follower is killed. Shortly before it returns, its leader loses its disks.
     BrokerThenDisk,
+    /// A broker is killed. Shortly before it returns, all other brokers lose power, so only an unclean election can end the outage.
+    BrokerThenPower,
 }
 
 impl Incident {
     /// Every incident.
-    pub const ALL: [Incident; 8] = [
+    pub const ALL: [Incident; 9] = [
         Incident::BrokerDies,
         Incident::DiskLost,
         Incident::RackLost,
@@ -54,6 +58,7 @@ impl Incident {
         Incident::RollingRestart,
         Incident::BrokerThenBroker,
         Incident::BrokerThenDisk,
+        Incident::BrokerThenPower,
     ];
 
     /// Its name on the command line.
@@ -68,6 +73,7 @@ impl Incident {
             Incident::RollingRestart => "rolling-restart",
             Incident::BrokerThenBroker => "broker-then-broker",
             Incident::BrokerThenDisk => "broker-then-disk",
+            Incident::BrokerThenPower => "broker-then-power",
         }
     }
 
@@ -85,8 +91,11 @@ impl Incident {
             "skew_ms": 0,
             "drift_ppm": 0,
         });
+        // Idempotence has no effect if brokers forget a producer while it still retries.
+        let deduplicates = count(broker_key::PRODUCER_ID_EXPIRATION_MS)
+            .is_none_or(|ms| ms as u64 >= DELIVERY_TIMEOUT * 1000);
         let producers = (0..PARTITIONS)
-            .flat_map(|index| [true, false].map(|idempotent| producer(index, idempotent)));
+            .flat_map(|index| [deduplicates, false].map(|idempotent| producer(index, idempotent)));
         Document::of(json!({
             "description": self.name(),
             "nodes": NODES_MAX,
@@ -153,6 +162,14 @@ impl Incident {
             Incident::BrokerThenDisk => {
                 vec![first, step(Fault::DisksReplaced, LEADER, second, REPAIR)]
             }
+            Incident::BrokerThenPower => {
+                // No other broker shares the rack of broker 2, so it has replicas however they are placed.
+                let others = (1..=brokers).filter(|id| *id != 2);
+                let others =
+                    others.map(|id| step(Fault::PowerCut, &id.to_string(), second, REPAIR));
+                let first = step(Fault::ProcessCrash, "2", START, REPAIR);
+                [first].into_iter().chain(others).collect()
+            }
         }
     }
 }
@@ -191,7 +208,7 @@ fn producer(partition: usize, idempotent: bool) -> Value {
         "records_max": 3,
         "value_bytes_max": 60,
         "interval": "250ms",
-        "delivery_timeout": "120s",
+        "delivery_timeout": seconds(DELIVERY_TIMEOUT),
         "retry_backoff": "100ms",
         "disorder_ms": 0,
         "compression": "none",
