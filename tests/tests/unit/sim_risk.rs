@@ -1,6 +1,8 @@
 //! What the simulator reports about a user's configuration: losses, untested cases, no false alarms, and `sim risk`.
 
-use serde_json::json;
+use serde_json::{Value, json};
+use trialog_sim::faults::Fault;
+use trialog_sim::{Plan, Template};
 
 use crate::sim_plans::Home;
 
@@ -32,24 +34,94 @@ fn a_replaced_disk_loses_the_records_of_its_only_replica() {
 }
 
 #[test]
+fn overlapping_replacements_of_disks_do_not_wait_for_each_other() {
+    let home = Home::new();
+    let fault = |at: &str, node: usize| json!({"kind": "disks-replaced", "at": at, "node": node});
+    let plan = json!({
+        "nodes": 3, "duration": "7s", "properties": {}, "topics": 1, "clients": {"producers": [{"interval": "500ms"}]},
+        "faults": [fault("5s", 1), fault("6s", 2)],
+    });
+    home.write("plan.json", &plan.to_string());
+    let runs = home.json(0, "run --plan plan.json --seed 1");
+    assert_eq!(runs[0]["faults"]["disks-replaced"], 1);
+}
+
+fn draw(plan: &str) -> Plan {
+    let template = Template {
+        document: plan.parse().expect("a plan"),
+        ..Template::default()
+    };
+    template.draw(1).expect("a valid plan")
+}
+
+#[test]
+fn only_a_named_replacement_of_disks_is_forced() {
+    let is_forced = |plan: &Plan| plan.faults.iter().any(|fault| fault.force);
+    let custom = |faults: Value| json!({"nodes": 3, "topics": 1, "faults": faults}).to_string();
+    for (plan, expected) in [
+        (custom(json!([{"kind": "disks-replaced"}])), true),
+        (custom(json!(["disks-replaced"])), true),
+        (
+            custom(json!([{"kind": "disks-replaced", "force": false}])),
+            false,
+        ),
+        (
+            json!({"nodes": 3, "faults": ["disks-replaced"]}).to_string(),
+            false,
+        ),
+    ] {
+        let drawn = draw(&plan);
+        assert_eq!(is_forced(&drawn), expected, "{plan}");
+        assert_eq!(draw(&drawn.to_json()), drawn, "{plan}");
+    }
+    for faults in [Value::Null, json!(["operator"])] {
+        let template = Template {
+            document: custom(faults).parse().expect("a plan"),
+            ..Template::default()
+        };
+        let mut plans = (1..100).map(|seed| template.draw(seed).expect("a valid plan"));
+        let replaces = |plan: &Plan| {
+            let mut faults = plan.faults.iter();
+            faults.any(|fault| fault.kind == Fault::DisksReplaced)
+        };
+        let plan = plans.find(replaces).expect("a seed that replaces disks");
+        assert!(!is_forced(&plan) && !is_forced(&draw(&plan.to_json())));
+    }
+}
+
+#[test]
 fn legal_settings_violate_no_invariant() {
     let home = Home::new();
     for options in [
         "-X log.cleanup.policy=compact --faults power-cut",
         "-X log.message.timestamp.after.max.ms=60000 --faults clock-jump",
         "-X log.message.timestamp.before.max.ms=60000 --faults clock-jump",
+        "-X log.cleaner.threads=4 -X producer.id.expiration.ms=1000 --faults process-crash",
     ] {
-        home.json(
-            0,
-            &format!("run --seeds 1..2 --jobs 1 --duration 10s {options}"),
-        );
+        home.json(0, &format!("run --seed 1 --duration 10s {options}"));
     }
-    let plan = json!({
-        "nodes": 3, "duration": "3s", "properties": {"controlled.shutdown.enable": false},
-        "topics": 1, "clients": {"producers": 1}, "faults": [{"kind": "lasting-stop", "node": "busiest"}],
-    });
+    for plan in [
+        json!({
+            "nodes": 3, "duration": "3s", "properties": {"controlled.shutdown.enable": false},
+            "topics": 1, "clients": {"producers": 1}, "faults": [{"kind": "lasting-stop", "node": "busiest"}],
+        }),
+        json!({
+            "nodes": 3, "duration": "22s", "properties": {"controller.quorum.fetch.timeout.ms": 10_000}, "topics": 1,
+            "clients": {"producers": [{"interval": "500ms"}]},
+            "faults": [{"kind": "isolation", "at": "5s", "node": "controller", "duration": "16s"}],
+        }),
+        json!({
+            "duration": "25s", "properties": {"log.cleanup.policy": "compact", "log.retention.check.interval.ms": 500},
+            "topics": [{"configs": {"retention.bytes": 0, "segment.ms": 1000}}], "clients": {"producers": 1}, "faults": [],
+        }),
+    ] {
+        home.write("plan.json", &plan.to_string());
+        home.json(0, "run --plan plan.json --seed 1");
+    }
+    let plan = json!({"properties": {"offset.metadata.max.bytes": 0}, "clients": {"pipelines": 1}});
     home.write("plan.json", &plan.to_string());
-    home.json(0, "run --plan plan.json --seed 1");
+    let (_, err) = home.run(78, "trialog sim run --plan plan.json --seed 1");
+    assert!(err.contains("offset.metadata.max.bytes: "), "{err}");
 }
 
 #[test]
@@ -112,6 +184,20 @@ fn one_replica_risks_more_than_three() {
         explanation.contains(&format!("lost records: {lost}")),
         "{explanation}"
     );
+}
+
+#[test]
+fn unclean_elections_risk_more_than_clean_ones() {
+    let home = Home::new();
+    home.write("clean.properties", SAFE);
+    let unclean = "unclean.leader.election.enable=true";
+    home.write("unclean.properties", &format!("{SAFE}\n{unclean}"));
+    let cells = home.json(
+        0,
+        "risk clean.properties unclean.properties --incident broker-then-power --seeds 1..1",
+    );
+    assert_eq!(cells[0]["figures"]["lost_records"], 0);
+    assert_eq!(cells[1]["figures"]["losses"][0]["setting"], unclean);
 }
 
 #[test]
