@@ -85,8 +85,9 @@ pub struct Throttle {
     /// In [`BYTE`]s, at the time `at`. Negative after a transfer that exceeded it.
     credit: i128,
     at: Instant,
-    /// The bytes that are charged in advance, and not refunded yet.
-    reserved: u64,
+    /// The part of the open reservations that a refund may return, in [`BYTE`]s, at the time `at`. It counts towards the limit of one window.
+    /// Otherwise each reservation that waits in a long poll would add a window to the next burst.
+    refundable: i128,
     /// By topic name.
     listed: BTreeMap<Str, Listed>,
 }
@@ -103,7 +104,7 @@ impl Throttle {
             memory: Duration::from_secs(window.saturating_mul(windows).unsigned_abs()),
             credit: 0,
             at: Instant(0),
-            reserved: 0,
+            refundable: 0,
             listed: BTreeMap::new(),
         }
     }
@@ -176,30 +177,39 @@ impl Throttle {
 
     /// Charges a transfer that the throttle controls. Its debt is paid in full, however large a batch is.
     pub fn charge(&mut self, now: Instant, bytes: u64) {
-        self.credit = self.credit(now).saturating_sub(i128::from(bytes) * BYTE);
-        self.at = now;
+        self.advance(now);
+        self.credit = self.credit.saturating_sub(i128::from(bytes) * BYTE);
     }
 
     /// Charges a transfer to an in-sync replica. Its debt is bounded, because nothing slows such a replica down.
     pub fn charge_in_sync(&mut self, now: Instant, bytes: u64) {
-        let debt_max = self
-            .accrued(self.memory)
-            .saturating_add(i128::from(self.reserved) * BYTE);
-        let min = self.credit(now).min(-debt_max);
+        self.advance(now);
+        let debt_max = self.accrued(self.memory).saturating_add(self.refundable);
+        let min = self.credit.min(-debt_max);
         self.charge(now, bytes);
         self.credit = self.credit.max(min);
     }
 
     /// Charges bytes in advance. The caller must refund them, after it has charged what was transferred.
     pub fn reserve(&mut self, now: Instant, bytes: u64) {
-        self.reserved += bytes;
         self.charge(now, bytes);
+        self.refundable += i128::from(bytes) * BYTE;
     }
 
-    /// Returns reserved bytes that were not used.
+    /// Ends a reservation, and returns its bytes unless new credit has displaced them.
     pub fn refund(&mut self, bytes: u64) {
-        self.reserved -= bytes;
-        self.credit = self.credit.saturating_add(i128::from(bytes) * BYTE);
+        let refund = self.refundable.min(i128::from(bytes) * BYTE);
+        self.refundable -= refund;
+        self.credit = self.credit.saturating_add(refund);
+    }
+
+    fn advance(&mut self, now: Instant) {
+        let accrued = self.accrued(now.since(self.at));
+        let total = (self.credit + self.refundable).saturating_add(accrued);
+        let overflow = total.saturating_sub(self.accrued(self.burst));
+        // Only new credit displaces a reservation. One from before a lower rate must still pay for its transfer.
+        self.refundable -= overflow.clamp(0, accrued.min(self.refundable));
+        (self.credit, self.at) = (self.credit(now), now);
     }
 
     fn credit(&self, now: Instant) -> i128 {
@@ -270,6 +280,26 @@ mod tests {
         assert_eq!(throttle.resumes_at(), Some(at(2_100)));
         throttle.charge_in_sync(at(0), 1 << 40);
         assert_eq!(throttle.resumes_at(), Some(at(11_100)));
+    }
+
+    #[test]
+    fn a_reservation_that_waits_adds_nothing_to_the_burst() {
+        let mut throttle = throttle(1_000);
+        throttle.reserve(at(1_000), 1_000);
+        assert_eq!(throttle.allowance(at(1_600)), 600, "others continue");
+        throttle.charge(at(1_600), 600);
+        throttle.refund(1_000);
+        assert_eq!(throttle.allowance(at(1_600)), 400);
+    }
+
+    #[test]
+    fn a_reservation_pays_for_its_transfer_after_the_rate_is_lowered() {
+        let mut throttle = throttle(1_000_000);
+        throttle.reserve(at(1_000), 1_000_000);
+        throttle.set_rate(at(1_000), Some(1_000));
+        throttle.charge(at(1_010), 1_000_000);
+        throttle.refund(1_000_000);
+        assert_eq!(throttle.resumes_at(), Some(at(1_110)));
     }
 
     #[test]
