@@ -42,6 +42,10 @@ impl Progress {
     fn is_continued_by(&self, broker_epoch: i64, offset: Offset) -> bool {
         self.state.broker_epoch == broker_epoch && self.state.end <= offset
     }
+
+    fn is_caught_up(&self, now: Instant, lag: Duration) -> bool {
+        self.has_caught_up && now.since(self.caught_up_at) <= lag
+    }
 }
 
 /// The progress of the followers in the current leader epoch.
@@ -130,9 +134,8 @@ impl InSync {
         may_join: impl Fn(NodeId, i64) -> bool,
     ) {
         for (id, progress) in &mut self.progress {
-            progress.is_joining = progress.has_caught_up
-                && now.since(progress.caught_up_at) <= lag
-                && may_join(*id, progress.state.broker_epoch);
+            progress.is_joining =
+                progress.is_caught_up(now, lag) && may_join(*id, progress.state.broker_epoch);
         }
     }
 
@@ -166,6 +169,21 @@ impl InSync {
     ) -> bool {
         let progress = self.progress.get(&follower);
         progress.is_some_and(|last| last.is_joining && last.is_continued_by(broker_epoch, offset))
+    }
+
+    /// The progress after a fetch of `follower`, if that fetch ends its joining. `end` is the leader's log end.
+    pub(super) fn after_joining_ends(
+        &self,
+        follower: NodeId,
+        state: FollowerState,
+        end: Offset,
+        now: Instant,
+        lag: Duration,
+    ) -> Option<InSync> {
+        self.joining_since(follower)?;
+        let mut after = self.clone();
+        after.on_fetch(follower, state, end, now);
+        (!after.progress[&follower].is_caught_up(now, lag)).then_some(after)
     }
 
     /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.

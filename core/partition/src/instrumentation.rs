@@ -45,6 +45,7 @@ trialog_base::mutants! {
     ReplaceLogOfFuture = 272,
     AwaitFetchOfDeadLeader = 298,
     ExemptRestartedFollower = 310,
+    ExemptLaggingFollower = 355,
 }
 
 trialog_base::marks! {

@@ -340,12 +340,7 @@ impl Partition {
             return false;
         }
         let to = if self.leads() {
-            let isr = &self.assignment.isr;
-            if !isr.contains(&self.node) || !self.has_enough_replicas() {
-                return false;
-            }
-            let others = self.in_sync.min_end(self.node, isr);
-            others.map_or(self.high_watermark, |others| others.min(self.durable))
+            self.committable(&self.in_sync)
         } else {
             self.leader_high_watermark.min(self.durable)
         };
@@ -359,6 +354,16 @@ impl Partition {
         );
         self.high_watermark = self.high_watermark.max(to);
         moves
+    }
+
+    /// The offset to which this leader may advance its high watermark, given the progress of its `followers`.
+    fn committable(&self, followers: &InSync) -> Offset {
+        let isr = &self.assignment.isr;
+        if !isr.contains(&self.node) || !self.has_enough_replicas() {
+            return self.high_watermark;
+        }
+        let others = followers.min_end(self.node, isr);
+        others.map_or(self.high_watermark, |others| others.min(self.durable))
     }
 
     /// The leader to fetch from, if another node leads and the local log is open.
@@ -428,20 +433,35 @@ impl Partition {
         self.advance()
     }
 
-    /// True if the high watermark waits for `follower`, or if the follower has all committed records. A fetch is read before its
-    /// progress is recorded, so this takes the fetch's own broker epoch and offset.
+    /// True if the high watermark waits for `follower`, or if the follower has all committed records because it fetches from `offset`.
     #[must_use]
-    pub fn is_in_sync(
+    pub fn is_in_sync(&self, follower: NodeId, offset: Offset) -> bool {
+        self.assignment.isr.contains(&follower)
+            || self.is_joining(follower)
+            || offset >= self.high_watermark
+    }
+
+    /// True if `follower` is joining, but will not be in sync once its fetch is recorded: it has lagged for too long, or has restarted. A fetch
+    /// is read before it is recorded. `lag` is `replica.lag.time.max.ms`.
+    #[must_use]
+    pub(super) fn falls_behind(
         &self,
         follower: NodeId,
-        broker_epoch: i64,
-        offset: Offset,
+        state: FollowerState,
+        now: Instant,
+        lag: Duration,
         mutants: &mut Mutants,
     ) -> bool {
-        self.assignment.isr.contains(&follower)
-            || self.in_sync.stays_joining(follower, broker_epoch, offset)
-            || offset >= self.high_watermark
-            || (self.is_joining(follower) && mutants.has(Mutant::ExemptRestartedFollower))
+        let followers = &self.in_sync;
+        let Some(after) = followers.after_joining_ends(follower, state, self.written, now, lag)
+        else {
+            return false;
+        };
+        let mutant = match followers.stays_joining(follower, state.broker_epoch, state.end) {
+            true => Mutant::ExemptLaggingFollower,
+            false => Mutant::ExemptRestartedFollower,
+        };
+        state.end < self.high_watermark.max(self.committable(&after)) && !mutants.has(mutant)
     }
 
     /// True if the high watermark waits for `follower`, although it is outside the ISR.
@@ -773,5 +793,38 @@ mod tests {
         };
         partition.assign(single, partition.min_insync_replicas, Offset(0), Instant(0));
         assert!(partition.has_enough_replicas());
+    }
+
+    #[test]
+    fn a_joining_follower_loses_its_exemption_with_the_fetch_that_shows_its_lag() {
+        let (follower, lag) = (NodeId(2), Duration::from_secs(30));
+        let at = |seconds| Instant(0) + Duration::from_secs(seconds);
+        let state = |end, broker_epoch| FollowerState {
+            end: Offset(end),
+            start: Offset(0),
+            broker_epoch,
+        };
+        let mut partition = partition(&[1]);
+        for (offset, end) in [(10, 10), (12, 20)] {
+            partition.on_durable(Offset(end));
+            partition.on_fetched(follower, state(offset, 7), at(0), &mut no_mutants());
+            partition.in_sync.update_joining(at(0), lag, |_, _| true);
+            partition.advance();
+        }
+        assert_eq!(partition.high_watermark(), Offset(12), "it waits");
+        let falls_behind = |partition: &Partition, state, seconds| {
+            partition.falls_behind(follower, state, at(seconds), lag, &mut no_mutants())
+        };
+        assert!(!falls_behind(&partition, state(15, 7), 30));
+        assert!(falls_behind(&partition, state(15, 7), 31));
+        assert!(!falls_behind(&partition, state(20, 7), 31), "caught up");
+        assert!(falls_behind(&partition, state(15, 8), 1), "restarted");
+        let mut mutants = Mutants::only(Mutant::ExemptLaggingFollower);
+        assert!(!partition.falls_behind(follower, state(15, 7), at(31), lag, &mut mutants));
+        partition.configure(2);
+        assert!(
+            !falls_behind(&partition, state(15, 7), 31),
+            "it has all that can be committed"
+        );
     }
 }

@@ -6,9 +6,10 @@ use trialog_base::config::Config;
 use trialog_base::io::Cx;
 use trialog_log::{LogStore, LogView};
 use trialog_metadata::Image;
-use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
+use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
+use super::in_sync::FollowerState;
 use super::{Acks, Partitions};
 
 /// The local replicas, with the metadata and configuration that describe them. Borrowed for one call.
@@ -75,6 +76,21 @@ impl LocalLogs<'_> {
         } else {
             ErrorCode::NONE
         }
+    }
+
+    /// True if a joining `follower` of `log` will not be in sync once the leader has recorded its fetch.
+    pub fn falls_behind(
+        &self,
+        cx: &mut Cx,
+        log: LogId,
+        follower: NodeId,
+        state: FollowerState,
+    ) -> bool {
+        let lag = replica_lag_max(self.config);
+        let partition = self.partitions.of(log);
+        partition.is_some_and(|partition| {
+            partition.falls_behind(follower, state, cx.now.mono, lag, cx.mutants)
+        })
     }
 
     /// Decides which followers the leader of `log` waits for. True if the high watermark moved.

@@ -35,6 +35,10 @@ bank! {
     ExemptRestartedFollower: on 3 [Throttle]
         missed "it takes over a hundred seeds, because the fetch must arrive within 500 ms of the registration; a unit test covers the rule",
 
+    /// A leader does not throttle the fetch which shows that a joining follower has lagged for `replica.lag.time.max.ms`.
+    ExemptLaggingFollower: on 3 [Throttle]
+        missed "the fetch must arrive between the end of that time and the leader's next ISR check; a unit test covers the rule",
+
     /// A leader sends consumers to a follower outside the ISR, which may lag for ever. (KAFKA-14372.)
     RedirectOutsideIsr: on 3 [Protocol],
 

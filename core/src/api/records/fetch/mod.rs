@@ -187,7 +187,7 @@ impl Fetches {
             .session()
             .map_or((0, 0), |id| self.sessions.partitions_of(id));
         fetch.may_wait &= (has_partitions || all > fetch.slots.len()) && due == 0;
-        self.read_all(cx, conns, logs, &mut fetch);
+        self.read_all(cx, conns, logs, &mut fetch, false);
         Some(fetch)
     }
 
@@ -231,13 +231,15 @@ impl Fetches {
             }
     }
 
-    /// Reads every partition, within the limits of the request, the response budget and the replication throttle.
+    /// Reads every partition, within the limits of the request, the response budget and the replication throttle. `is_recorded`: the leader
+    /// has recorded the fetch as its follower's progress.
     fn read_all(
         &mut self,
         cx: &mut Cx,
         conns: &Connections,
         logs: &mut LocalLogs,
         fetch: &mut PendingFetch,
+        is_recorded: bool,
     ) {
         let budget = i64::try_from(conns.free_response_bytes()).unwrap_or(i64::MAX);
         let mut left = fetch.max_bytes.min(budget);
@@ -261,7 +263,7 @@ impl Fetches {
                     cx.mutants,
                 )
             });
-            match self.throttling.limit(cx, logs, reader, slot) {
+            match self.throttling.limit(cx, logs, reader, slot, is_recorded) {
                 _ if preferred.is_some() => {
                     slot.read_offsets(cx, logs, log, reader);
                     slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());

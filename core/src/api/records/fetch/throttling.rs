@@ -8,6 +8,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::{Delta, Image};
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
+use trialog_partition::in_sync::FollowerState;
 use trialog_partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
 use trialog_partition::{LocalLogs, Partitions};
 use trialog_wire::ids::{LogId, NodeId, RequestId};
@@ -48,15 +49,28 @@ impl LeaderThrottle {
         }
     }
 
-    /// The most bytes that `slot` may read now; `None` if the throttle does not limit it.
-    pub fn limit(&self, cx: &mut Cx, logs: &LocalLogs, reader: Reader, slot: &Slot) -> Option<u64> {
+    /// The most bytes that `slot` may read now; `None` if the throttle does not limit it. `is_recorded` is false in the first read of a
+    /// fetch, which precedes [`PendingFetch::next_progress`].
+    pub fn limit(
+        &self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        reader: Reader,
+        slot: &Slot,
+        is_recorded: bool,
+    ) -> Option<u64> {
         let Reader::Follower(follower, broker_epoch) = reader else {
             return None;
         };
         self.throttle.rate()?;
         let partition = logs.partitions.of(slot.log?)?;
-        let offset = slot.result.position.offset;
-        let is_in_sync = partition.is_in_sync(follower, broker_epoch, offset, cx.mutants);
+        let state = FollowerState {
+            end: slot.result.position.offset,
+            start: slot.result.position.log_start,
+            broker_epoch,
+        };
+        let is_in_sync = partition.is_in_sync(follower, state.end)
+            && (is_recorded || !logs.falls_behind(cx, partition.log, follower, state));
         let is_limited = match (self.throttle.applies_to(partition), is_in_sync) {
             (true, false) => !cx.mutants.has(Mutant::IgnoreLeaderThrottle),
             (true, true) => cx.mutants.has(Mutant::ThrottleInSyncOnLeader),
@@ -149,7 +163,7 @@ impl LeaderThrottle {
     /// True if the fetch has a held partition that the throttle no longer limits.
     pub fn holds_in_vain(&self, cx: &mut Cx, logs: &LocalLogs, fetch: &PendingFetch) -> bool {
         let mut held = fetch.slots.iter().filter(|slot| slot.is_held);
-        held.any(|slot| self.limit(cx, logs, fetch.reader, slot).is_none())
+        held.any(|slot| self.limit(cx, logs, fetch.reader, slot, true).is_none())
     }
 
     pub fn next_wakeup(&self) -> Option<Instant> {

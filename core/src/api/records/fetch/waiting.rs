@@ -95,7 +95,7 @@ impl Fetches {
         }
         long_poll.readable -= slot.readable;
         let high_watermark = slot.result.high_watermark;
-        if self.throttling.limit(cx, logs, fetch.reader, slot) == Some(0) {
+        if self.throttling.limit(cx, logs, fetch.reader, slot, true) == Some(0) {
             slot.read_offsets(cx, logs, log, fetch.reader);
             self.throttling.hold(cx, slot, fetch.reader, fetcher);
         } else {
@@ -312,7 +312,7 @@ impl Fetches {
             }
         }
         permission.report(cx);
-        self.read_all(cx, conns, logs, &mut fetch);
+        self.read_all(cx, conns, logs, &mut fetch, true);
         self.respond_after_reads(cx, conns, logs, delayed, fetch);
     }
 
