@@ -78,6 +78,7 @@ trialog_base::mutants! {
     ExceedProducerIdLimit = 304,
     RejectKnownProducerAtLimit = 305,
     ForgetVerifierWakeup = 308,
+    AwaitMoveFromStalledDirectory = 356,
 }
 
 trialog_base::marks! {

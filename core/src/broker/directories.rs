@@ -217,14 +217,18 @@ impl DirectoryReports {
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
-        if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
-            return store.directory_id(future.dir);
-        }
-        if is_unwritable(cx, store, view.dir)
+        let goes_offline = is_unwritable(cx, store, view.dir)
             && self
                 .disk_space
-                .should_go_offline(cx, logs, log, topic, known)
-        {
+                .should_go_offline(cx, logs, log, topic, known);
+        if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
+            // A move can leave a full directory, but not a stalled one: the switch to the copy waits for the log's writes and syncs.
+            let is_stuck = goes_offline && store.is_stalled(view.dir);
+            if !is_stuck || cx.mutants.has(Mutant::AwaitMoveFromStalledDirectory) {
+                return store.directory_id(future.dir);
+            }
+        }
+        if goes_offline {
             return lost;
         }
         store.directory_id(view.dir).filter(|_| view.online)

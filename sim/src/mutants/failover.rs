@@ -48,6 +48,10 @@ bank! {
     /// A broker keeps leading the partitions of a stalled log directory, while its metadata directory works.
     LeadInStalledDirectory: on 3 [Progress],
 
+    /// A broker keeps leading a partition of a stalled log directory, because a move to another directory has caught up.
+    AwaitMoveFromStalledDirectory: on 3 [Progress]
+        missed "the disk must stall while a leader's replica is moving: one seed of thousands; a scenario covers it",
+
     /// A broker does not notice a disk that accepts writes into the page cache and never completes a sync.
     IgnoreStalledSyncs: on 3 [Progress],
 }
