@@ -41,7 +41,17 @@ impl Groups {
         }
     }
 
-    /// Frees `id` for a member that joins. Kafka cannot load a partition in which a consumer group has the id of such a group.
+    /// Whether a share or streams group has records under `id`.
+    pub(super) fn has_foreign_group(&self, id: &str) -> bool {
+        let has_records = |record_type: &i16| {
+            !self
+                .foreign_keys(foreign_key(*record_type, id, &[]))
+                .is_empty()
+        };
+        !self.foreign.is_empty() && TOMBSTONE_ORDER.iter().flatten().any(has_records)
+    }
+
+    /// Frees `id` for a member whose join is valid. Kafka cannot load a partition in which a consumer group has the id of such a group.
     pub(super) fn replace_foreign_group(&mut self, ctx: &mut CoordinatorContext, id: &str) {
         if self.delete_foreign_group(ctx, id) {
             let message = format!(
@@ -56,19 +66,10 @@ impl Groups {
 
     /// Deletes the share or streams group `id`, but not its committed offsets. True if there was one.
     pub(super) fn delete_foreign_group(&mut self, ctx: &mut CoordinatorContext, id: &str) -> bool {
-        let (Ok(length), false) = (i16::try_from(id.len()), self.foreign.is_empty()) else {
+        if !self.has_foreign_group(id) {
             return false;
-        };
-        let key = |record_type: i16, member: &[u8]| {
-            [
-                &record_type.to_be_bytes(),
-                &length.to_be_bytes(),
-                id.as_bytes(),
-                member,
-            ]
-            .concat()
-        };
-        let known = self.foreign.len();
+        }
+        let key = |record_type: i16, member: &[u8]| foreign_key(record_type, id, member);
         for record_types in TOMBSTONE_ORDER {
             let keys = record_types
                 .iter()
@@ -92,7 +93,7 @@ impl Groups {
                 }
             }
         }
-        self.foreign.len() < known
+        true
     }
 
     fn foreign_keys(&self, prefix: Vec<u8>) -> Vec<Bytes> {
@@ -104,12 +105,27 @@ impl Groups {
     }
 }
 
+/// The key of a record of group `id`; a prefix of it if the encoded `member` id is left out.
+fn foreign_key(record_type: i16, id: &str, member: &[u8]) -> Vec<u8> {
+    // No key has a longer id, and none has a negative length.
+    let length = i16::try_from(id.len()).unwrap_or(-1);
+    [
+        &record_type.to_be_bytes(),
+        &length.to_be_bytes(),
+        id.as_bytes(),
+        member,
+    ]
+    .concat()
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use trialog_wire::join_group_request::JoinGroupRequestProtocol;
     use trialog_wire::{
-        ErrorCode, GroupRecordKey, StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey,
+        ConsumerGroupHeartbeatRequest, ErrorCode, GroupRecordKey, JoinGroupRequest,
+        StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey,
     };
 
     use super::*;
@@ -130,10 +146,10 @@ mod tests {
         [GroupRecordKey::from(member), group.into()].map(|key| key.encode().expect("a key"))
     }
 
-    #[test]
-    fn a_group_that_takes_the_id_of_a_streams_group_deletes_its_records_first() {
-        let mut bench = bench(&[]);
-        for key in ["app", "app2", "other"].into_iter().flat_map(streams_group) {
+    /// The records of the streams groups `app`, `app2` and `other`.
+    fn streams_groups() -> impl Iterator<Item = Record> {
+        let keys = ["app", "app2", "other"].into_iter().flat_map(streams_group);
+        keys.map(|key| {
             let key = GroupRecordKey::decode(key).expect("a key");
             let value = match key {
                 GroupRecordKey::StreamsGroupMetadata(_) => {
@@ -141,8 +157,54 @@ mod tests {
                 }
                 _ => trialog_wire::StreamsGroupMemberMetadataValue::default().into(),
             };
-            bench.log.push(crate::encode(&key, Some(&(value, 0))));
+            crate::encode(&key, Some(&(value, 0)))
+        })
+    }
+
+    #[test]
+    fn a_rejected_join_leaves_a_streams_group_alone() {
+        let mut bench = bench(&[]);
+        bench.log.extend(streams_groups());
+        bench.restart();
+        bench.image.features.insert("group.version".into(), 1);
+        // The offset makes `app` an empty classic group too.
+        commit(&mut bench, "app", &[("orders", 0, 5)]);
+        let end = bench.log.len();
+        let flaws: [fn(&mut JoinGroupRequest); 3] = [
+            |join| join.member_id = "unknown".into(),
+            |join| join.session_timeout_ms = 1,
+            |join| join.protocols.clear(),
+        ];
+        for group in ["app", "other"] {
+            for flaw in flaws {
+                let mut request = JoinGroupRequest {
+                    group_id: group.into(),
+                    session_timeout_ms: 10_000,
+                    protocol_type: "consumer".into(),
+                    protocols: vec![JoinGroupRequestProtocol::default()],
+                    ..Default::default()
+                };
+                flaw(&mut request);
+                bench.call("client", 3, Request::JoinGroup(request));
+            }
+            // A leave, a join without a subscription, and a heartbeat of an unknown member.
+            for member_epoch in [-1, 0, 1] {
+                let request = ConsumerGroupHeartbeatRequest {
+                    group_id: group.into(),
+                    member_id: "unknown".into(),
+                    member_epoch,
+                    ..Default::default()
+                };
+                bench.call("client", 1, Request::ConsumerGroupHeartbeat(request));
+            }
         }
+        assert_eq!((bench.log.len(), bench.groups.foreign.len()), (end, 6));
+    }
+
+    #[test]
+    fn a_group_that_takes_the_id_of_a_streams_group_deletes_its_records_first() {
+        let mut bench = bench(&[]);
+        bench.log.extend(streams_groups());
         bench.restart();
         commit(&mut bench, "app", &[("orders", 0, 5)]);
         // The types of the six records from `start` on, which must be tombstones.

@@ -164,12 +164,6 @@ impl Groups {
         request_ctx: RequestContext,
         request: Request,
     ) {
-        if let Request::JoinGroup(JoinGroupRequest { group_id, .. })
-        | Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest { group_id, .. }) =
-            &request
-        {
-            self.replace_foreign_group(ctx, group_id);
-        }
         match request {
             Request::JoinGroup(request) => self.join_group(ctx, request_ctx, request),
             Request::SyncGroup(request) => self.sync_group(ctx, request_ctx, request),

@@ -66,6 +66,13 @@ impl Groups {
             }
             None => true,
         };
+        // A request that is rejected must leave a share or streams group alone. Only a new member can be the first of a classic group.
+        if request.member_id.is_empty() && self.has_foreign_group(&request.group_id) {
+            if request.protocol_type.is_empty() || request.protocols.is_empty() {
+                return reject(ctx, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            }
+            self.replace_foreign_group(ctx, &request.group_id);
+        }
         if created {
             let group = ClassicGroup::created(ctx.now.wall);
             let name = request.group_id.detached();
