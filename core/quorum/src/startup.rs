@@ -268,10 +268,12 @@ impl Quorum {
 
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.state.epoch = match super::voting::next_epoch(self.last_epoch(store)) {
+            Ok(epoch) => epoch,
+            Err(message) => return self.fail(message),
+        };
         self.phase = Phase::Voting;
         self.applied = self.next;
-        self.state.epoch = self.last_epoch(store);
-        self.state.epoch.0 += 1;
         self.lead(cx, store, vec![self.config.node_id]);
     }
 

@@ -1,5 +1,7 @@
 //! Tests of the metadata log: decoding bytes that Apache Kafka 4.3.1 wrote, and a voter that starts, commits and crashes on an in-memory log.
 
+mod epochs;
+mod history_check;
 mod interop;
 mod snapshots;
 

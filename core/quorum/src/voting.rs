@@ -35,6 +35,9 @@ use crate::instrumentation::{Mark, Mutant};
 /// The metadata log's topic.
 pub(super) const TOPIC: &str = "__cluster_metadata";
 
+/// No node enters this epoch, because no election could follow it.
+const EPOCH_LIMIT: LeaderEpoch = LeaderEpoch(i32::MAX);
+
 /// The state of this node's election or pre-vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Campaign {
@@ -142,8 +145,16 @@ impl Quorum {
             return self.unattached(cx);
         }
         if !pre {
+            let next = match next_epoch(self.state.epoch) {
+                Ok(next) => next,
+                Err(message) => {
+                    if !std::mem::replace(&mut self.warned, true) {
+                        super::note(cx, message);
+                    }
+                    return self.unattached(cx);
+                }
+            };
             cx.out.mark(Mark::Candidate);
-            let next = LeaderEpoch(self.state.epoch.0 + 1);
             let rule = Mutant::StandInSameEpoch;
             self.state.epoch = cx
                 .mutants
@@ -342,6 +353,9 @@ impl Quorum {
         leader: NodeId,
         address: Option<Address>,
     ) -> bool {
+        if epoch == EPOCH_LIMIT {
+            return false;
+        }
         let is_other = leader.0 >= 0 && leader != self.config.node_id;
         if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch) {
             self.leader_address = Some(LeaderAddress {
@@ -410,6 +424,7 @@ impl Quorum {
         let voter = ReplicaKey::new(request.voter_id, requested.voter_directory_id);
         let error_code = match () {
             () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
+            () if epoch == EPOCH_LIMIT => ErrorCode::INVALID_REQUEST,
             () if epoch < self.state.epoch => ErrorCode::FENCED_LEADER_EPOCH,
             () if candidate.id == self.config.node_id
                 || !self.accepts(cx, candidate.id, voter.directory) =>
@@ -530,6 +545,9 @@ impl Quorum {
         let error_code = match partition {
             None => ErrorCode::INVALID_REQUEST,
             Some(_) if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
+            Some(partition) if partition.leader_epoch == EPOCH_LIMIT.0 => {
+                ErrorCode::INVALID_REQUEST
+            }
             Some(partition) if LeaderEpoch(partition.leader_epoch) < self.state.epoch => {
                 ErrorCode::FENCED_LEADER_EPOCH
             }
@@ -669,5 +687,16 @@ impl Quorum {
             self.peers.set_address(cx, to, &host, port);
         }
         self.peers.send(cx, to, request, timeout, waiter);
+    }
+}
+
+/// The epoch of the election after `epoch`. The error is a message for the operator.
+pub(super) fn next_epoch(epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
+    let next = LeaderEpoch(epoch.0.saturating_add(1));
+    match next < EPOCH_LIMIT {
+        true => Ok(next),
+        false => Err(format!(
+            "this controller cannot start an election, because no epoch follows {epoch}. A faulty node has probably sent that epoch"
+        )),
     }
 }

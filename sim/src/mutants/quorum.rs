@@ -123,7 +123,7 @@ bank! {
     /// An observer compares the leader's batch with a later one of its own, which it applied while the request was in flight. It then exits
     /// at every start, although the leader has all committed records.
     CompareLatestWitness: on 3 [NodeInvariant]
-        missed "an observer must apply committed batches from a slow disk during the one round trip of its history check",
+        missed "an observer must apply committed batches from a slow disk during the one round trip of its history check; a unit test covers it",
 
     /// A broker replaces its metadata log with the snapshot of a newly formatted controller.
     TrustForeignSnapshot: on 3 [Lost]

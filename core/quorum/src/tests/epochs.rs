@@ -1,0 +1,74 @@
+//! Epochs at the end of their range, which only a faulty node sends.
+
+use trialog_wire::{
+    BeginQuorumEpochRequest, VoteRequest, begin_quorum_epoch_request, vote_request,
+};
+
+use super::*;
+
+fn voter() -> World {
+    let mut world = World::new(&[1, 2, 3]);
+    (world.quorum.log, world.quorum.phase) = (Some(LOG_ID), Phase::Voting);
+    world
+}
+
+fn vote(world: &mut World, replica_epoch: i32) -> ErrorCode {
+    let request = VoteRequest {
+        voter_id: 1,
+        topics: vec![vote_request::TopicData {
+            partitions: vec![vote_request::PartitionData {
+                replica_epoch,
+                replica_id: 2,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = world.with(|quorum, cx, store| quorum.on_vote(cx, store, &request));
+    response.topics[0].partitions[0].error_code
+}
+
+#[test]
+fn no_request_or_response_moves_a_voter_to_the_highest_epoch() {
+    let mut world = voter();
+    assert_eq!(vote(&mut world, i32::MAX), ErrorCode::INVALID_REQUEST);
+    let request = BeginQuorumEpochRequest {
+        voter_id: 1,
+        topics: vec![begin_quorum_epoch_request::TopicData {
+            partitions: vec![begin_quorum_epoch_request::PartitionData {
+                leader_id: 2,
+                leader_epoch: i32::MAX,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    world.with(|quorum, cx, store| {
+        let response = quorum.on_begin_epoch(cx, store, &request);
+        assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
+        assert!(!quorum.on_epoch_report(cx, store, LeaderEpoch(i32::MAX), NodeId(2), None));
+        quorum.start_election(cx, store, false);
+    });
+    assert_eq!(world.quorum.epoch(), LeaderEpoch(1));
+}
+
+#[test]
+fn a_voter_in_the_last_epoch_starts_no_election() {
+    let mut world = voter();
+    assert_eq!(vote(&mut world, i32::MAX - 1), ErrorCode::NONE);
+    world.with(|quorum, cx, store| quorum.start_election(cx, store, false));
+    assert_eq!(world.quorum.epoch(), LeaderEpoch(i32::MAX - 1));
+    assert!(matches!(world.quorum.role, Role::Unattached { .. }));
+}
+
+#[test]
+fn the_only_voter_reports_that_it_has_no_epoch_left() {
+    let mut world = World::new(&[1]);
+    world.store.epoch = i32::MAX;
+    world.start();
+    assert!(
+        matches!(&world.events[..], [QuorumEvent::Fatal(why)] if why.contains("no epoch follows"))
+    );
+}

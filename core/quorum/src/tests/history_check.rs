@@ -1,0 +1,53 @@
+//! An observer compares one of its batches, the witness, with the leader's before it fetches.
+
+use trialog_wire::FetchResponse;
+use trialog_wire::fetch_response::{FetchableTopicResponse, PartitionData};
+
+use super::*;
+use crate::follower::Fetching;
+
+/// An observer requests the leader's first batch, and applies its own second batch before the response arrives. True if it then stops.
+fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
+    let mut world = World::new(&[2]);
+    world.mutants = mutants;
+    let log = bytes(LOG);
+    let views = Vec::from_iter(batches(&log).map(|view| view.expect("a batch")));
+    let chunk = |nth: usize| Records {
+        parts: Parts::from(views[nth].bytes.clone()),
+        first: views[nth].header.base_offset,
+        next: views[nth].header.last_offset().next(),
+    };
+    let response = FetchResponse {
+        responses: vec![FetchableTopicResponse {
+            partitions: vec![PartitionData {
+                records: Some(Parts::from(leader_batch.clone())),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    world.with(|quorum, cx, store| {
+        (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
+        (quorum.next, quorum.synced, quorum.high_watermark) = (Offset(4), Offset(4), Offset(4));
+        quorum.on_committed_chunk(cx, Ok(chunk(0)));
+        quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
+        assert!(matches!(&quorum.role, Role::Follower(following)
+            if matches!(following.fetching, Fetching::Verifying(witness) if witness.base == Offset(0))));
+        quorum.on_committed_chunk(cx, Ok(chunk(1)));
+        quorum.on_witness(cx, store, LeaderEpoch(1), Some(response));
+    });
+    world.quorum.phase == Phase::Failed
+}
+
+#[test]
+fn the_response_is_compared_with_the_batch_that_was_requested() {
+    let same = bytes(LOG);
+    assert!(!rejects_leader(&same, Mutants::NONE));
+    let mutant = Mutants::only(crate::instrumentation::Mutant::CompareLatestWitness);
+    assert!(rejects_leader(&same, mutant));
+    assert!(
+        rejects_leader(&Bytes::from(timeless(&same)), Mutants::NONE),
+        "another history has other timestamps"
+    );
+}
