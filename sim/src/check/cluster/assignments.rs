@@ -194,17 +194,19 @@ pub(super) fn check_reassignment(
     {
         return Ok(());
     }
-    for id in after
-        .replicas
-        .iter()
-        .filter(|id| after.isr.contains(id) && before.isr.contains(id))
-    {
-        ensure!(
-            before.directory(NodeId(*id)) == after.directory(NodeId(*id)),
-            Assignment,
-            "the reassignment changed the log directory of broker {id}"
-        );
-    }
+    let stayed = after.isr.iter().filter(|id| before.isr.contains(id));
+    let relocated =
+        stayed.filter(|id| before.directory(NodeId(**id)) != after.directory(NodeId(**id)));
+    // Any record completes a reassignment that is overdue, also one broker's AssignReplicasToDirs. Kafka's
+    // `ReplicationControlManager.handleAssignReplicasToDirs` calls `PartitionChangeBuilder.build` too.
+    let is_overdue =
+        is_reassigning(before) && can_complete(&original, &target_replicas(before), &before.isr);
+    let relocated = Vec::from_iter(relocated);
+    ensure!(
+        relocated.len() <= usize::from(is_overdue),
+        Assignment,
+        "the reassignment changed the log directories of the brokers {relocated:?}"
+    );
     if requested.contains(&None) && !is_reassigning(after) && after.replicas == original {
         return Ok(());
     }

@@ -139,3 +139,28 @@ fn a_reassignment_ends_at_its_target_or_is_cancelled_to_its_origin() {
     assert!(!ends(&[1], &[1], &[None]), "too few replicas");
     assert!(check_shape(&partition(&[1, 1], &[1], &[])).is_err());
 }
+
+#[test]
+fn only_an_overdue_reassignment_completes_together_with_a_directory_assignment() {
+    let [old, new] = [1, 2].map(|byte| Uuid([byte; 16]));
+    let completes = |isr: &[i32], directories: [Uuid; 2]| {
+        let before = Partition {
+            adding_replicas: vec![3],
+            removing_replicas: vec![2],
+            directories: vec![old; 3],
+            ..partition(&[1, 3, 2], isr, &[])
+        };
+        let after = Partition {
+            directories: directories.to_vec(),
+            ..partition(&[1, 3], &[1, 3], &[])
+        };
+        check_reassignment(&before, &after, &[]).is_ok()
+    };
+    assert!(completes(&[1, 3], [new, old]));
+    assert!(!completes(&[1, 3], [new, new]), "one broker reports");
+    assert!(completes(&[1, 2], [old, old]));
+    assert!(
+        !completes(&[1, 2], [new, old]),
+        "the ISR change completed it"
+    );
+}
