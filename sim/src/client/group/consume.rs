@@ -264,8 +264,11 @@ impl GroupConsumer {
         };
         let group = self.settings.group;
         let known = (offset >= 0).then_some(offset);
-        cx.checker
-            .committed_offset_fetched(group, tp, known, sent_at);
+        // A deposed coordinator responds from its old state. So does Kafka's `GroupCoordinatorService.fetchOffsets`, which appends nothing.
+        if cx.checker.coordinates(group, self.session.node()) {
+            cx.checker
+                .committed_offset_fetched(group, tp, known, sent_at);
+        }
         position.committed = known;
         position.offset = match known {
             Some(offset) => {
