@@ -288,7 +288,9 @@ impl Admin {
         }
         let deletable = self.settings.deleted_topics.iter().find_map(|deletable| {
             let newest = cx.checker.newest_of_name(*deletable)?;
-            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*deletable, newest))
+            cx.checker
+                .stays_deleted(newest)
+                .then_some((*deletable, newest))
         });
         let (first, newest) = deletable?;
         let old = self.topics.iter().find(|new| new.id == first)?;
@@ -340,6 +342,14 @@ impl Admin {
     }
 
     fn send_next(&mut self, cx: &mut Cx<'_>) {
+        // An old metadata.version cannot record a corrupt replica as offline, so a deletion waits for it, perhaps beyond this client's
+        // timeout. Kafka's `Partition.lowWatermarkIfLeader` waits for every replica on a live broker.
+        if self.attempts > 0
+            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.is_corrupt(*tp))
+        {
+            self.tasks.pop_front();
+            self.attempts = 0;
+        }
         if self.tasks.is_empty() && !self.stopped {
             let task = self.choose(cx);
             let is_enabled = task.kind().is_none_or(|kind| self.settings.does(kind));

@@ -265,6 +265,14 @@ impl Model {
         }
     }
 
+    /// Whether the topic is deleted, and no abandoned request has created it again or still can. Otherwise the next topic of that name
+    /// could be the product of that request, with the previous properties.
+    #[must_use]
+    pub fn stays_deleted(&self, topic: TopicNo) -> bool {
+        let model = self.topics.get(&topic);
+        model.is_some_and(|model| model.state == TopicState::Gone && !model.may_return)
+    }
+
     /// The state of a topic; `None` if its creation was never requested.
     #[must_use]
     pub fn topic(&self, topic: TopicNo) -> Option<TopicState> {
