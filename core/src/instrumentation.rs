@@ -34,6 +34,7 @@ trialog_base::mutants! {
     CountDivergedCopy = 194,
     CutToHighWatermark = 197,
     SkipFollowerWakeup = 214,
+    KeepProgressOfLateFetch = 347,
     ClaimFormerEpoch = 237,
     TrustWholeLogs = 238,
     TrustCopiedDirectory = 239,

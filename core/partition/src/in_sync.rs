@@ -186,6 +186,11 @@ impl InSync {
         (!after.progress[&follower].is_caught_up(now, lag)).then_some(after)
     }
 
+    /// The offset of the last fetch of `follower`.
+    pub(super) fn fetch_offset(&self, follower: NodeId) -> Option<Offset> {
+        Some(self.progress.get(&follower)?.state.end)
+    }
+
     /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.
     pub(super) fn rank(&self, follower: NodeId, offset: Offset) -> Option<(Offset, Instant)> {
         let progress = self.progress.get(&follower)?;

@@ -481,6 +481,12 @@ impl Partition {
         self.in_sync.on_response(follower, high_watermark);
     }
 
+    /// The offset of the last recorded fetch of `follower`.
+    #[must_use]
+    pub fn fetch_offset(&self, follower: NodeId) -> Option<Offset> {
+        self.in_sync.fetch_offset(follower)
+    }
+
     /// The progress of this leader's followers.
     pub(super) fn followers(&self) -> &InSync {
         &self.in_sync

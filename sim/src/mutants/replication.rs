@@ -72,6 +72,10 @@ bank! {
     /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
     SkipFollowerWakeup: on 3 [Late],
 
+    /// A late fetch sets a follower's progress back, and its fetch session does not report that partition again until the next write. The
+    /// high watermark stalls, and the follower may be removed from the ISR.
+    KeepProgressOfLateFetch: on 3 [Late, Isr, Progress],
+
     /// A follower keeps uncommitted batches below the leader's log start. As leader, it acknowledges their retries as duplicates.
     KeepDivergedBelowStart: on 3 [InconsistentOffset]
         missed "a leader must delete records past a replica's point of divergence while that replica is away: 2 seeds in 800; a scenario does it",

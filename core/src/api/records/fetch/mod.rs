@@ -200,6 +200,11 @@ impl Fetches {
         delayed: &mut DelayedOperations,
         fetch: PendingFetch,
     ) {
+        // A late fetch from an abandoned connection sets the follower's progress back. Its current session reports only partitions that are
+        // due, so the high watermark would wait for the next write.
+        if fetch.has_regressed && !cx.mutants.has(Mutant::KeepProgressOfLateFetch) {
+            self.sessions.make_all_due();
+        }
         // Consumers see only synced records, also when they read from a follower.
         if !fetch.reader.is_follower() || self.selects_by_rack {
             for log in fetch.slots.iter().filter_map(|slot| slot.log) {
