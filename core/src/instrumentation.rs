@@ -20,6 +20,7 @@ trialog_base::mutants! {
     OmitCoordinatorMessage = 103,
     TrustEarlierStability = 119,
     SleepThroughMarker = 120,
+    AcceptLateMarker = 346,
     AnswerUncommittedMetadata = 132,
     HideNewPartitions = 137,
     IgnoreHeartbeats = 144,

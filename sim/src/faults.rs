@@ -231,6 +231,12 @@ catalogue! {
     LastingDiskHang "lasting-disk-hang": Lasting, on Node, nodes 2, involves [SlowDisk];
     /// One node crashes, or all. From then on, a start script deletes each controller's `quorum-state` at every start.
     QuorumStateDeleted "quorum-state-deleted": Operator, on Node, nodes 2, seeds 20 every 15, involves [ProcessCrash];
+    /// Requests between nodes are delayed, and arrive after their senders have given up and sent the next ones on new connections.
+    LateRequest "late-request": Targeted, on Any, nodes 2, seeds 40 every 15, lasts 5000 to 15000, involves [LinkReset, ProcessCrash];
+    /// A leader gets neither the response nor the metadata of an ISR expansion, and retries it. It may be shutting down meanwhile.
+    LostIsrResponse "lost-isr-response": Targeted, on Any, nodes 2, seeds 35 every 15, lasts 1000 to 2000, involves [LinkReset, LinkClog, CleanRestart];
+    /// A voter of a static quorum returns with new disks, and the active controller loses power before that voter has caught up.
+    BlankVoter "blank-voter": Targeted, on Node, nodes 3, seeds 25 every 20, involves [DisksReplaced, PowerCut];
 }
 
 impl Fault {

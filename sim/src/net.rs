@@ -1,10 +1,11 @@
 //! The network: TCP-like connections from clients to nodes and between nodes.
 //!
 //! Owns the bytes in flight and their arrival times. It models ordering within a direction, sends that arrive in chunks, latency, bandwidth,
-//! full send buffers, stalled and slow directions, resets, half-open connections, and connects that are rejected or hang. It splits a node's
+//! full send buffers, stalled and slow directions, resets, half-open connections, late requests, and connects that are rejected or hang. It splits a node's
 //! incoming bytes into frames, as a driver must, and never looks inside one. The world notifies it when a process ends or a machine loses
 //! power.
 
+mod abandoning;
 mod arrival;
 mod connecting;
 mod connection;
@@ -497,7 +498,7 @@ impl Net {
                 end.forgotten = true;
                 end.incoming.queue.clear();
                 end.held.clear();
-                if power_cut {
+                if power_cut && other.incoming.late_until <= now {
                     other.incoming.queue.clear();
                 }
                 if !other.open && (power_cut || joins_nodes) {
@@ -568,6 +569,7 @@ impl Net {
             for side in [Side::Listener, Side::Opener] {
                 let (end, _) = connection.ends(side);
                 end.incoming.clogged_until = 0;
+                end.incoming.late_until = 0;
                 out.later
                     .push((now, end.endpoint, NetEvent::Deliver(*conn, side)));
             }

@@ -33,6 +33,7 @@ trialog_base::mutants! {
     CompareLatestWitness = 309,
     LeadWithoutMajority = 288,
     ObserveDeadLeader = 289,
+    VoteWithBlankDisk = 345,
 }
 
 trialog_base::marks! {

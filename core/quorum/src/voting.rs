@@ -518,7 +518,7 @@ impl Quorum {
         if self.is_surveying() || self.is_below_survey(end) {
             return false;
         }
-        if self.lacks_state && end.1 > Offset(0) {
+        if self.lacks_state && end.1 > Offset(0) && !cx.mutants.has(Mutant::VoteWithBlankDisk) {
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(

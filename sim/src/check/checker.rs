@@ -17,8 +17,9 @@ use super::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
 use super::replica_changes::ReplicaStates;
 use super::view::NodeView;
 use super::{
-    cluster, compaction, configured, coordinator, fencing, final_read, flushed, groups, order,
-    quorum, reads, registrations, replicas, responses, retained, risk, transactions, voter_changes,
+    cluster, compaction, configured, coordinator, expansions, fencing, final_read, flushed, groups,
+    order, quorum, reads, registrations, replicas, responses, retained, risk, transactions,
+    voter_changes,
 };
 use crate::disk::Disk;
 use crate::machine::Machine;
@@ -52,6 +53,7 @@ checkers! {
     registrations: registrations::Registrations,
     replicas: replicas::Replicas,
     fencing: fencing::Fencing,
+    expansions: expansions::Expansions,
     voter_changes: voter_changes::VoterChanges,
     cluster: cluster::ClusterChecker,
     coordinators: coordinator::Coordinators,

@@ -2,18 +2,19 @@
 //!
 //! A node that accepts an outdated request loses records only after several more faults. So the checker notes on arrival which requests a node
 //! must reject: a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or is shutting down (KIP-903, KIP-841),
-//! a second candidate in one epoch. It also checks Raft's commit rule and check-quorum.
+//! a second candidate in one epoch, a candidate that needs the vote of a new disk, a marker of an earlier transaction (KIP-1228).
+//! It also checks Raft's commit rule and check-quorum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, Uuid};
+use trialog_core::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::quorum::{QuorumState, state_file};
 use trialog_core::wire::alter_partition_request::BrokerState;
 use trialog_core::wire::{
     AlterPartitionRequest, ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, Message, Parts,
-    Reader, RequestHeader, VoteRequest, response_correlation_id,
+    Reader, RequestHeader, Str, VoteRequest, WriteTxnMarkersRequest, response_correlation_id,
 };
 
 use super::image::METADATA_LOG;
@@ -37,7 +38,16 @@ type Outdated = BTreeMap<(Uuid, i32), String>;
 enum Watched {
     Fetch(Outdated),
     AlterPartition(Outdated),
-    Vote { epoch: i32, candidate: i32 },
+    /// The producer id, topic and partition of each marker that must be rejected.
+    Markers(BTreeSet<(i64, Str, i32)>),
+    Vote {
+        epoch: i32,
+        candidate: i32,
+    },
+    /// In a static quorum, a candidate with records requests the pre-vote of a node without any.
+    PreVoteOfEmptyLog {
+        candidate: i32,
+    },
 }
 
 /// The requests and votes that nodes have exchanged.
@@ -130,15 +140,21 @@ impl Fencing {
                     &request,
                 )))
             }
+            ApiKey::WriteTxnMarkers => {
+                let request = WriteTxnMarkersRequest::decode(body, version).ok()?;
+                let late = late_markers(node, &request);
+                (node.is_ready() && !late.is_empty()).then_some(Watched::Markers(late))
+            }
             ApiKey::Vote => {
                 let request = VoteRequest::decode(body, version).ok()?;
-                let vote = request
-                    .topics
-                    .first()?
-                    .partitions
-                    .first()
-                    .filter(|vote| !vote.pre_vote)?;
+                let vote = request.topics.first()?.partitions.first()?;
                 let (epoch, candidate) = (vote.replica_epoch, vote.replica_id);
+                if vote.pre_vote {
+                    let is_watched = vote.voter_directory_id == Uuid::ZERO
+                        && vote.last_offset > 0
+                        && node.quorum().next_offset() == Offset(0);
+                    return is_watched.then_some(Watched::PreVoteOfEmptyLog { candidate });
+                }
                 self.record_vote(machine_of(candidate)?, epoch, candidate, model);
                 Some(Watched::Vote { epoch, candidate })
             }
@@ -209,15 +225,38 @@ impl Fencing {
                     }
                 }
             }
-            Some((version, Watched::Vote { epoch, candidate })) => {
-                let topics = response_body::<VoteRequest>(parts, version)
-                    .unwrap_or_default()
-                    .topics;
-                if !topics
-                    .iter()
-                    .flat_map(|topic| &topic.partitions)
-                    .any(|result| result.vote_granted)
+            Some((version, Watched::Markers(late))) => {
+                let response = response_body::<WriteTxnMarkersRequest>(parts, version);
+                for marker in response.unwrap_or_default().markers {
+                    for topic in marker.topics {
+                        for result in topic.partitions {
+                            let (producer, index) = (marker.producer_id, result.partition_index);
+                            if result.error_code == ErrorCode::NONE
+                                && late.contains(&(producer, topic.name.clone(), index))
+                            {
+                                let message = format!(
+                                    "node {id} ended the open transaction of producer {producer} in {}-{index} with the marker of an earlier one",
+                                    topic.name
+                                );
+                                model.violate(Invariant::Fencing, message);
+                            }
+                        }
+                    }
+                }
+            }
+            Some((version, Watched::PreVoteOfEmptyLog { candidate })) => {
+                let mut files = [state_file::FILE_NAME, state_file::COPY_NAME].into_iter();
+                if is_granted(parts, version)
+                    && files.all(|name| disk.content(0, &[METADATA_LOG], name).is_none())
                 {
+                    let message = format!(
+                        "node {id} supported candidate {candidate} with a new disk, before it had caught up. The candidate may lack records that the old disk had committed"
+                    );
+                    model.violate(Invariant::Election, message);
+                }
+            }
+            Some((version, Watched::Vote { epoch, candidate })) => {
+                if !is_granted(parts, version) {
                     return;
                 }
                 self.record_vote(machine, epoch, candidate, model);
@@ -299,6 +338,12 @@ impl Fencing {
     }
 }
 
+fn is_granted(response: &Parts, version: i16) -> bool {
+    let response = response_body::<VoteRequest>(response, version).unwrap_or_default();
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results.any(|result| result.vote_granted)
+}
+
 /// Whether this vote, or a later epoch, would survive a power loss.
 fn is_saved(disk: &Disk, epoch: i32, candidate: i32) -> bool {
     let file = disk.durable_content(0, METADATA_LOG, state_file::FILE_NAME);
@@ -328,6 +373,34 @@ fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
         }
     }
     outdated
+}
+
+/// The markers of `request` that would end a later transaction on `node`, by producer id, topic and partition.
+///
+/// From transaction version 2 on, a marker has a higher epoch than the transaction that it ends, unless the epochs are exhausted.
+pub fn late_markers(node: &Node, request: &WriteTxnMarkersRequest) -> BTreeSet<(i64, Str, i32)> {
+    let mut late = BTreeSet::new();
+    let markers = request.markers.iter();
+    for marker in
+        markers.filter(|marker| marker.transaction_version >= 2 && marker.producer_epoch < i16::MAX)
+    {
+        for topic in &marker.topics {
+            for index in &topic.partition_indexes {
+                if let Some(id) = node.image().topics.id(&topic.name)
+                    && let Some(replica) = node.partitions().find(id, PartitionIndex(*index))
+                    && replica.usable(None).is_ok()
+                    && let Some(producer) = node
+                        .store()
+                        .producer(replica.log, ProducerId(marker.producer_id))
+                    && producer.transaction.is_some()
+                    && producer.epoch >= marker.producer_epoch
+                {
+                    late.insert((marker.producer_id, topic.name.clone(), *index));
+                }
+            }
+        }
+    }
+    late
 }
 
 fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {

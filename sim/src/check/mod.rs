@@ -26,6 +26,7 @@ mod cluster;
 pub(crate) mod compaction;
 mod configured;
 pub mod coordinator;
+mod expansions;
 mod fencing;
 mod final_read;
 mod flushed;
@@ -55,6 +56,7 @@ pub mod offsets_log;
 pub mod stored;
 
 pub use checker::Checker;
+pub(crate) use fencing::late_markers;
 pub use groups::{CommitEnd, CommitNo, GroupRules, Member};
 pub use ids::{Bounds, GroupNo, TopicNo, TopicPartition, name_of, next_of_name};
 pub use invariant::{Invariant, Violation};

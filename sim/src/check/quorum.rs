@@ -54,6 +54,8 @@ pub(super) struct Quorum {
     known: BTreeMap<MachineId, i64>,
     /// The committed batches by base offset, each as it was first seen.
     committed: BTreeMap<Offset, Fingerprint>,
+    /// The highest end of a log that was lost with its disk. That log may have completed the majority of the batches below.
+    lost_end: Option<Offset>,
 }
 
 impl Check for Quorum {
@@ -274,7 +276,8 @@ impl Quorum {
         let having = Vec::from_iter(
             (0..disks.len()).filter(|at| has(disks[*at], &logs[*at], *base, fingerprint)),
         );
-        if !is_majority(&having) {
+        let has_lost_replica = Some(*base) < self.lost_end;
+        if having.is_empty() || !(has_lost_replica || is_majority(&having)) {
             let (last, nodes) = (
                 fingerprint.last,
                 Vec::from_iter(having.iter().map(|at| at + 1)),
@@ -286,12 +289,19 @@ impl Quorum {
         }
     }
 
-    /// Whether each of these disks has the last batch that is known to be committed.
-    pub fn is_held_by_all(&self, disks: &[&Disk]) -> bool {
+    /// The metadata log on `disk` is about to be destroyed.
+    pub fn log_lost(&mut self, machine: MachineId, disk: &Disk) {
+        let end = log(disk).last().map(|view| view.header.next_offset());
+        self.lost_end = self.lost_end.max(end).max(snapshot_end(disk));
+        self.known.remove(&machine);
+    }
+
+    /// Whether one of these disks has the last batch that is known to be committed.
+    pub fn is_held_by_any(&self, disks: &[&Disk]) -> bool {
         let last = self.committed.last_key_value();
         last.is_none_or(|(base, fingerprint)| {
             let mut disks = disks.iter();
-            disks.all(|disk| has(disk, &log(disk), *base, fingerprint))
+            disks.any(|disk| has(disk, &log(disk), *base, fingerprint))
         })
     }
 

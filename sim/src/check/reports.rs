@@ -381,11 +381,16 @@ impl Checker {
             .on_cluster_audit(machines, &mut self.model);
     }
 
-    /// Audits the quorum. Returns whether all committed metadata is on the disks of every machine but `except`.
+    /// Audits the quorum. Returns whether all committed metadata is on the disks of a machine other than `except`.
     pub fn others_hold_metadata(&mut self, except: MachineId, machines: &[Machine]) -> bool {
         self.quorum.on_cluster_audit(machines, &mut self.model);
         let mut disks = Vec::from_iter(machines.iter().map(|machine| &machine.disk));
         disks.remove(except);
-        self.quorum.is_held_by_all(&disks)
+        self.quorum.is_held_by_any(&disks)
+    }
+
+    /// A machine is about to get new disks.
+    pub fn metadata_log_lost(&mut self, machine: MachineId, machines: &[Machine]) {
+        self.quorum.log_lost(machine, &machines[machine].disk);
     }
 }

@@ -28,7 +28,8 @@ bank! {
         missed "needs a follower that truncates records which its move has already copied: see sim/examples/truncation-during-move.json",
 
     /// A move keeps an index that it copied before the log rewrote it.
-    MoveOutdatedIndex: on 1 [Unsynced],
+    MoveOutdatedIndex: on 1 [Unsynced]
+        missed "a log must seal or rebuild an index after a move has copied that file, and before the move ends",
 
     /// The cleaner replaces segments that a move has already copied.
     CleanDuringMove: on 1 [Unsynced],

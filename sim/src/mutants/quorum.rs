@@ -104,6 +104,10 @@ bank! {
     /// A node with a new disk votes and counts as the voter that had its old disk, whose votes and records it has lost.
     IgnoreVoterDirectory: on 3 [Unsynced, Election, Progress],
 
+    /// A static voter with a new disk votes before it has caught up, as Kafka's does. It elects a voter that lacks the records which its
+    /// old disk helped to commit.
+    VoteWithBlankDisk: on 3 [Election, Lost, InconsistentOffset],
+
     /// A voter without `quorum-state` votes only after it has caught up with a leader. Once a majority has lost the file, there is none.
     AwaitLeaderWithoutState: on 3 [Progress, Election],
 

@@ -47,7 +47,7 @@ bank! {
     LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay],
 
     /// A leader treats every AlterPartition error as final, even that of a retry whose first attempt succeeded.
-    SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
+    SettleAtAnyRefusal: on 3 [Isr, Lost, InconsistentOffset, Damaged],
 
     /// A former leader fetches from its log end before it has synced, so the new leader counts unsynced records as durable.
     FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]

@@ -186,7 +186,7 @@ impl Net {
                 }
                 return;
             }
-            let clogged_until = end.incoming.clogged_until;
+            let clogged_until = end.incoming.clogged_until.max(end.incoming.late_until);
             if clogged_until > now {
                 out.later
                     .push((clogged_until, end.endpoint, NetEvent::Deliver(conn, side)));
@@ -248,6 +248,10 @@ impl Net {
         let (end, other) = connection.ends(side);
         if other.open {
             end.forgotten = true;
+            // The other side learns of the end only when it responds to the late request.
+            if other.incoming.late_until > now {
+                return;
+            }
             other.incoming.queue.clear();
             other.incoming.queue.push_back((0, Item::Reset));
             let (at, event) = (other.incoming.last, NetEvent::Deliver(conn, side.other()));

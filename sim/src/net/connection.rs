@@ -24,6 +24,8 @@ pub(super) struct Pipe {
     pub(super) queue: VecDeque<(u64, Item)>,
     pub(super) last: u64,
     pub(super) clogged_until: u64,
+    /// Until this time the items are delayed in the network, where the loss of the sender's end does not discard them.
+    pub(super) late_until: u64,
 }
 
 /// One side's state. A client reads raw bytes as they arrive, without framing or byte counts.

@@ -277,3 +277,50 @@ fn a_reset_reaches_both_nodes() {
     );
     assert_eq!(fixture.net.open(true).count(), 0);
 }
+
+#[test]
+fn a_late_request_arrives_after_its_successor() {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    let until = fixture.now + 500 * MS;
+    assert_eq!(fixture.net.delay_requests(mine, until), Some(1));
+    fixture.act(|net, now, _, out| net.reset_opener(mine, now, out));
+    fixture.sends(mine, b"first");
+    assert_eq!(fixture.pass(10), [closed(0, mine, CloseReason::Failed)]);
+    let (mine_again, theirs_again) = fixture.connected();
+    fixture.sends(mine_again, b"second");
+    assert_eq!(fixture.pass(10), [frame(1, theirs_again, b"second")]);
+    assert_eq!(fixture.pass(500), [frame(1, theirs, b"first")]);
+    fixture.sends(theirs, b"response");
+    assert_eq!(fixture.pass(10), [closed(1, theirs, CloseReason::Failed)]);
+}
+
+#[test]
+fn a_late_request_outlives_its_sender() {
+    for power_cut in [false, true] {
+        let mut fixture = Fixture::new();
+        let (mine, theirs) = fixture.connected();
+        fixture.net.delay_requests(mine, fixture.now + 500 * MS);
+        fixture.sends(mine, b"vote");
+        fixture.ends(0, power_cut);
+        assert_eq!(fixture.pass(400), []);
+        assert_eq!(fixture.pass(200).first(), Some(&frame(1, theirs, b"vote")));
+    }
+}
+
+#[test]
+fn a_reset_of_the_opener_loses_the_response_to_a_request_that_arrived() {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    fixture.act(|net, now, _, out| net.reset_opener(mine, now + 100 * MS, out));
+    fixture.sends(mine, b"request");
+    assert_eq!(fixture.pass(10), [frame(1, theirs, b"request")]);
+    fixture.sends(theirs, b"response");
+    assert_eq!(
+        fixture.pass(200),
+        [
+            closed(0, mine, CloseReason::Failed),
+            closed(1, theirs, CloseReason::Failed)
+        ]
+    );
+}

@@ -98,6 +98,14 @@ pub enum Injection {
     LateVerification {
         duration_ns: u64,
     },
+    LateRequest {
+        api: &'static str,
+        peer: i32,
+        duration_ns: u64,
+    },
+    LostIsrResponse {
+        duration_ns: u64,
+    },
     MinimalMajority {
         peer: i32,
     },
@@ -152,6 +160,8 @@ impl Injection {
             | Self::SlowConnect { duration_ns, .. }
             | Self::LateIsrExpansion { duration_ns, .. }
             | Self::LateVerification { duration_ns }
+            | Self::LateRequest { duration_ns, .. }
+            | Self::LostIsrResponse { duration_ns }
             | Self::ClientStall { duration_ns, .. } => Some(*duration_ns),
             _ => None,
         }
@@ -233,6 +243,12 @@ impl fmt::Display for Injection {
             }
             Self::LateVerification { .. } => {
                 f.write_str("the response to its verification of a transaction is delayed")
+            }
+            Self::LateRequest { api, peer, .. } => {
+                write!(f, "its {api} request to node {peer} is delayed")
+            }
+            Self::LostIsrResponse { .. } => {
+                f.write_str("the response to its ISR expansion is lost, and its metadata lags")
             }
             Self::MinimalMajority { peer } => write!(
                 f,

@@ -30,6 +30,7 @@ use trialog_wire::{ErrorCode, Str, WriteTxnMarkersRequest, WriteTxnMarkersRespon
 use crate::api::context::RequestContext;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
+use crate::instrumentation::Mutant;
 
 /// A request whose markers are not all committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +152,9 @@ pub fn write_marker(
 ) -> Result<(LogId, Offset), ErrorCode> {
     let log = logs.log_of(topic, PartitionIndex(*index))?;
     let batch = batch_of(marker, cx.now.wall);
-    let version = marker.transaction_version;
+    let version = cx
+        .mutants
+        .instead(Mutant::AcceptLateMarker, marker.transaction_version, || 0);
     let origin = Origin::Marker { version };
     let appended = append(
         cx,

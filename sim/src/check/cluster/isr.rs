@@ -115,6 +115,14 @@ impl IsrModel {
             return;
         };
         let sender = request.replica_state.replica_id;
+        // A late fetch from an earlier connection reports the old positions of its session, also for partitions that it does not name.
+        // Kafka's `IncrementalFetchContext.foreachPartition` passes all cached positions on too.
+        let last = self.fetches.get(&sender);
+        if last.is_some_and(|last| call.conn < last.call.0) {
+            for leader in self.leaders.values_mut() {
+                leader.followers.entry(sender).or_default().offset = None;
+            }
+        }
         let previous = self
             .fetches
             .remove(&sender)

@@ -96,7 +96,7 @@ pub(super) fn of_node_file(env: &mut Env, mut fault: Active) {
 /// Flips a bit in a number that decides which records are deleted, so that the file still looks valid. The node restarts and reads it.
 pub(super) fn of_number(env: &mut Env, mut fault: Active) {
     let path = match fault.draws.one_in(2) {
-        true => flip_start_offset(env, fault.machine, fault.draws.pick(&[1, 2, 4])),
+        true => flip_start_offset(env, &mut fault),
         false => flip_time_index(env, fault.machine),
     };
     if let Some(path) = path {
@@ -196,13 +196,17 @@ pub(super) fn has_future(disk: &Disk, dir: &str) -> bool {
     names.any(|name| name.ends_with("-future") && name.starts_with(&format!("{dir}.")))
 }
 
-fn flip_start_offset(env: &mut Env, machine: MachineId, bit: u8) -> Option<String> {
+fn flip_start_offset(env: &mut Env, fault: &mut Active) -> Option<String> {
     const FILE: &str = "log-start-offset-checkpoint";
-    let disk = &mut env.machines[machine].disk;
-    let text = str::from_utf8(disk.content(0, &[], FILE)?).ok()?;
+    let disk = &mut env.machines[fault.machine].disk;
+    let (root, bit) = (
+        fault.draws.index(disk.roots()),
+        fault.draws.pick(&[1, 2, 4]),
+    );
+    let text = str::from_utf8(disk.content(root, &[], FILE)?).ok()?;
     let line = text.find("topic-")?;
     let last_digit = line + text[line..].find('\n')? - 1;
-    disk.flip(0, &[], FILE, last_digit, bit);
+    disk.flip(root, &[], FILE, last_digit, bit);
     env.checker.start_offsets_corrupted();
     Some(FILE.to_owned())
 }

@@ -1,5 +1,6 @@
 //! Faults of processes: crashes, power losses, restarts, pauses and clock jumps.
 
+use super::voters::is_blank;
 use super::{Active, Injector, inject, inject_after};
 use crate::client::{Client, SECOND};
 use crate::faults::Fault;
@@ -108,7 +109,7 @@ fn spare_controller(env: &Env) -> Option<MachineId> {
         .filter(|machine| env.voters().committed().contains(machine.replica()));
     let all_vote = voters
         .clone()
-        .all(|machine| machine.serves() && !machine.has_new_disks());
+        .all(|machine| machine.serves() && !is_blank(machine));
     let leads = |at: &MachineId| {
         env.machines[*at]
             .node()

@@ -1,10 +1,14 @@
 //! Faults that change the voters of a dynamic quorum. The operator sends their requests.
 
+use trialog_core::ids::LeaderEpoch;
+use trialog_core::quorum::{QuorumState, state_file};
+
 use super::network::isolate;
 use super::{Active, inject};
+use crate::check::image::METADATA_LOG;
 use crate::check::voters::{Change, Replica};
 use crate::faults::Fault;
-use crate::machine::machine_of;
+use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 use crate::trace::Injection;
 use crate::world::actors::operator::{Operator, Task};
@@ -65,12 +69,46 @@ pub(super) fn hide_new_leader(env: &mut Env, mut fault: Active) {
     }
 }
 
+/// Whether the quorum's guarantees hold if this machine loses its metadata log and its votes.
+///
+/// The other voters may lag, be down or have no leader. But they must be a majority that can vote. And none may still run in an epoch
+/// before the machine's: its leader would let the new disk catch up and vote, although that leader lacks what the old disk has committed.
+pub(super) fn can_lose_metadata(env: &Env, machine: MachineId) -> bool {
+    let (voters, victim) = (env.voters().committed(), &env.machines[machine]);
+    if !voters.contains(victim.replica()) {
+        return true;
+    }
+    let others = env.machines.iter().filter(|other| {
+        other.replica() != victim.replica() && voters.contains(other.replica()) && !is_blank(other)
+    });
+    let epoch = saved_epoch(victim);
+    voters.is_majority(others.clone().map(Machine::replica))
+        && others
+            .filter_map(Machine::node)
+            .all(|node| Some(node.quorum().epoch()) >= epoch)
+}
+
+/// Whether a controller has new disks, and has not caught up since.
+pub(super) fn is_blank(machine: &Machine) -> bool {
+    machine.has_new_disks() && saved_epoch(machine).is_none()
+}
+
+/// The epoch in `quorum-state`, or in the first line of its copy.
+fn saved_epoch(machine: &Machine) -> Option<LeaderEpoch> {
+    let names = [state_file::FILE_NAME, state_file::COPY_NAME];
+    names.into_iter().find_map(|name| {
+        let text = str::from_utf8(machine.disk.content(0, &[METADATA_LOG], name)?).ok()?;
+        Some(QuorumState::parse(text.lines().next()?).ok()?.epoch)
+    })
+}
+
 /// Gives a machine new disks. If it was a voter of a dynamic quorum, the operator replaces that voter a few seconds later.
 pub(super) fn replace_disks(env: &mut Env, fault: &mut Active, machine: MachineId) {
     let (old, is_dynamic) = (
         env.machines[machine].replica(),
         env.voters().committed().is_dynamic(),
     );
+    env.checker.metadata_log_lost(machine, &env.machines);
     env.machines[machine].replace_disks(is_dynamic);
     if is_dynamic && env.voters().committed().contains(old) {
         let changes = [

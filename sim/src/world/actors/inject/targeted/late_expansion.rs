@@ -29,7 +29,9 @@ impl Targeted for LateExpansion {
         let Signal::PeerRequest(_, request) = signal else {
             return None;
         };
-        let [controller, joiner] = expansion(env, machine, request)?;
+        let (controller, joiners) = expansion(env, machine, request)?;
+        // A restart of the controller would end the connection.
+        let joiner = joiners.into_iter().find(|joiner| *joiner != controller)?;
         env.emit_fault(machine, || Injection::LateIsrExpansion {
             peer: node_id(joiner),
             duration_ns: fault.duration,
@@ -44,8 +46,12 @@ impl Targeted for LateExpansion {
     }
 }
 
-/// The machines of the active controller and of a joining broker, if `request` expands an ISR.
-fn expansion(env: &Env, leader: MachineId, request: &Parts) -> Option<[MachineId; 2]> {
+/// The machines of the active controller and of the joining brokers, if `request` expands an ISR.
+pub(super) fn expansion(
+    env: &Env,
+    leader: MachineId,
+    request: &Parts,
+) -> Option<(MachineId, Vec<MachineId>)> {
     let mut reader = Reader::new(request.to_bytes().slice(size_of::<u32>()..));
     let header = RequestHeader::decode(&mut reader).ok();
     let header = header.filter(|header| header.api == ApiKey::AlterPartition)?;
@@ -58,10 +64,11 @@ fn expansion(env: &Env, leader: MachineId, request: &Parts) -> Option<[MachineId
         .image()
         .topics
         .partition(topic.topic_id, proposal.partition_index)?;
-    let mut members = proposal
+    let members = proposal
         .new_isr_with_epochs
         .iter()
         .map(|member| member.broker_id);
-    let joiner = members.find(|id| !known.isr.contains(id) && *id != controller)?;
-    Some([machine_of(controller)?, machine_of(joiner)?])
+    let joiners = members.filter(|id| !known.isr.contains(id));
+    let joiners = Vec::from_iter(joiners.filter_map(machine_of));
+    (!joiners.is_empty()).then_some((machine_of(controller)?, joiners))
 }

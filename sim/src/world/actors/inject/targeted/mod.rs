@@ -1,10 +1,13 @@
 //! Targeted faults wait for a particular event on a node. Each is a small state machine that owns its state and observes [`Signal`]s.
 
+pub mod blank_voter;
 pub mod duplicate_log;
 pub mod late_expansion;
+pub mod late_request;
 pub mod late_verification;
 pub mod later_batch;
 pub mod leftover;
+pub mod lost_isr_response;
 pub mod new_disks;
 pub mod rename;
 pub mod start_script;

@@ -13,7 +13,7 @@ use crate::net::MachineId;
 use crate::plan::ADMIN;
 use crate::trace::Injection;
 use crate::world::actors::inject::inject;
-use crate::world::actors::inject::voters::replace_disks;
+use crate::world::actors::inject::voters::{can_lose_metadata, replace_disks};
 use crate::world::actors::operator::Operator;
 use crate::world::env::{Env, Signal, newest};
 
@@ -98,24 +98,16 @@ fn lose_partitions(env: &mut Env, fault: &Active) -> Vec<(Str, i32)> {
     })
 }
 
-/// Do all other nodes serve the newest metadata, and is the machine in no ISR? As a member it could be elected with its empty disks.
+/// Can the quorum spare its metadata log, and is the machine in no ISR? As a member it could be elected with its empty disks.
 ///
 /// With `force`, it may be the last replica that can lead a partition.
 fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
     let Some(image) = newest(&env.machines) else {
         return false;
     };
-    let mut others = (0..)
-        .zip(&env.machines)
-        .filter_map(|(index, other)| (index != machine).then_some(other));
-    others.clone().any(|other| other.roles().controller)
-        && others.all(|other| {
-            !other.has_disk_failure
-                && !other.stopping
-                && other
-                    .node()
-                    .is_some_and(|node| node.is_ready() && node.image().offset == image.offset)
-        })
+    // The node with the newest image may be down.
+    image.offset == env.monitors.newest
+        && can_lose_metadata(env, machine)
         && image
             .topics
             .partitions_after(None)
