@@ -81,6 +81,8 @@ trialog_base::mutants! {
     RejectKnownProducerAtLimit = 305,
     ForgetVerifierWakeup = 308,
     AwaitMoveFromStalledDirectory = 356,
+    AcknowledgeUncommittedMarker = 338,
+    IgnoreTransactionalMember = 339,
 }
 
 trialog_base::marks! {

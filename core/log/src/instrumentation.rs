@@ -92,6 +92,12 @@ trialog_base::mutants! {
     MoveOutdatedIndex = 270,
     CleanDuringMove = 271,
     IgnoreStalledSyncs = 303,
+    StabilizeBeforeMarkerCommit = 325,
+    IgnoreInterleavedTransactions = 326,
+    AcceptStaleCoordinatorEpoch = 327,
+    AcceptStaleMarkerEpoch = 328,
+    AcceptPlainBatchInTransaction = 329,
+    SkipTransactionIndexAtLoad = 330,
 }
 
 trialog_base::marks! {

@@ -11,4 +11,11 @@ trialog_base::mutants! {
     SkipMarkerWithoutLeader = 128,
     NeverTimeOutTransactions = 129,
     ExceedTransactionalIdLimit = 306,
+    CompleteAfterFirstMarker = 331,
+    ForgetEarlierPartitions = 332,
+    AcceptOppositeEndTxn = 333,
+    HalveTransactionDeadlines = 334,
+    ExtendTransactionDeadlines = 335,
+    AddPartitionsOfZombie = 336,
+    VerifyAnyPartition = 337,
 }

@@ -356,6 +356,14 @@ impl Transactions {
                     .transaction_remove_expired_transaction_cleanup_interval_ms(),
             ),
         };
+        let limit_ms = ctx
+            .mutants
+            .instead(Mutant::HalveTransactionDeadlines, limit_ms, || limit_ms / 2);
+        let limit_ms = ctx
+            .mutants
+            .instead(Mutant::ExtendTransactionDeadlines, limit_ms, || {
+                limit_ms.saturating_add(8000)
+            });
         // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
         let age_ms = ctx.now.wall.0.saturating_sub(since_ms).max(0);
         let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
@@ -413,7 +421,10 @@ impl Machine for Transactions {
 
     fn read(&self, _latest: &Transactions, ctx: &mut TxnContext, sender: Sender, request: Request) {
         let response = match request {
-            Request::Verify(id, producer, partitions) => {
+            Request::Verify(id, producer, mut partitions) => {
+                if ctx.mutants.has(Mutant::VerifyAnyPartition) {
+                    partitions.clear();
+                }
                 transitions::verify(self.ids.get(&id), producer, partitions)
             }
             Request::Describe(id) => self.describe(&id),

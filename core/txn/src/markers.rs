@@ -329,7 +329,9 @@ impl MarkerSender {
                 return self.retries.set(task, cx.now.mono + RETRY_BACKOFF);
             }
         }
-        if ending.partitions.remove(&partition) && ending.partitions.is_empty() {
+        if ending.partitions.remove(&partition)
+            && (ending.partitions.is_empty() || cx.mutants.has(Mutant::CompleteAfterFirstMarker))
+        {
             self.ready.push_back((id, None));
         }
     }

@@ -97,7 +97,7 @@ pub(super) fn decide(
                 partitions,
                 bumps_epoch,
             },
-        ) => add(current, *producer, partitions, *bumps_epoch, cx),
+        ) => add(current, *producer, partitions, *bumps_epoch, cx, mutants),
         (
             Some(current),
             &Write::End {
@@ -107,7 +107,7 @@ pub(super) fn decide(
             },
         ) => match bumps_epoch && !mutants.has(Mutant::KeepEpochAcrossTransactions) {
             true => end_with_next_epoch(current, producer, commit, cx),
-            false => end_in_same_epoch(current, producer, commit, cx),
+            false => end_in_same_epoch(current, producer, commit, cx, mutants),
         },
     }
 }
@@ -171,10 +171,14 @@ fn add(
     partitions: &BTreeSet<TopicPartition>,
     bumps_epoch: bool,
     cx: Context,
+    mutants: &mut Mutants,
 ) -> Decided {
     // This comes first, because the producer may already use the id that replaces an exhausted one.
     current.check_not_ending()?;
-    current.check_producer(producer)?;
+    let checked = current.check_producer(producer);
+    if checked != Err(ErrorCode::PRODUCER_FENCED) || !mutants.has(Mutant::AddPartitionsOfZombie) {
+        checked?;
+    }
     let added = Reply::Rejected(BTreeMap::new());
     let mut next = match current.state {
         State::Ongoing if partitions.is_subset(&current.partitions) => {
@@ -188,6 +192,9 @@ fn add(
             ..current.successor(State::Ongoing, cx.now_ms)
         },
     };
+    if !next.partitions.is_empty() && mutants.has(Mutant::ForgetEarlierPartitions) {
+        next.partitions.clear();
+    }
     next.partitions.extend(partitions.iter().cloned());
     next.client_version = if bumps_epoch {
         EPOCH_PER_TRANSACTION
@@ -198,7 +205,13 @@ fn add(
 }
 
 /// EndTxn before transaction version 2.
-fn end_in_same_epoch(current: &Metadata, producer: Producer, commit: bool, cx: Context) -> Decided {
+fn end_in_same_epoch(
+    current: &Metadata,
+    producer: Producer,
+    commit: bool,
+    cx: Context,
+    mutants: &mut Mutants,
+) -> Decided {
     current.check_producer(producer)?;
     current.check_not_ending()?;
     match current.state {
@@ -209,7 +222,12 @@ fn end_in_same_epoch(current: &Metadata, producer: Producer, commit: bool, cx: C
             };
             Ok(Decision::Change(next, Reply::Producer(producer)))
         }
-        state if state == completed(commit) => Ok(Decision::Respond(Reply::Producer(producer))),
+        state
+            if state == completed(commit)
+                || (state == completed(!commit) && mutants.has(Mutant::AcceptOppositeEndTxn)) =>
+        {
+            Ok(Decision::Respond(Reply::Producer(producer)))
+        }
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }

@@ -40,6 +40,7 @@ pub enum Invariant {
     GroupModel,
     Atomicity,
     ExactlyOnce,
+    TransactionModel,
     Replay,
     Progress,
     Protocol,
@@ -90,6 +91,7 @@ impl Invariant {
             Invariant::GroupModel => "group-model",
             Invariant::Atomicity => "atomicity",
             Invariant::ExactlyOnce => "exactly-once",
+            Invariant::TransactionModel => "transaction-model",
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
@@ -183,6 +185,9 @@ impl Invariant {
             }
             Invariant::ExactlyOnce => {
                 "A consume-transform-produce loop writes each committed input to its output exactly once."
+            }
+            Invariant::TransactionModel => {
+                "The records and responses of the transaction coordinator, and the markers, follow Kafka's transaction protocol."
             }
             Invariant::Replay => {
                 "Metadata responses, the metadata image and group state equal the replay of their logs."

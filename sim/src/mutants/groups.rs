@@ -2,13 +2,13 @@
 
 bank! {
     /// A coordinator responds when its records are appended, before they are committed. A power loss undoes an acknowledged change.
-    AnswerBeforeCommit: on 1 [GroupModel, CommittedOffset, GroupOwner, GroupFenced, GroupSkip, Replay, Protocol],
+    AnswerBeforeCommit: on 1 [GroupModel, CommittedOffset, GroupOwner, GroupFenced, GroupSkip, Replay, Protocol, TransactionModel],
 
     /// A coordinator serves requests from incomplete state while it loads. (Redpanda 6c6f9524d8.)
-    ServeWhileLoading: on 1 [GroupModel, CommittedOffset, GroupOwner, Replay],
+    ServeWhileLoading: on 1 [GroupModel, CommittedOffset, GroupOwner, Replay, TransactionModel],
 
     /// A coordinator keeps the state of records that a full or failed disk rejected.
-    KeepRefusedState: on 1 [GroupModel, Late, Replay, CommittedOffset, GroupOwner, GroupFenced],
+    KeepRefusedState: on 1 [GroupModel, Late, Replay, CommittedOffset, GroupOwner, GroupFenced, TransactionModel],
 
     /// A coordinator deletes group state without writing a tombstone, so the log still has it.
     ForgetTombstone: on 1 [GroupModel, Replay],
@@ -65,7 +65,7 @@ bank! {
     HoldGroupReads: on 1 [Late, GroupModel],
 
     /// OffsetFetch and descriptions show writes that may still be lost.
-    ReadUncommittedGroups: on 1 [GroupModel],
+    ReadUncommittedGroups: on 1 [GroupModel, TransactionModel],
 
     /// A successful FindCoordinator v1 to v3 lacks the error message `NONE`.
     OmitCoordinatorMessage: on 1 [Protocol],

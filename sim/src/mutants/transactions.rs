@@ -2,18 +2,18 @@
 
 bank! {
     /// EndTxn of transaction version 2 keeps the producer epoch, so a late request acts on the next transaction. (KIP-890, part 2.)
-    KeepEpochAcrossTransactions: on 1 [Atomicity, ExactlyOnce, Protocol],
+    KeepEpochAcrossTransactions: on 1 [Atomicity, ExactlyOnce, Protocol, TransactionModel],
 
     /// A leader appends the first write of a transaction without verifying it with the coordinator. A write that arrives after the abort opens
     /// a transaction that hangs, or joins the next one. (KIP-890, part 1.)
-    SkipVerification: on 1 [Atomicity, ExactlyOnce, Progress],
+    SkipVerification: on 1 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// A leader appends a verified write although a marker has arrived since the verification began. (KAFKA-14884.)
-    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress],
+    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// The coordinator aborts a transaction without fencing its producer, which continues and commits the remaining writes. (KAFKA-5231,
     /// KAFKA-6119.)
-    AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol],
+    AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol, TransactionModel],
 
     /// A producer expires by the time of its last data batch, although a marker came later. (KAFKA-9144.)
     ExpireProducerDespiteMarker: on 1 [Fencing],
@@ -28,7 +28,7 @@ bank! {
     SleepThroughMarker: on 3 [Late],
 
     /// The coordinator sends the markers of a completed transaction again, and they end the next one. (KAFKA-10080.)
-    CompleteTransactionTwice: on 1 [Atomicity, ExactlyOnce],
+    CompleteTransactionTwice: on 1 [Atomicity, ExactlyOnce, TransactionModel],
 
     /// A batch counts as a duplicate of one that the producer wrote in an earlier epoch. (Redpanda 8cd0bc66ed.)
     DeduplicateAcrossEpochs: on 1 [Atomicity, ExactlyOnce],
@@ -37,22 +37,22 @@ bank! {
     RejectRetriedBatch: on 1 [Protocol, Duplicate, Order, RefusedRead],
 
     /// The coordinator does not write the record that opens a transaction, so its successor never ends it. (Redpanda 1a301657fd.)
-    KeepTransactionStartInMemory: on 1 [Atomicity, ExactlyOnce, Progress, Protocol],
+    KeepTransactionStartInMemory: on 1 [Atomicity, ExactlyOnce, Progress, Protocol, TransactionModel],
 
     /// A transactional offset replaces a plain one that was written after it. The next coordinator loads the other. (KAFKA-14505.)
     PreferTransactionalOffset: on 1 [GroupModel, Replay],
 
     /// Markers are sent before the decision is committed. The next coordinator lacks the decision, and aborts the other partitions.
-    ActBeforeCommit: on 3 [Atomicity, ExactlyOnce, Progress],
+    ActBeforeCommit: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// A new coordinator does not send the markers of the decided transactions that it loads.
     ForgetMarkersAtLoad: on 1 [Progress],
 
     /// The coordinator takes a partition without a leader for deleted, and skips its marker.
-    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress],
+    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// An abandoned transaction is never aborted.
-    NeverTimeOutTransactions: on 1 [Progress],
+    NeverTimeOutTransactions: on 1 [Progress, TransactionModel],
 
     /// A leader accepts a marker of transaction version 2 in the epoch of an open transaction. (KIP-1228.) A late marker then ends the
     /// producer's next transaction.
@@ -75,4 +75,49 @@ bank! {
 
     /// A Produce queues its verification without waking the task that sends it, so it waits until other work wakes that task.
     ForgetVerifierWakeup: on 1 [NodeInvariant],
+
+    /// The last stable offset passes a transaction as soon as its marker is appended, before that is committed.
+    StabilizeBeforeMarkerCommit: on 1 [Atomicity],
+
+    /// The index entry of an aborted transaction ignores the transactions that are still open, so a lookup stops before their entries.
+    IgnoreInterleavedTransactions: on 1 [Atomicity],
+
+    /// A partition accepts a marker from an earlier coordinator than that of the producer's last marker.
+    AcceptStaleCoordinatorEpoch: on 1 [Fencing],
+
+    /// A partition accepts a marker with an earlier producer epoch than it has seen.
+    AcceptStaleMarkerEpoch: on 1 [Fencing],
+
+    /// A partition accepts a batch without the transactional flag from a producer that has an open transaction there.
+    AcceptPlainBatchInTransaction: on 1 [TransactionModel],
+
+    /// A log does not load its `.txnindex` files at startup.
+    SkipTransactionIndexAtLoad: on 1 [Atomicity],
+
+    /// The coordinator completes a transaction once one of its markers is committed.
+    CompleteAfterFirstMarker: on 3 [TransactionModel],
+
+    /// Partitions that are added to a transaction replace those that it has.
+    ForgetEarlierPartitions: on 1 [TransactionModel],
+
+    /// Before transaction version 2, EndTxn succeeds for a transaction that has ended in the opposite way.
+    AcceptOppositeEndTxn: on 1 [TransactionModel],
+
+    /// Transactions time out, and transactional ids expire, after half of their time.
+    HalveTransactionDeadlines: on 1 [TransactionModel],
+
+    /// Transactions time out, and transactional ids expire, eight seconds late.
+    ExtendTransactionDeadlines: on 1 [TransactionModel],
+
+    /// The coordinator adds partitions for a producer with another epoch.
+    AddPartitionsOfZombie: on 1 [TransactionModel],
+
+    /// The coordinator confirms a partition that is not in the producer's transaction.
+    VerifyAnyPartition: on 1 [TransactionModel],
+
+    /// WriteTxnMarkers succeeds once the marker is appended, before it is committed.
+    AcknowledgeUncommittedMarker: on 3 [TransactionModel],
+
+    /// TxnOffsetCommit ignores the member and generation that it names, so a consumer that has lost its partitions can commit. (KIP-447.)
+    IgnoreTransactionalMember: on 1 [GroupModel],
 }

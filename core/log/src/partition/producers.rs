@@ -191,7 +191,9 @@ impl Producers {
             }
             _ => known.epoch,
         };
-        if header.producer_epoch < min_epoch {
+        if header.producer_epoch < min_epoch
+            && !(marker.is_some() && mutants.has(Mutant::AcceptStaleMarkerEpoch))
+        {
             return Err(AppendError::InvalidProducerEpoch {
                 producer: header.producer_id,
                 epoch: header.producer_epoch,
@@ -199,7 +201,9 @@ impl Producers {
             });
         }
         if let Some(marker) = marker {
-            if marker.coordinator_epoch < known.coordinator_epoch {
+            if marker.coordinator_epoch < known.coordinator_epoch
+                && !mutants.has(Mutant::AcceptStaleCoordinatorEpoch)
+            {
                 return Err(AppendError::CoordinatorFenced {
                     epoch: marker.coordinator_epoch,
                     current: known.coordinator_epoch,
@@ -210,7 +214,10 @@ impl Producers {
         if origin == Origin::Client {
             check_sequence(header, known)?;
         }
-        if known.transaction.is_some() && !header.is_transactional() {
+        if known.transaction.is_some()
+            && !header.is_transactional()
+            && !mutants.has(Mutant::AcceptPlainBatchInTransaction)
+        {
             return Err(AppendError::InvalidTxnState(header.producer_id));
         }
         Ok(None)

@@ -213,8 +213,13 @@ impl Writer {
         let applied =
             has_producer(&header).then(|| data.producers.apply(&header, base, batch.marker));
         let (undo, aborted) = applied.unzip();
-        if let Some(aborted) = aborted.flatten() {
+        if let Some(mut aborted) = aborted.flatten() {
+            let rule = Mutant::IgnoreInterleavedTransactions;
+            aborted.stable = cx.mutants.instead(rule, aborted.stable, || last.next());
             data.aborted.insert(aborted);
+        }
+        if batch.marker.is_some() && cx.mutants.has(Mutant::StabilizeBeforeMarkerCommit) {
+            data.producers.note_high_watermark(last.next());
         }
         self.rejected.forget(header.producer_id);
 

@@ -12,7 +12,7 @@ use trialog_txn::verification::{self, Admission, Guard, Protocol, ROUNDS_MAX, Ve
 use trialog_wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use trialog_wire::{ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use trialog_wire::{ErrorCode, Str, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::split::is_valid_id;
 use crate::api::context::RequestContext;
@@ -20,6 +20,7 @@ use crate::api::coordinator_request;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Progress};
 use crate::api::env::Env;
 use crate::api::groups::split::{self};
+use crate::instrumentation::Mutant;
 
 /// The first version that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 6;
@@ -83,6 +84,10 @@ fn admit(
     };
     match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
         Admission::Append => {
+            if !request.member_id.is_empty() && cx.mutants.has(Mutant::IgnoreTransactionalMember) {
+                commit.request.member_id = Str::EMPTY;
+                commit.request.generation_id_or_member_epoch = -1;
+            }
             let split = split::txn_offset_commit(commit.request);
             coordinator_request::submit(cx, env, delayed, commit.ctx, split);
         }

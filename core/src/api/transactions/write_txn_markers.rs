@@ -68,7 +68,8 @@ pub fn handle(
                     Ok((log, end))
                         if let Some(partition) = logs.partitions.of(log)
                             && let Some(watch) =
-                                partition.watch_for_acks(Acks::All, end, cx.mutants) =>
+                                partition.watch_for_acks(Acks::All, end, cx.mutants)
+                            && !cx.mutants.has(Mutant::AcknowledgeUncommittedMarker) =>
                     {
                         let markers = wait.response.markers.len();
                         let position = (markers, result.topics.len(), results.len());

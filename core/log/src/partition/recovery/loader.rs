@@ -231,7 +231,10 @@ impl Loader {
         content: Option<Bytes>,
     ) {
         let end = data.next_base(base).unwrap_or(Offset(i64::MAX));
-        if content.is_some_and(|content| data.aborted.load(content, base, end)) {
+        if content.is_some_and(|content| {
+            cx.mutants.has(Mutant::SkipTransactionIndexAtLoad)
+                || data.aborted.load(content, base, end)
+        }) {
             return;
         }
         if let Some(segment) = data.segment_mut(base) {
