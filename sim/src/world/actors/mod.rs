@@ -7,6 +7,7 @@ pub mod ending;
 mod guests;
 mod handover;
 pub mod inject;
+mod invalid_inits;
 mod liveness;
 mod login_probes;
 pub mod operator;
@@ -35,6 +36,7 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<inject::TargetedFaults>(),
         actor::<inject::Disasters>(),
         actor::<inject::LostMetadata>(),
+        actor::<invalid_inits::InvalidInits>(),
     ]
 }
 
