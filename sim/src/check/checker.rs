@@ -18,8 +18,8 @@ use super::replica_changes::ReplicaStates;
 use super::view::NodeView;
 use super::{
     cluster, compaction, configured, coordinator, expansions, fencing, final_read, flushed, groups,
-    order, quorum, reads, registrations, replicas, responses, retained, risk, transactions,
-    voter_changes,
+    order, quorum, reads, registrations, replicas, responses, retained, risk, transaction_model,
+    transactions, voter_changes,
 };
 use crate::disk::Disk;
 use crate::machine::Machine;
@@ -65,6 +65,7 @@ checkers! {
     reads: reads::Reads,
     final_read: final_read::FinalRead,
     groups: groups::Groups,
+    transaction_model: transaction_model::TransactionModel,
     transactions: transactions::Transactions,
     risk: risk::Ledger,
 }

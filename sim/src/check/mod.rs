@@ -39,6 +39,7 @@ pub(crate) mod replicas;
 mod responses;
 mod retained;
 mod risk;
+mod transaction_model;
 mod transactions;
 mod voter_changes;
 

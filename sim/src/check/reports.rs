@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use trialog_core::ids::ConnId;
 use trialog_core::metadata::Image;
 use trialog_core::wire::Str;
@@ -18,6 +19,7 @@ use super::observation::Check;
 use super::records::RecordId;
 use super::risk::Risk;
 use super::subject::Subject;
+use super::transaction_model::AbortedTransaction;
 use super::transactions::{Consumed, Stream, TxnNo, TxnRecord};
 use super::view::NodeView;
 use crate::coverage::Coverage;
@@ -185,6 +187,30 @@ impl Checker {
     ) {
         self.transactions
             .read_committed(stream, range, records, &mut self.model);
+    }
+
+    /// Declares a topic for transactions. No fault corrupts it, and no client deletes it.
+    pub fn follow_transactions(&mut self, topic: String, producers_expire: bool) {
+        self.transaction_model.follow(topic, producers_expire);
+    }
+
+    /// A client has received the last stable offset of a partition.
+    pub fn stable_offset_received(&mut self, stream: Stream, offset: i64) {
+        let partition = (stream.topic().into(), stream.index);
+        self.transaction_model
+            .stable_offset_received(&partition, offset, &mut self.model);
+    }
+
+    /// A `read_committed` fetch has returned `records` and the list `aborted`.
+    pub fn batches_received(
+        &mut self,
+        stream: Stream,
+        records: &Bytes,
+        aborted: Vec<AbortedTransaction>,
+    ) {
+        let partition = (stream.topic().into(), stream.index);
+        self.transaction_model
+            .batches_received(&partition, records, aborted, &mut self.model);
     }
 
     /// A fetch has returned a marker.

@@ -155,6 +155,8 @@ pub enum Client {
     TxnWriter(Box<pipeline::writer::Writer>),
     /// Reads committed transactions.
     TxnReader(Box<pipeline::reader::Reader>),
+    /// Sends the transaction APIs in any order.
+    TxnFuzzer(Box<pipeline::fuzzer::Fuzzer>),
     /// Creates, grows and deletes topics.
     Admin(admin::Admin),
     /// Sets quotas.
@@ -178,6 +180,7 @@ impl Client {
             Client::Member(member) => member.on_event(cx, event),
             Client::TxnWriter(writer) => writer.on_event(cx, event),
             Client::TxnReader(reader) => reader.on_event(cx, event),
+            Client::TxnFuzzer(fuzzer) => fuzzer.on_event(cx, event),
             Client::GroupFuzzer(fuzzer) => fuzzer.on_event(cx, event),
             Client::Admin(admin) => admin.on_event(cx, event),
             Client::QuotaAdmin(admin) => admin.on_event(cx, event),
@@ -197,6 +200,7 @@ impl Client {
             Client::Member(member) => member.next_wake(),
             Client::TxnWriter(writer) => writer.next_wake(),
             Client::TxnReader(reader) => reader.next_wake(),
+            Client::TxnFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::QuotaAdmin(admin) => admin.next_wake(),
@@ -215,6 +219,7 @@ impl Client {
             Client::Member(member) => member.wind_down(now),
             Client::TxnWriter(writer) => writer.wind_down(),
             Client::TxnReader(reader) => reader.wind_down(),
+            Client::TxnFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
             Client::QuotaAdmin(admin) => admin.wind_down(now),
@@ -233,7 +238,7 @@ impl Client {
             Client::Member(member) => member.is_done(checker),
             Client::TxnWriter(writer) => writer.is_done(),
             Client::TxnReader(reader) => reader.is_done(checker),
-            Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => true,
+            Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => true,
             Client::Admin(admin) => admin.is_done(),
             Client::ReplicationAdmin(_) => true,
             Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => true,
@@ -248,6 +253,7 @@ impl Client {
             | Client::Member(_)
             | Client::TxnWriter(_)
             | Client::TxnReader(_)
+            | Client::TxnFuzzer(_)
             | Client::GroupFuzzer(_)
             | Client::Admin(_)
             | Client::QuotaAdmin(_)
@@ -267,6 +273,7 @@ impl Client {
             Client::Member(member) => member.name(),
             Client::TxnWriter(writer) => writer.name(),
             Client::TxnReader(reader) => reader.name(),
+            Client::TxnFuzzer(_) => "a transaction fuzzer".to_owned(),
             Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
             Client::Admin(admin) => admin.name(),
             Client::QuotaAdmin(_) => "the quota admin".to_owned(),
@@ -285,6 +292,7 @@ impl Client {
             Client::Member(member) => member.restart(cx),
             Client::TxnWriter(writer) => writer.restart(cx),
             Client::TxnReader(reader) => reader.restart(cx),
+            Client::TxnFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::QuotaAdmin(admin) => admin.restart(cx),
@@ -304,7 +312,7 @@ impl Client {
             Client::Member(member) => member.describe_wait(),
             Client::TxnWriter(writer) => writer.describe_wait(),
             Client::TxnReader(reader) => reader.describe_wait(),
-            Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
+            Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
             Client::Admin(admin) => admin.describe_wait(),
             Client::ReplicationAdmin(_) => String::new(),
             Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => String::new(),

@@ -10,6 +10,7 @@ use crate::client::group::assignor::Strategy;
 use crate::client::group::fuzzer::{self, GroupFuzzer};
 use crate::client::group::{self, GroupConsumer, Protocol};
 use crate::client::misbehaving::MisbehavingClient;
+use crate::client::pipeline::fuzzer::Fuzzer;
 use crate::client::pipeline::reader::Reader;
 use crate::client::pipeline::writer::Writer;
 use crate::client::pipeline::{Pipeline, Role};
@@ -220,6 +221,12 @@ impl Clients {
                     member.id,
                     match member.role {
                         Role::Reader => Client::TxnReader(Box::new(Reader::new(pipeline, member))),
+                        Role::Fuzzer => {
+                            let replicas = config.transaction_state_log_replication_factor() as i16;
+                            let fuzzer =
+                                Fuzzer::new(pipeline, member, replicas, can_expire, checker);
+                            Client::TxnFuzzer(Box::new(fuzzer))
+                        }
                         Role::Source | Role::Copier => {
                             let writer = Writer::new(pipeline, member, can_expire, checker);
                             Client::TxnWriter(Box::new(writer))

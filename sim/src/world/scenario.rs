@@ -393,6 +393,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::Probe(_)
         | Client::TxnWriter(_)
         | Client::TxnReader(_)
+        | Client::TxnFuzzer(_)
         | Client::QuotaAdmin(_)
         | Client::ReplicationAdmin(_)
         | Client::Misbehaving(_) => {

@@ -3,7 +3,7 @@
 //! The input is each coordinator's trace. From the requests, the metadata and the node's clocks, the model predicts every response, and the
 //! members, epochs and offsets of each group after each operation. So it detects harm that clients recover from, such as a needless eviction or
 //! rebalance. Deadlines are exact: a node must neither act before one nor sleep past it. The model shares only message types with the node, and
-//! carries its own state across failovers. It does not cover limits in bytes, or the transactional commits of group members.
+//! carries its own state across failovers. It does not cover limits in bytes.
 
 mod assignment;
 mod classic;

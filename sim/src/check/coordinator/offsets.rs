@@ -44,7 +44,7 @@ impl Group {
         fetched
     }
 
-    /// `producer` is set for a TxnOffsetCommit, which the simulated clients send only for groups without members.
+    /// `producer` is set for a TxnOffsetCommit.
     pub(super) fn commit(
         &mut self,
         cx: &mut Context,
@@ -89,6 +89,9 @@ impl Group {
                 };
             }
         }
+        let is_anonymous = request.generation_id_or_member_epoch == -1
+            && request.member_id.is_empty()
+            && request.group_instance_id.is_none();
         let admitted = match &mut self.kind {
             _ if known.is_empty() => Ok(()),
             Kind::Absent if request.generation_id_or_member_epoch < 0 => {
@@ -96,6 +99,15 @@ impl Group {
             }
             Kind::Absent if version >= 9 => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Kind::Absent => Err(ErrorCode::ILLEGAL_GENERATION),
+            // A producer from before KIP-447 names no member.
+            _ if producer.is_some() && is_anonymous => Ok(()),
+            // A transactional commit neither waits for the assignment nor renews the session (`ClassicGroup.validateOffsetCommit`).
+            Kind::Classic(group) if producer.is_some() => {
+                match group.clone().admit_commit(cx, request) {
+                    Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
+                    admitted => admitted,
+                }
+            }
             Kind::Classic(group) => group.admit_commit(cx, request),
             Kind::Consumer(group) => {
                 let partitions = writes

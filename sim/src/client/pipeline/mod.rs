@@ -3,6 +3,7 @@
 //!
 //! All copiers of a pipeline share one transactional id, so each is a zombie to the others.
 
+pub mod fuzzer;
 mod link;
 pub mod reader;
 mod records;
@@ -12,7 +13,7 @@ pub mod writer;
 use serde::{Deserialize, Serialize};
 
 use super::Profile;
-use crate::check::Stream;
+use crate::check::{Checker, Stream};
 use crate::net::ClientId;
 use crate::text::Nanos;
 
@@ -42,6 +43,8 @@ pub enum Role {
     Copier,
     /// Reads both topics.
     Reader,
+    /// Sends the transaction APIs in any order, on topics of its own.
+    Fuzzer,
 }
 
 /// A client of a pipeline.
@@ -52,7 +55,7 @@ pub struct Member {
     pub id: ClientId,
     /// Its role.
     pub role: Role,
-    /// 2 for the protocol of KIP-890, and 1 for the earlier one.
+    /// 2 for the protocol of KIP-890, and 1 for the earlier one. With 2, a fuzzer uses both.
     pub transaction_version: i16,
     /// `transaction.timeout.ms`.
     pub transaction_timeout_ms: i32,
@@ -65,6 +68,13 @@ pub struct Member {
 }
 
 impl Pipeline {
+    /// Has the transaction model follow both topics.
+    fn declare(&self, producers_expire: bool, checker: &mut Checker) {
+        for is_output in [false, true] {
+            checker.follow_transactions(self.stream(is_output, 0).topic(), producers_expire);
+        }
+    }
+
     /// The partitions of the input or of the output.
     fn streams(&self, is_output: bool) -> impl Iterator<Item = Stream> + use<> {
         let pipeline = self.id;

@@ -7,6 +7,7 @@ use trialog_core::ids::ProducerId;
 use trialog_core::wire::batch::{
     self, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
 };
+use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{ErrorCode, FetchRequest};
 
 use super::link::{decode, is_retriable};
@@ -27,6 +28,7 @@ pub(super) fn batch(
     records: &[TxnRecord],
     producer: (i64, i16),
     sequence: i32,
+    is_transactional: bool,
     now_ms: i64,
 ) -> Bytes {
     let records = records.iter().map(|record| {
@@ -39,7 +41,11 @@ pub(super) fn batch(
         }
     });
     let options = BatchOptions {
-        attributes: ATTRIBUTE_TRANSACTIONAL,
+        attributes: if is_transactional {
+            ATTRIBUTE_TRANSACTIONAL
+        } else {
+            0
+        },
         producer_id: ProducerId(producer.0),
         producer_epoch: producer.1,
         base_sequence: sequence,
@@ -76,6 +82,18 @@ pub(super) fn fetch(stream: Stream, offset: i64, max_bytes: i32, max_wait_ms: i3
     })
 }
 
+/// Reports a successful response to [`fetch`] to the transaction model, and returns its batches.
+pub(super) fn report(cx: &mut Cx<'_>, stream: Stream, partition: &PartitionData) -> Bytes {
+    let bytes = partition.records.clone().unwrap_or_default().to_bytes();
+    let aborted = partition.aborted_transactions.iter().flatten();
+    let aborted = aborted.map(|transaction| (transaction.producer_id, transaction.first_offset));
+    cx.checker
+        .batches_received(stream, &bytes, aborted.collect());
+    cx.checker
+        .stable_offset_received(stream, partition.last_stable_offset);
+    bytes
+}
+
 /// Reads the response to [`fetch`], and reports it to the checker. `None` if the fetch must be retried.
 pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) -> Option<Fetched> {
     let mut response = decode::<FetchRequest>(cx, FETCH_VERSION, frame)?;
@@ -89,11 +107,11 @@ pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) 
         }
         return None;
     }
+    let bytes = report(cx, stream, &partition);
     let mut aborted = partition.aborted_transactions.unwrap_or_default();
     aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
     let mut aborting = BTreeSet::new();
     let (mut visible, mut next) = (BTreeMap::new(), from);
-    let bytes = partition.records.unwrap_or_default().to_bytes();
     for view in batch::batches(&bytes).map_while(Result::ok) {
         let (header, producer_id) = (view.header, view.header.producer_id.0);
         next = next.max(header.last_offset().0 + 1);

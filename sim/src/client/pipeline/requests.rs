@@ -144,7 +144,7 @@ impl Sender<'_> {
                 self.send(cx, &[0, 1, 2, 3], &[], &request);
             }
             Step::Produce(stream, written) => {
-                let batch = records::batch(written, self.producer, number as i32, cx.wall_ms);
+                let batch = records::batch(written, self.producer, number as i32, true, cx.wall_ms);
                 let partition_data = vec![message!(produce_request::PartitionProduceData {
                     index: stream.index,
                     records: Some(batch)

@@ -87,6 +87,7 @@ impl Writer {
     ) -> Writer {
         let is_source = settings.role == Role::Source;
         checker.set_writer(pipeline.id, is_source, settings.id, true);
+        pipeline.declare(can_expire, checker);
         Writer {
             transactional_id: match is_source {
                 true => format!("pipeline-{}-source-{}", pipeline.id, settings.id),

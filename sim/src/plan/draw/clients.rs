@@ -79,7 +79,7 @@ pub(in crate::plan) fn clients(
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
-    let pipelines = list("pipelines", if has_pipeline { &[0, 1] } else { &[0] })?;
+    let pipelines = list("pipelines", if has_pipeline { &[0, 1, 1, 1] } else { &[0] })?;
     let members = |owners| each(owners, |owner| owner.get("members").items(0));
     let members = [members(&groups)?, members(&pipelines)?].concat().concat();
     let mut ids = Ids::new(

@@ -41,17 +41,28 @@ pub(super) fn pipeline(
         members: Vec::new(),
     };
     let mut pipeline = item.over(drawn, &["members"])?;
-    let members = item.get("members").items(draws.pick(&[3, 4, 5]))?;
-    for (item, role) in members.iter().zip(ROLES.into_iter().cycle()) {
+    // A drawn workload has a fuzzer, which is the only member in a third of the pipelines.
+    let has_fuzzer = !cx.root.get("clients").is_written();
+    let count = draws.pick(&[3, 4, 5]);
+    let members = item
+        .get("members")
+        .items(if has_fuzzer && draws.one_in(3) {
+            0
+        } else {
+            count
+        })?;
+    let unwritten = Field::default();
+    let fuzzer = has_fuzzer.then_some((&unwritten, Role::Fuzzer));
+    for (item, role) in members.iter().zip(ROLES.into_iter().cycle()).chain(fuzzer) {
         let id = client_ids.of(item, 80);
         let mut draws = cx.draws("client", id);
         let drawn = Member {
             id: id as usize,
             role,
-            transaction_version: if has_epoch_bumps {
-                draws.pick(&[1, 2])
-            } else {
-                1
+            transaction_version: match (has_epoch_bumps, role) {
+                (false, _) => 1,
+                (true, Role::Fuzzer) => 2,
+                (true, _) => draws.pick(&[1, 2]),
             },
             transaction_timeout_ms: draws.pick(&[2000, 5000, 10_000]),
             interval: Nanos(draws.pick(&[150, 400, 1000]) * MILLISECOND),
