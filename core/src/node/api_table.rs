@@ -183,7 +183,7 @@ api_table! {
         // Administration
         CreateTopics(Both, ForwardWrite, admin::CREATE_TOPICS): {
             let outcome = node.create_topics(cx, &ctx, &request);
-            Decision::new_topics(admin::filter_created(access!(node, ctx), ctx.version, outcome))
+            Decision::new_topics(admin::filter_created(access!(node, ctx), ctx.version, outcome, cx.mutants))
         } => commit;
         CreatePartitions(Both, ForwardWrite, admin::CREATE_PARTITIONS):
             Decision::new_partitions(node.create_partitions(cx, &ctx, &request)) => commit;

@@ -140,6 +140,10 @@ impl Node {
         if access.is_unrestricted()
             || (ctx.envelope.is_some() && cx.mutants.has(Mutant::ForwardWithBrokerRights))
             || (ctx.api == ApiKey::Envelope && cx.mutants.has(Mutant::TrustAnyEnvelope))
+            || ((ctx.api, ctx.version) == (ApiKey::OffsetFetch, 1)
+                && cx.mutants.has(Mutant::SkipCheckOfOldOffsetFetch))
+            || (ctx.api == ApiKey::AlterClientQuotas
+                && cx.mutants.has(Mutant::AlterQuotasWithoutRight))
         {
             return Some(ctx);
         }

@@ -62,4 +62,10 @@ bank! {
     /// InitProducerId gets no response for as long as the broker cannot get a block of producer ids from the controller.
     AwaitProducerIdsForever: on 3 [Late]
         missed "producers get their ids before the first fault; the scenario cluster_producer_ids covers it",
+
+    /// DeleteRecords above the high watermark deletes all records, instead of failing.
+    ClampDeletion: on 1 [Protocol],
+
+    /// DeleteRecords rejects the offset that equals the high watermark.
+    RejectDeletionAtHighWatermark: on 1 [Protocol, Replay],
 }

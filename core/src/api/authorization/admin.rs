@@ -6,6 +6,7 @@ use trialog_base::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
 };
 use trialog_base::acl::{Access, ResourceType};
+use trialog_base::mutant::Mutants;
 use trialog_controller::Outcome;
 use trialog_metadata::Resource;
 use trialog_wire::create_partitions_response::CreatePartitionsTopicResult;
@@ -18,6 +19,7 @@ use trialog_wire::{ErrorCode, Str, alter_configs_response, incremental_alter_con
 use super::denied::Order;
 use super::{Cluster, Gate, Permission, Rule};
 use crate::api::configs::describe;
+use crate::instrumentation::Mutant;
 
 pub const DESCRIBE_CLUSTER: Rule<trialog_wire::DescribeClusterRequest> = Rule(
     "None; on a controller listener, Alter on Cluster",
@@ -205,10 +207,12 @@ pub fn filter_created(
     access: Access,
     version: i16,
     mut outcome: Outcome<trialog_wire::CreateTopicsResponse>,
+    mutants: &mut Mutants,
 ) -> Outcome<trialog_wire::CreateTopicsResponse> {
     for topic in outcome.response.topics.iter_mut().filter(|_| version >= 5) {
         if topic.error_code == ErrorCode::NONE
             && !access.allows(DescribeConfigs, ResourceType::Topic, &topic.name)
+            && !mutants.has(Mutant::DescribeCreatedTopic)
         {
             *topic = CreatableTopicResult {
                 name: topic.name.clone(),

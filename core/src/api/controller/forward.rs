@@ -17,6 +17,7 @@ use crate::api::context::Incoming;
 use crate::api::delayed::{DelayedOperation, DelayedOperations};
 use crate::api::env::Env;
 use crate::controller_client::ControllerClient;
+use crate::instrumentation::Mutant;
 
 /// Retries end this long after the request arrived. Its client has given up by then.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,7 +59,10 @@ pub fn send(
             .conns
             .complete(cx, ctx, Response::Close(CloseWhy::NewController));
     }
-    let (id, envelope) = (ctx.id, envelope::wrap(&ctx.client, request.frame.clone()));
+    let (id, mut envelope) = (ctx.id, envelope::wrap(&ctx.client, request.frame.clone()));
+    if env.logs.config.authorizer().is_some() && cx.mutants.has(Mutant::ForwardWithoutAddress) {
+        envelope.client_host_address = Bytes::from_static(&[0; 4]);
+    }
     client.send(cx, Purpose::Forward(id), envelope, ATTEMPT_TIMEOUT);
     env.handlers.forwards.pending += 1;
     delayed.insert(

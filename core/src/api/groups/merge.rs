@@ -1,6 +1,6 @@
 //! Merges the coordinator's responses for the parts of a request into the response of its API and version.
 
-use trialog_base::acl::ResourceType;
+use trialog_base::acl::{Access, ResourceType};
 use trialog_base::io::Cx;
 use trialog_group::Response;
 use trialog_partition::LocalLogs;
@@ -19,6 +19,7 @@ use super::split::{Shape, txn_offset_commit_error};
 use crate::api::authorization::{Gate, groups as permitted};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
+use crate::instrumentation::Mutant;
 
 /// The first version in which JoinGroup returns null for no protocol, rather than an empty name.
 const NULL_PROTOCOL_SINCE: i16 = 7;
@@ -32,7 +33,15 @@ pub(super) fn respond(
     mut parts: impl Iterator<Item = Response>,
 ) {
     let mut gate = Gate::new(ctx, logs.config, logs.image);
-    let access = gate.access;
+    let is_restricted = !gate.access.is_unrestricted();
+    let access = match shape {
+        Shape::DescribeGroups { operations: true }
+            if is_restricted && cx.mutants.has(Mutant::ReportAllGroupOperations) =>
+        {
+            Access::UNRESTRICTED
+        }
+        _ => gate.access,
+    };
     let operations_on = |group: &Str, are_requested: bool| match are_requested {
         true => access.operations(ResourceType::Group, group),
         false => i32::MIN,
@@ -72,7 +81,9 @@ pub(super) fn respond(
                     &group.group_id,
                     operations && group.error_code == ErrorCode::NONE,
                 );
-                permitted::filter_description(&mut gate, group);
+                if is_restricted && !cx.mutants.has(Mutant::ShowHiddenAssignment) {
+                    permitted::filter_description(&mut gate, group);
+                }
             }
             let response = ConsumerGroupDescribeResponse {
                 groups,
@@ -97,14 +108,19 @@ pub(super) fn respond(
                     Err(error) => response.error_code = error,
                 }
             }
-            permitted::filter_list(&gate, &mut response.groups);
+            if is_restricted && !cx.mutants.has(Mutant::ListHiddenGroups) {
+                permitted::filter_list(&gate, &mut response.groups);
+            }
             conns.respond(cx, ctx, &response);
         }
         Shape::OffsetFetch(unnamed) => {
             let mut groups = all!(OffsetFetch);
             for group in &mut groups {
                 let are_topics_named = !unnamed.contains(&group.group_id);
-                permitted::filter_offsets(&mut gate, group, are_topics_named);
+                if is_restricted && (are_topics_named || !cx.mutants.has(Mutant::ShowHiddenOffsets))
+                {
+                    permitted::filter_offsets(&mut gate, group, are_topics_named);
+                }
             }
             let response = OffsetFetchResponse {
                 groups,

@@ -186,7 +186,14 @@ fn advance_start(
         // A new leader's high watermark may still be below records that a client has read.
         return Err(ErrorCode::LEADER_NOT_AVAILABLE);
     }
-    if to < Offset(0) || to > high_watermark {
+    let to = match to > high_watermark && cx.mutants.has(Mutant::ClampDeletion) {
+        true => high_watermark,
+        false => to,
+    };
+    if to < Offset(0)
+        || to > high_watermark
+        || (offset == high_watermark.0 && cx.mutants.has(Mutant::RejectDeletionAtHighWatermark))
+    {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let low_watermark = partition.report_low_watermark(logs.image, cx.mutants);

@@ -18,6 +18,7 @@ use super::split::{BATCHED_ADD_SINCE, Shape};
 use crate::api::authorization::{Gate, transactions as permitted};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
+use crate::instrumentation::Mutant;
 
 pub(super) fn respond(
     cx: &mut Cx,
@@ -80,7 +81,11 @@ pub(super) fn respond(
                 transaction_states: ids.into_iter().zip(parts).map(described).collect(),
                 ..Default::default()
             };
-            permitted::filter_description(&gate, &mut response);
+            if !gate.access.is_unrestricted()
+                && !cx.mutants.has(Mutant::ShowHiddenTransactionTopics)
+            {
+                permitted::filter_description(&gate, &mut response);
+            }
             conns.respond(cx, ctx, &response);
         }
         Shape::List {
@@ -101,7 +106,9 @@ pub(super) fn respond(
                 let id = listed.transactional_id.as_bytes();
                 is_complete && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
             });
-            permitted::filter_list(&gate, &mut response);
+            if !gate.access.is_unrestricted() && !cx.mutants.has(Mutant::ListHiddenTransactions) {
+                permitted::filter_list(&gate, &mut response);
+            }
             if is_complete {
                 response.unknown_state_filters = unknown_states;
             }
