@@ -1,7 +1,7 @@
 //! The record values of a run, and the batches that carry them.
 //!
 //! A value starts with its record id, and is padded with bytes derived from that id. So a reader can detect a changed byte, a lost record and a
-//! duplicate. Owns no state.
+//! duplicate. A record whose value is null or empty has those bytes in its first header instead. Owns no state.
 
 use std::io::Read;
 
@@ -126,6 +126,30 @@ pub fn is_tombstone(id: RecordId) -> bool {
     bits_of(id) >> 16 & 3 == 0
 }
 
+/// The value field of a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Null,
+    Empty,
+    Id,
+}
+
+impl Content {
+    fn of(id: RecordId, is_compacted: bool) -> Content {
+        match bits_of(id) >> 20 & 15 {
+            _ if is_compacted && is_tombstone(id) => Content::Null,
+            0 if !is_compacted => Content::Null,
+            1 => Content::Empty,
+            _ => Content::Id,
+        }
+    }
+}
+
+/// Whether the record has an empty key in a topic that is not compacted.
+fn has_empty_key(id: RecordId) -> bool {
+    id.nth % 6 == 1
+}
+
 fn bits_of(id: RecordId) -> u32 {
     trialog_core::rng::keyed(0, 0, [id.producer.into(), id.nth.into()]) as u32
 }
@@ -167,7 +191,7 @@ pub fn batch(records: &[Outgoing], writer: Option<ProducerSequence>, codec: Comp
     encode(&records, writer, codec)
 }
 
-/// One batch of these records, with keys and tombstones if their topic is compacted.
+/// One batch of these records as a producer writes them: some have a null or empty value, key or header. In a compacted topic all have keys.
 #[must_use]
 pub fn batch_for(
     is_compacted: bool,
@@ -175,19 +199,30 @@ pub fn batch_for(
     writer: Option<ProducerSequence>,
     codec: Compression,
 ) -> Bytes {
-    if !is_compacted {
-        return batch(records, writer, codec);
-    }
-    let keyed = records.iter().map(|record| {
-        let (value, is_tombstone) = (value(record.id, record.len), is_tombstone(record.id));
+    let records = records.iter().map(|&Outgoing { id, timestamp, len }| {
+        let key = match Key::of(id) {
+            Key(0) if is_compacted => Some(String::new()),
+            key if is_compacted => Some(key.to_string()),
+            _ if has_empty_key(id) => Some(String::new()),
+            _ => (id.nth % 3 == 0).then(|| id.to_string()),
+        };
+        let header = |value| vec![("id".to_owned(), Some(value)), (String::new(), None)];
+        let (value, headers) = match (Content::of(id, is_compacted), value(id, len)) {
+            (Content::Null, value) => (None, header(value)),
+            (Content::Empty, value) => (Some(Bytes::new()), header(value)),
+            (Content::Id, value) => (
+                Some(value),
+                Vec::from_iter((id.nth % 7 == 2).then(|| (String::new(), Some(Bytes::new())))),
+            ),
+        };
         RecordToWrite {
-            timestamp: record.timestamp,
-            key: Some(Key::of(record.id).to_string().into()),
-            headers: Vec::from_iter(is_tombstone.then(|| ("id".to_owned(), Some(value.clone())))),
-            value: (!is_tombstone).then_some(value),
+            timestamp,
+            key: key.map(Bytes::from),
+            value,
+            headers,
         }
     });
-    encode(&keyed.collect::<Vec<_>>(), writer, codec)
+    encode(&records.collect::<Vec<_>>(), writer, codec)
 }
 
 fn encode(
@@ -296,13 +331,13 @@ pub fn are_all_empty(block: &Bytes) -> bool {
         .all(|batch| batch.header.count == 0)
 }
 
-/// Offset and value of each record of a batch; `None` if they cannot be read.
+/// Offset and value of each record of a batch, or the header that stands in for its value; `None` if they cannot be read.
 #[must_use]
 pub fn values(view: &batch::BatchView) -> Option<Vec<(i64, Bytes)>> {
     let block = uncompressed(&view.header, &view.records()).ok()?;
     let parsed = records(&view.header, &block)?;
     let values = parsed.iter().map(|record| {
-        let value = record.value.unwrap_or_default();
+        let value = record.payload().unwrap_or_default();
         (record.offset, Bytes::copy_from_slice(value))
     });
     Some(values.collect())
@@ -318,13 +353,29 @@ struct Record<'a> {
 }
 
 impl Record<'_> {
+    fn payload(&self) -> Option<&[u8]> {
+        self.value.filter(|value| !value.is_empty()).or(self.header)
+    }
+
+    /// `None` also if a null or empty field has become the other.
     fn id(&self) -> Option<RecordId> {
-        let id = identify(self.value.or(self.header)?)?;
-        let Some(key) = self.key.and_then(|key| key.strip_prefix(b"key-")) else {
-            return self.value.map(|_| id);
+        let id = identify(self.payload()?)?;
+        let content = match self.value {
+            None => Content::Null,
+            Some([]) => Content::Empty,
+            Some(_) => Content::Id,
         };
-        let key = str::from_utf8(key).ok()?.parse().ok()?;
-        (Key(key) == Key::of(id) && self.value.is_none() == is_tombstone(id)).then_some(id)
+        let is_compacted = |key| key == Key::of(id) && content == Content::of(id, true);
+        let is_intact = match self.key.and_then(|key| key.strip_prefix(b"key-")) {
+            Some(number) => is_compacted(Key(str::from_utf8(number).ok()?.parse().ok()?)),
+            None if content == Content::Id => true,
+            None => {
+                let is_key_empty = self.key.is_some_and(<[u8]>::is_empty);
+                (is_key_empty && is_compacted(Key(0)))
+                    || (is_key_empty == has_empty_key(id) && content == Content::of(id, false))
+            }
+        };
+        is_intact.then_some(id)
     }
 }
 
@@ -415,6 +466,36 @@ mod tests {
                 })
                 .collect();
             assert_eq!(read_back, expected);
+        }
+    }
+
+    #[test]
+    fn records_with_null_and_empty_fields_keep_their_ids() {
+        let ids = Vec::from_iter((0..200).map(|nth| RecordId { producer: 1, nth }));
+        let outgoing = Vec::from_iter(ids.iter().map(|id| Outgoing {
+            id: *id,
+            timestamp: 0,
+            len: 20,
+        }));
+        for is_compacted in [false, true] {
+            let block = batch_for(is_compacted, &outgoing, None, Compression::None);
+            let header = BatchHeader::decode(&block).expect("a header");
+            let parsed = records(&header, &block[HEADER_LEN..]).expect("records");
+            assert_eq!(Vec::from_iter(parsed.iter().filter_map(Record::id)), ids);
+            assert!(parsed.iter().any(|record| record.key == Some(&[])));
+            for (written, altered) in [(None, Some(&[][..])), (Some(&[][..]), None)] {
+                let record = parsed
+                    .iter()
+                    .find(|record| record.value == written && record.key != Some(&[]));
+                assert_eq!(
+                    Record {
+                        value: altered,
+                        ..*record.expect("both occur")
+                    }
+                    .id(),
+                    None
+                );
+            }
         }
     }
 

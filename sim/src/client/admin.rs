@@ -446,10 +446,11 @@ impl Admin {
                 let nth = cx.below(self.trims.len() as u64, 6) as usize;
                 let tp = self.trims[nth];
                 let (from, to) = (cx.checker.kept_from(tp), cx.checker.committed_end(tp));
-                // Delete only a little, so that records remain to be checked.
+                // Mostly delete only a little, so that records remain to be checked.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
                 let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
-                Task::DeleteRecords(tp, offset.min(to))
+                let deletes_all = cx.below(8, 7) == 0;
+                Task::DeleteRecords(tp, if deletes_all { to } else { offset.min(to) })
             }
             8 => self.configure(cx),
             9 => {
