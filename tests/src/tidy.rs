@@ -437,6 +437,7 @@ const RESTRICTED: &[Restricted] = &[
         files: &[
             "core/base/src/config/table.rs",
             "core/base/src/config/effective.rs",
+            "sim/src/check/message.rs",
         ],
         reason: "state belongs to the node",
     },

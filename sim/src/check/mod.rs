@@ -52,6 +52,7 @@ pub(crate) mod authorization;
 pub mod derived;
 pub mod image;
 mod leadership;
+pub(crate) mod message;
 pub mod moved;
 pub mod offsets_log;
 pub mod stored;

@@ -2,36 +2,45 @@
 //!
 //! Guests use resources of their own, whose names start with [`PREFIX`], so they do not disturb the workload.
 
+mod acls;
+
 use bytes::Bytes;
-use trialog_core::acl::Operation::{
-    self, All, Alter, ClusterAction, Create, Describe, Read, Write,
-};
-use trialog_core::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use trialog_core::acl::{ALLOW, Acl, CLUSTER_NAME, DENY, LITERAL, PREFIXED};
+use trialog_core::acl::Operation::{self, Alter, ClusterAction, Create, Describe, Read, Write};
+use trialog_core::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use trialog_core::acl::{ALLOW, CLUSTER_NAME};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::{ApiKey, FetchRequest, Request, request_frame};
 
 use crate::check::authorization::{Condition, Right, User};
 use crate::choice::Draws;
-use crate::users::WORKLOAD_USER;
+
+pub(crate) use acls::{change_acls, create_base_acls};
 
 const PREFIX: &str = "guarded";
 /// The guests' topic. It has one partition.
 pub(crate) const TOPIC: &str = "guarded-topic";
 /// No topic can have this name, so a permitted creation changes nothing.
 const MISSING_TOPIC: &str = "guarded but missing";
-const ID: &str = "guarded-id";
-pub(crate) const USERS: [User; 2] = [
+/// A topic that is only ever created in a fork.
+pub(crate) const NEW_TOPIC: &str = "guarded-new";
+/// The guests' group and transactional id.
+pub(crate) const ID: &str = "guarded-id";
+pub(crate) const USERS: [User; 3] = [
     User {
         name: "alice",
         address: "10.0.2.1",
-        range: "10.0.2.0/25",
+        hosts: &["10.0.2.1", "10.0.2.0/25", "0.0.0.0/0"],
     },
     User {
         name: "bob",
         address: "10.0.2.129",
-        range: "10.0.2.128/25",
+        hosts: &["10.0.2.129", "10.0.2.128/25", "0.0.0.0/0"],
+    },
+    User {
+        name: "bob",
+        address: "2001:db8::1",
+        hosts: &["2001:db8:0:0:0:0:0:1", "2001:db8::/64"],
     },
 ];
 /// Precedes the serial number in the value of a guest's record.
@@ -80,7 +89,8 @@ impl Call {
     }
 }
 
-fn frame_of<R: Request>(request: &R) -> Bytes {
+/// A request in its latest version, without the length prefix.
+pub(crate) fn frame_of<R: Request>(request: &R) -> Bytes {
     let frame = request_frame(
         R::API.latest_stable_version(),
         1,
@@ -101,17 +111,6 @@ fn needs(user: User, right: Right) -> Condition {
     Condition::Has(user, vec![vec![right]])
 }
 
-/// The permanent ACLs, which close the guests' resources and leave the workload all its rights.
-pub(crate) fn create_base_acls() -> Call {
-    let resources = [
-        (Cluster, CLUSTER_NAME, LITERAL),
-        (Topic, "*", LITERAL),
-        (Group, PREFIX, PREFIXED),
-        (TransactionalId, PREFIX, PREFIXED),
-    ];
-    create(&resources.map(|resource| acl(WORKLOAD_USER, "*", ALLOW, All, resource)))
-}
-
 pub(crate) fn create_topic(replication_factor: i16) -> Call {
     let topic = message!(create_topics_request::CreatableTopic {
         name: TOPIC.into(),
@@ -124,104 +123,6 @@ pub(crate) fn create_topic(replication_factor: i16) -> Call {
         }),
         Route::Forwarded,
         Condition::Has(USERS[0], Vec::new()),
-    )
-}
-
-/// Creates a random ACL for the guests, or deletes one of `current`. There are rarely more than a dozen.
-pub(crate) fn change_acls<'a>(draws: &mut Draws, current: impl Iterator<Item = &'a Acl>) -> Call {
-    let changeable: Vec<&Acl> = current
-        .filter(|acl| !acl.principal.ends_with(WORKLOAD_USER))
-        .collect();
-    if let Some(acl) = changeable.get(draws.index(12)) {
-        let filter = message!(delete_acls_request::DeleteAclsFilter {
-            resource_type_filter: acl.resource_type,
-            resource_name_filter: Some(acl.resource_name.clone()),
-            pattern_type_filter: acl.pattern_type,
-            principal_filter: Some(acl.principal.clone()),
-            host_filter: Some(acl.host.clone()),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        });
-        let request = message!(DeleteAclsRequest {
-            filters: vec![filter]
-        });
-        return Call::new(
-            &request,
-            Route::Forwarded,
-            Condition::Absent((*acl).clone()),
-        );
-    }
-    let (resource, operations): (_, &[Operation]) = match draws.below(8) {
-        0 => (
-            (Cluster, CLUSTER_NAME, LITERAL),
-            &[Alter, ClusterAction, Create, Describe],
-        ),
-        1 => (
-            (draws.pick(&[Group, TransactionalId]), ID, LITERAL),
-            &[All, Read, Write],
-        ),
-        2 | 3 => ((Topic, TOPIC, LITERAL), &[Read, Write]),
-        _ => (
-            (Topic, PREFIX, PREFIXED),
-            &[All, Read, Read, Write, Write, Create, Describe],
-        ),
-    };
-    let (user, other) = (draws.pick(&USERS), draws.pick(&USERS));
-    let host = draws.pick(&["*", "*", "*", other.address, other.range]);
-    let permission_type = draws.pick(&[ALLOW, ALLOW, ALLOW, ALLOW, DENY]);
-    // A denial for all users would hit the workload.
-    let name = if permission_type == ALLOW && draws.one_in(3) {
-        "*"
-    } else {
-        user.name
-    };
-    create(&[acl(
-        name,
-        host,
-        permission_type,
-        draws.pick(operations),
-        resource,
-    )])
-}
-
-fn acl(
-    user: &str,
-    host: &'static str,
-    permission_type: i8,
-    operation: Operation,
-    (kind, name, pattern_type): (ResourceType, &'static str, i8),
-) -> Acl {
-    Acl {
-        resource_type: kind as i8,
-        resource_name: name.into(),
-        pattern_type,
-        principal: format!("User:{user}").into(),
-        host: host.into(),
-        operation: operation as i8,
-        permission_type,
-        ..Acl::default()
-    }
-}
-
-fn create(acls: &[Acl]) -> Call {
-    let creations = acls.iter().map(|acl| {
-        message!(create_acls_request::AclCreation {
-            resource_type: acl.resource_type,
-            resource_name: acl.resource_name.clone(),
-            resource_pattern_type: acl.pattern_type,
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        })
-    });
-    let request = message!(CreateAclsRequest {
-        creations: creations.collect()
-    });
-    Call::new(
-        &request,
-        Route::Forwarded,
-        Condition::Exists(acls[0].clone()),
     )
 }
 

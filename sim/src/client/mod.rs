@@ -17,6 +17,7 @@ pub mod admin;
 pub mod api_probe;
 pub mod caller;
 pub mod consumer;
+pub(crate) mod generator;
 pub mod group;
 pub(crate) mod guest;
 pub mod leaders;

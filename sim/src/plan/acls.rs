@@ -18,7 +18,7 @@ pub struct Acls {
 impl Acls {
     pub(super) fn draw(mut draws: Draws) -> Option<Acls> {
         let allow_everyone = !draws.one_in(4);
-        draws.one_in(4).then_some(Acls { allow_everyone })
+        draws.one_in(2).then_some(Acls { allow_everyone })
     }
 
     pub(super) fn properties(self) -> Properties {

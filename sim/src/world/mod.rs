@@ -154,7 +154,6 @@ impl World {
         let env = self.env;
         let violation = env.checker.violation().cloned();
         let mutants = || env.machines.iter().map(Machine::mutants);
-        let is_reached = |mutant: &Mutant| mutants().any(|mutants| mutants.has_reached(*mutant));
         let untested = if self.needs_acks && env.checker.risk().acknowledged == 0 {
             Some("no record was acknowledged")
         } else if self.needs_lost_disks
@@ -163,6 +162,10 @@ impl World {
             Some("no disks were replaced")
         } else {
             None
+        };
+        let forks = env.actor::<actors::generated::GeneratedRequests>().clone();
+        let is_reached = |mutant: &Mutant| {
+            forks.has_reached(*mutant) || mutants().any(|mutants| mutants.has_reached(*mutant))
         };
         let mut report = Report {
             untested,
@@ -176,7 +179,7 @@ impl World {
             faults: env.fault_counts,
             marks: env.marks,
             coverage: env.checker.coverage().clone(),
-            mattered: mutants().map(|mutants| mutants.mattered()).sum(),
+            mattered: forks.mattered() + mutants().map(|mutants| mutants.mattered()).sum::<u64>(),
             reached: mutant::ALL.into_iter().filter(is_reached).collect(),
             live: env.stage == Stage::Over,
             verdict: Verdict::Violated,

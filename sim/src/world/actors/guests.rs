@@ -9,6 +9,7 @@ use trialog_core::ids::{ConnId, ListenerId, Offset, Uuid};
 use trialog_core::io::{CloseReason, Effect, Input};
 use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, decode_response};
 
+use super::generated::GeneratedRequests;
 use crate::check::Invariant;
 use crate::check::authorization::{Condition, User};
 use crate::choice::Draws;
@@ -23,7 +24,7 @@ use crate::world::env::{Actor, Env, Hook, Signal, Stage, newest};
 
 /// Marks the guests' connections. The other checkers skip them, as they skip API probes.
 const TAG: u64 = api_probe::TAG | 1 << 41;
-const INTERVAL: u64 = 60 * MILLISECOND;
+const INTERVAL: u64 = 100 * MILLISECOND;
 const TIMEOUT: u64 = 5 * SECOND;
 const PENDING_MAX: usize = 6;
 const DENIALS: [ErrorCode; 4] = [
@@ -37,13 +38,14 @@ const DENIALS: [ErrorCode; 4] = [
 pub struct Guests {
     /// Set if the nodes have an authorizer.
     seed: Option<u64>,
+    allow_everyone: bool,
     /// Counts the turns. A request has the number of its turn.
     serial: u64,
     /// All running nodes have applied the permanent ACLs and the topic. From then on, metadata without them must not allow anything.
     has_begun: bool,
     pending: BTreeMap<ConnId, Pending>,
     /// For each of [`USERS`].
-    cursors: [Cursor; 2],
+    cursors: [Cursor; USERS.len()],
     /// The serial numbers of the records whose Produce was denied.
     denied_records: BTreeSet<u64>,
 }
@@ -67,7 +69,8 @@ struct Pending {
 
 impl Actor for Guests {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
-        if plan.cluster.acls.is_some() {
+        if let Some(acls) = plan.cluster.acls {
+            self.allow_everyone = acls.allow_everyone;
             self.seed = Some(plan.seed);
             env.set_timer::<Self>(INTERVAL);
         }
@@ -132,12 +135,14 @@ impl Guests {
                 pending.user == user && api.is_none_or(|api| api == pending.call.api)
             })
         };
-        if !self.has_begun || draws.one_in(6) {
+        if !self.has_begun || draws.one_in(5) {
             let call = match topic {
                 _ if is_busy(None, None) => return None,
                 _ if image.acls.is_empty() => guest::create_base_acls(),
                 None => guest::create_topic(env.brokers.min(3) as i16),
-                Some(_) => guest::change_acls(draws, image.acls.iter()),
+                Some(_) => {
+                    guest::change_acls(draws, image, env.actor::<GeneratedRequests>().entities())
+                }
             };
             return Some((None, call));
         }
@@ -186,10 +191,7 @@ impl Guests {
             )
         });
         self.pending.insert(conn, pending);
-        let peer = format!(
-            "{}:30002",
-            identity.map_or("127.0.0.1", |user| user.address)
-        );
+        let peer = identity.map_or("127.0.0.1:30002".to_owned(), User::peer);
         env.step_for(
             self,
             machine,
@@ -246,7 +248,7 @@ impl Guests {
                         pending
                             .call
                             .condition
-                            .holds(Vec::from_iter(image.acls.iter()).into_iter())
+                            .holds(&image.acls, self.allow_everyone)
                     },
                     |(_, holds)| *holds,
                 );

@@ -4,6 +4,7 @@ mod api_probes;
 pub mod audit;
 mod compaction;
 pub mod ending;
+pub mod generated;
 mod guests;
 mod handover;
 pub mod inject;
@@ -29,6 +30,7 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<storage::Storage>(),
         actor::<handover::Handovers>(),
         actor::<guests::Guests>(),
+        actor::<generated::GeneratedRequests>(),
         actor::<operator::Operator>(),
         actor::<login_probes::LoginProbes>(),
         actor::<api_probes::ApiProbes>(),

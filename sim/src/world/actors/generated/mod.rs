@@ -1,0 +1,106 @@
+//! Sends generated requests for every API, as every kind of principal, and checks their authorization.
+//!
+//! The requests go to a [`Fork`] of a node, which is then dropped. So they meet the cluster's real topics, groups, transactions and ACLs,
+//! and may do any harm to them without disturbing the run.
+
+mod deletion;
+mod fork;
+mod series;
+
+use std::collections::BTreeSet;
+
+use trialog_core::mutant::{self, Mutant};
+
+use crate::choice::Draws;
+use crate::client::SECOND;
+use crate::client::generator::Entities;
+use crate::machine::node_id;
+use crate::plan::Plan;
+use crate::world::env::{Actor, Env, Stage};
+use fork::Fork;
+use series::Series;
+
+/// The time between two forks.
+const INTERVAL: u64 = 7 * SECOND;
+
+#[derive(Clone, Debug, Default)]
+pub struct GeneratedRequests {
+    seed: u64,
+    allow_everyone: bool,
+    forks: u64,
+    /// The groups and transactional ids that the forks have listed.
+    entities: Entities,
+    /// The mutants that a fork has reached, and how often the enabled one has changed a decision in a fork.
+    reached: BTreeSet<Mutant>,
+    mattered: u64,
+}
+
+impl Actor for GeneratedRequests {
+    fn start(&mut self, env: &mut Env, plan: &Plan) {
+        if let Some(acls) = plan.cluster.acls {
+            (self.seed, self.allow_everyone) = (plan.seed, acls.allow_everyone);
+            env.set_timer::<Self>(INTERVAL);
+        }
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        if env.stage == Stage::Safety {
+            // Try again soon if no node serves.
+            let delay = self.run_fork(env).map_or(SECOND, |()| INTERVAL);
+            env.set_timer::<Self>(env.now + delay);
+        }
+    }
+}
+
+impl GeneratedRequests {
+    pub(super) fn entities(&self) -> &Entities {
+        &self.entities
+    }
+
+    pub fn has_reached(&self, mutant: Mutant) -> bool {
+        self.reached.contains(&mutant)
+    }
+
+    pub fn mattered(&self) -> u64 {
+        self.mattered
+    }
+
+    fn run_fork(&mut self, env: &mut Env) -> Option<()> {
+        self.forks += 1;
+        let mut draws = Draws::new(self.seed, "generated requests", self.forks);
+        // The active controller serves the most APIs.
+        let candidates = env.machines.iter().enumerate().flat_map(|(machine, host)| {
+            let node = host
+                .node()
+                .filter(|_| host.serves() && !host.stopping && host.paused_until < env.now);
+            vec![machine; node.map_or(0, |node| if node.controller().is_active() { 4 } else { 1 })]
+        });
+        let machine = draws.choose(candidates)?;
+        let host = &env.machines[machine];
+        let voters = env.checker.voters().in_force(host).0.iter().copied();
+        let followers = voters.filter(|voter| voter.id != node_id(machine) && !env.has_sasl);
+        let mut fork = Fork::new(host, env.now, followers.collect())?;
+        let before = fork.node.mutants();
+        let series = Series {
+            fork: &mut fork,
+            draws,
+            entities: &mut self.entities,
+            allow_everyone: self.allow_everyone,
+            has_broker_listener: host.roles().broker,
+            has_controller_listener: host.roles().controller && !env.has_sasl,
+        };
+        let violation = series.run();
+        let after = fork.node.mutants();
+        self.mattered += after.mattered() - before.mattered();
+        self.reached.extend(
+            mutant::ALL
+                .into_iter()
+                .filter(|mutant| after.has_reached(*mutant)),
+        );
+        if let Some((invariant, why)) = violation {
+            env.checker
+                .violate(invariant, format!("a fork of node {} {why}", machine + 1));
+        }
+        Some(())
+    }
+}
