@@ -1,7 +1,6 @@
 //! Requests and responses of any API as trees of values, written and read by walking the schemas. It shares no code with the node's codec.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::LazyLock;
 
 use bytes::{BufMut, Bytes};
@@ -25,7 +24,7 @@ macro_rules! schema_files {
 
 static MESSAGES: LazyLock<Vec<Message>> = LazyLock::new(|| {
     let files = schema_files!("configs" "controller" "groups" "log" "metadata" "quorum" "security" "topics" "transactions");
-    let parsed = files.map(|(name, text)| parse::messages(Path::new(name), text));
+    let parsed = files.map(|(name, text)| parse::messages(name.as_ref(), text));
     parsed.into_iter().flatten().collect()
 });
 

@@ -400,7 +400,7 @@ mod tests {
         type Decoder = fn(&mut Reader, i16) -> bool;
         macro_rules! decoders {
             ($(($module:ident $message:ident $kind:ident))*) => {
-                [$((wire::$message::NAME, (|reader, version| wire::$message::decode(reader, version).is_ok()) as Decoder)),*]
+                [$((wire::messages::$message::NAME, (|reader, version| wire::messages::$message::decode(reader, version).is_ok()) as Decoder)),*]
             };
         }
         let decoders = BTreeMap::from(trialog_core::for_each_message!(decoders));

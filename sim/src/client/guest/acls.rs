@@ -88,8 +88,13 @@ fn draw_hot(draws: &mut Draws) -> Acl {
             &[All, Read, Read, Write, Write, Create, Describe],
         ),
     };
-    let operation = draws.pick(operations);
-    for_guest(draws, operation, pattern)
+    let (operation, is_on_cluster) = (draws.pick(operations), pattern.0 == Cluster);
+    let mut acl = for_guest(draws, operation, pattern);
+    // Only an ACL for a host shows whether a forwarded request keeps its client's address.
+    if is_on_cluster && draws.one_in(2) {
+        acl.host = draws.pick(&USERS).hosts[0].into();
+    }
+    acl
 }
 
 fn draw_pattern(draws: &mut Draws, image: &Image, entities: &Entities) -> Pattern {
