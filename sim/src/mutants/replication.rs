@@ -74,7 +74,8 @@ bank! {
 
     /// A late fetch sets a follower's progress back, and its fetch session does not report that partition again until the next write. The
     /// high watermark stalls, and the follower may be removed from the ISR.
-    KeepProgressOfLateFetch: on 3 [Late, Isr, Progress],
+    KeepProgressOfLateFetch: on 3 [Late, Isr, Progress]
+        missed "a late fetch must arrive after the last write to its partition, and before that write is committed",
 
     /// A follower keeps uncommitted batches below the leader's log start. As leader, it acknowledges their retries as duplicates.
     KeepDivergedBelowStart: on 3 [InconsistentOffset]
