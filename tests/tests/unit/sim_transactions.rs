@@ -1,6 +1,6 @@
 //! The transaction fuzzer reaches the rules of the transaction model, and the model notices when a node breaks one.
 
-use trialog_core::mutant::Mutant;
+use trialog_core::mutant::{self, Mutant};
 use trialog_sim::{Invariant, Template, run_plan};
 
 const PLAN: &str = r#"{
@@ -35,7 +35,7 @@ fn a_fuzzer_alone_finds_broken_transaction_rules() {
         ("VerifyAnyPartition", Invariant::TransactionModel),
         ("IgnoreTransactionalMember", Invariant::GroupModel),
     ] {
-        let found = (1..=20).find_map(|seed| violated(seed, Some(Mutant::named(name))));
+        let found = (1..=20).find_map(|seed| violated(seed, Some(mutant::named(name))));
         assert_eq!(found, Some(invariant), "{name}");
     }
 }

@@ -55,34 +55,30 @@ impl Actor for InvalidInits {
     }
 
     fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
-        match *signal {
-            Signal::Ready if env.stage == Stage::Safety && env.machines[machine].roles().broker => {
-                self.started.insert(machine);
-                env.set_timer::<Self>(env.now);
-            }
-            Signal::Effect(Effect::Close { conn, .. } | Effect::Pause { conn })
-                if self.waiting == Some(*conn) =>
-            {
-                self.waiting = None
-            }
-            Signal::Effect(Effect::Send { conn, parts }) if self.waiting == Some(*conn) => {
-                self.waiting = None;
-                let response = decode_response::<InitProducerIdRequest>(
-                    parts.to_bytes().slice(size_of::<u32>()..),
-                    VERSION,
-                );
-                if let Ok((_, response)) = response
-                    && [ErrorCode::NONE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS]
-                        .contains(&response.error_code)
-                {
-                    violate(
-                        env,
-                        machine,
-                        &format!("responded with {}", response.error_code),
-                    );
-                }
-            }
-            _ => {}
+        if matches!(signal, Signal::Ready)
+            && env.stage == Stage::Safety
+            && env.machines[machine].roles().broker
+        {
+            self.started.insert(machine);
+            env.set_timer::<Self>(env.now);
+        }
+        if let Signal::Effect(effect) = *signal
+            && let Effect::Send { conn, .. } | Effect::Close { conn, .. } | Effect::Pause { conn } =
+                effect
+            && self.waiting.take_if(|waiting| *waiting == *conn).is_some()
+            && let Effect::Send { parts, .. } = effect
+            && let Ok((_, response)) = decode_response::<InitProducerIdRequest>(
+                parts.to_bytes().slice(size_of::<u32>()..),
+                VERSION,
+            )
+            && [ErrorCode::NONE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS]
+                .contains(&response.error_code)
+        {
+            violate(
+                env,
+                machine,
+                &format!("responded with {}", response.error_code),
+            );
         }
     }
 }
