@@ -351,6 +351,9 @@ impl Groups {
         model: &mut Model,
     ) {
         let now = model.now;
+        // Kafka's `OffsetExpirationConditionImpl` compares the clock of one coordinator with the timestamps of another, which may be minutes
+        // apart. The model of the coordinator checks each expiry against that clock.
+        let may_expire_early = self.group(group).rules.expires && model.is_cluster();
         let progress = self.group(group).progress.entry(tp).or_default();
         let known = progress
             .commits
@@ -376,7 +379,7 @@ impl Groups {
                 commit.acked = Some(commit.latest().min(now));
             }
             Some(_) => {}
-            None if fetched.is_none() && last.is_none() => {}
+            None if fetched.is_none() && (last.is_none() || may_expire_early) => {}
             None if fetched.is_none()
                 && last.is_some_and(|last| self.may_have_expired(group, last.sent, model)) =>
             {

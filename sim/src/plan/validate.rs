@@ -202,6 +202,7 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         client(&field, fuzzer.id, fuzzer.connection, AGE_MAX)?;
         field.within("classic_share", fuzzer.classic_share, 0..=4)?;
         field.within("rarity", fuzzer.rarity, 1..=1000)?;
+        field.within("transaction_version", fuzzer.transaction_version, 0..=2)?;
         subscription(&field, &fuzzer.topics, plan)?;
     }
     for (index, admin) in clients.quota_admins.iter().enumerate() {

@@ -15,7 +15,7 @@ use trialog_core::wire::{
 
 use super::context::{Context, require};
 use super::embedded::{self, Protocols};
-use super::outcome::{Description, Joined, MemberDescription, Outcome};
+use super::outcome::{Client, Description, Joined, MemberDescription, Outcome, client_of};
 
 /// Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
 const NEW_MEMBER_TIMEOUT_MS: i32 = 300_000;
@@ -32,7 +32,7 @@ pub(super) enum State {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub instance: Option<Str>,
-    pub client: Str,
+    pub client: Client,
     pub session_timeout_ms: i32,
     pub rebalance_timeout_ms: i32,
     pub protocols: Protocols,
@@ -173,7 +173,7 @@ impl Classic {
     ) {
         let mut member = Member {
             instance: request.group_instance_id.clone(),
-            client: from.client_id.clone(),
+            client: client_of(from),
             ..Member::default()
         };
         member.join(cx, from.waiter, request);
@@ -229,7 +229,7 @@ impl Classic {
         waiter: Waiter,
         request: &SyncGroupRequest,
     ) -> Result<(), ErrorCode> {
-        let state = self.state;
+        let (state, protocol) = (self.state, self.named_protocol());
         let matches = |sent: &Option<Str>, actual: &Str| {
             actual.is_empty() || sent.as_ref().is_none_or(|sent| sent == actual)
         };
@@ -247,7 +247,7 @@ impl Classic {
         )?;
         member.session.must_sync = false;
         if state == State::Stable {
-            cx.respond(waiter, Outcome::Synced(member.assignment.clone()));
+            cx.respond(waiter, Outcome::Synced(member.assignment.clone(), protocol));
             member.renew_session(cx);
         } else {
             cx.reject(
@@ -268,7 +268,12 @@ impl Classic {
         Ok(())
     }
 
+    fn named_protocol(&self) -> [Option<Str>; 2] {
+        [&self.protocol_type, &self.protocol].map(|name| Some(name.clone()))
+    }
+
     fn assign(&mut self, cx: &mut Context, request: &SyncGroupRequest) {
+        let protocol = self.named_protocol();
         for (id, member) in &mut self.members {
             let given = request
                 .assignments
@@ -278,7 +283,10 @@ impl Classic {
                 .map(|given| given.assignment.clone())
                 .unwrap_or_default();
             if let Some(waiter) = member.session.sync.take() {
-                cx.respond(waiter, Outcome::Synced(member.assignment.clone()));
+                cx.respond(
+                    waiter,
+                    Outcome::Synced(member.assignment.clone(), protocol.clone()),
+                );
                 member.renew_session(cx);
             }
         }
@@ -326,11 +334,12 @@ impl Classic {
         codes
     }
 
-    /// An accepted commit also counts as a heartbeat.
+    /// An accepted commit also counts as a heartbeat. A transactional one does not, and need not wait for the assignment.
     pub(super) fn admit_commit(
         &mut self,
         cx: &Context,
         request: &OffsetCommitRequest,
+        is_transactional: bool,
     ) -> Result<(), ErrorCode> {
         let (state, generation) = (self.state, request.generation_id_or_member_epoch);
         if generation >= 0 || state != State::Empty {
@@ -339,6 +348,9 @@ impl Classic {
                 request.group_instance_id.as_ref(),
                 generation,
             )?;
+            if is_transactional {
+                return Ok(());
+            }
             require(
                 state != State::CompletingRebalance,
                 ErrorCode::REBALANCE_IN_PROGRESS,
@@ -645,8 +657,7 @@ impl Classic {
     fn subscriptions(&self) -> Option<BTreeSet<Str>> {
         let mut topics = self.has_consumers().then(BTreeSet::new)?;
         for member in self.members.values() {
-            topics
-                .extend(embedded::subscription(member.protocols.metadata(&self.protocol))?.topics);
+            topics.extend(embedded::topics(member.protocols.metadata(&self.protocol))?);
         }
         Some(topics)
     }

@@ -13,7 +13,9 @@ use super::assignment::{self, Subscriber};
 use super::context::{Context, require};
 use super::difference;
 use super::embedded::Protocols;
-use super::outcome::{Description, MemberDescription, Outcome, Partition, Partitions, flatten};
+use super::outcome::{
+    Client, Description, MemberDescription, Outcome, Partition, Partitions, client_of, flatten,
+};
 use super::racks::Racks;
 use super::regexes::{self, Regexes};
 
@@ -50,7 +52,8 @@ pub(super) struct Position {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub instance: Option<Str>,
-    pub client: Str,
+    pub client: Client,
+    pub rack: Option<Str>,
     pub topics: BTreeSet<Str>,
     pub regex: Str,
     pub assignor: Option<Str>,
@@ -215,7 +218,8 @@ impl Consumer {
 
         self.replace(replaced, &id);
         let resubscribed = self.update(cx, &id, |member| {
-            member.client = from.client_id.clone();
+            member.client = client_of(from);
+            member.rack = request.rack_id.clone().or(member.rack.take());
             member.classic = None;
             member.instance = instance.cloned().or(member.instance.take());
             member.assignor = request.server_assignor.clone().or(member.assignor.take());
@@ -615,6 +619,7 @@ impl Consumer {
             let description = MemberDescription::Consumer {
                 instance: member.instance.clone(),
                 client: member.client.clone(),
+                rack: member.rack.clone(),
                 is_classic: member.classic.is_some(),
                 epoch: member.position.epoch,
                 topics: member.topics.clone(),

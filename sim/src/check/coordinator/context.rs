@@ -149,6 +149,26 @@ impl<'a> Context<'a> {
         })
     }
 
+    /// Checks the stored times from which a later coordinator counts the retention of offsets.
+    pub(super) fn check_timestamps(&self) -> Result<(), String> {
+        let now_ms = self.now.wall.0;
+        for (key, value) in self.written() {
+            let stored_ms = match value {
+                GroupRecordValue::OffsetCommit(offset) => offset.commit_timestamp,
+                GroupRecordValue::GroupMetadata(group) if group.members.is_empty() => {
+                    group.current_state_timestamp
+                }
+                _ => continue,
+            };
+            if stored_ms != now_ms {
+                return Err(format!(
+                    "the record of {key:?} has the time {stored_ms}, not {now_ms}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the request made the coordinator start this group epoch.
     pub(super) fn started_epoch(&self, epoch: i32) -> bool {
         self.written().any(|(_, value)| matches!(value, GroupRecordValue::ConsumerGroupMetadata(group) if group.epoch == epoch))

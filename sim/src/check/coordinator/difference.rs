@@ -119,8 +119,10 @@ impl Outcome {
                 add("protocol", joined.protocol.to_string());
                 add("member list", members(joined.members.keys()));
             }
-            Outcome::Synced(bytes) => add("assignment", assignment(bytes)),
-            Outcome::Left(codes) => add("result", list(codes.iter().copied().map(result))),
+            Outcome::Synced(bytes, _) => add("assignment", assignment(bytes)),
+            Outcome::Left(codes) => {
+                add("result", list(codes.iter().map(|(.., code)| result(*code))))
+            }
             Outcome::Heartbeat {
                 epoch,
                 interval_ms,

@@ -1,5 +1,7 @@
 //! The protocols that classic members offer, and the consumer protocol inside their metadata and assignments.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use trialog_core::metadata::Image;
 use trialog_core::wire::consumer_protocol_assignment::TopicPartition;
@@ -16,7 +18,11 @@ pub(super) struct Protocols(pub Vec<(Str, Bytes)>);
 
 impl Protocols {
     pub(super) fn of(request: &JoinGroupRequest) -> Protocols {
-        let offered = request.protocols.iter();
+        let mut seen = BTreeSet::new();
+        let offered = request
+            .protocols
+            .iter()
+            .filter(|protocol| seen.insert(&protocol.name));
         Protocols(
             offered
                 .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
@@ -60,11 +66,26 @@ pub(super) fn subscription(metadata: Bytes) -> Option<ConsumerProtocolSubscripti
     decode(metadata)
 }
 
+/// A classic group reads a subscription as version 0, like Kafka's `ClassicGroup.computeSubscribedTopics`.
+pub(super) fn topics(metadata: Bytes) -> Option<Vec<Str>> {
+    let mut reader = Reader::new(metadata);
+    reader.int16("version").ok()?;
+    Some(
+        ConsumerProtocolSubscription::decode(&mut reader, 0)
+            .ok()?
+            .topics,
+    )
+}
+
+/// `None` also for an assignment with user data, like Kafka's `ConsumerGroup.fromClassicGroup`.
 pub(super) fn decode_assignment(bytes: Bytes, image: &Image) -> Option<Partitions> {
     if bytes.is_empty() {
         return Some(Partitions::new());
     }
     let assignment: ConsumerProtocolAssignment = decode(bytes)?;
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        return None;
+    }
     let topics = assignment.assigned_partitions.iter();
     Some(flatten(topics.filter_map(|topic| {
         Some((image.topics.id(&topic.topic)?, &topic.partitions))
@@ -88,16 +109,17 @@ pub(super) fn encode_assignment(partitions: &Partitions, metadata: Bytes, image:
         ..Default::default()
     };
     let version = Reader::new(metadata).int16("version").unwrap_or(0);
+    let version = version.clamp(0, ConsumerProtocolAssignment::MAX_VERSION);
     let mut writer = Writer::new();
     writer.int16(version);
     assignment
         .encode(&mut writer, version)
-        .expect("simulated members use known versions");
+        .expect("the version is a known one");
     writer.into_bytes()
 }
 
 fn decode<M: Message>(bytes: Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.int16("version").ok()?;
-    M::decode(&mut reader, version).ok()
+    M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()
 }

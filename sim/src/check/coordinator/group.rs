@@ -195,7 +195,10 @@ impl Group {
             return require(codes[0] == ErrorCode::NONE, codes[0])
                 .map(|()| Outcome::Left(Vec::new()));
         }
-        Ok(Outcome::Left(codes))
+        let results = members.iter().cloned().zip(codes);
+        let results =
+            results.map(|(member, code)| (member.member_id, member.group_instance_id, code));
+        Ok(Outcome::Left(results.collect()))
     }
 
     fn consumer_heartbeat(

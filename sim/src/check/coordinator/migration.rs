@@ -8,7 +8,7 @@ use super::classic::{self, Classic, State};
 use super::consumer::{Consumer, Member, MemberState, Position};
 use super::context::{Context, require};
 use super::embedded::{self, Protocols};
-use super::outcome::{Joined, Outcome, flatten};
+use super::outcome::{Joined, Outcome, client_of, flatten};
 
 /// The consumer group that a classic group becomes, if it may.
 pub(super) fn upgrade(cx: &Context, group: &Classic) -> Option<Consumer> {
@@ -30,13 +30,12 @@ pub(super) fn upgrade(cx: &Context, group: &Classic) -> Option<Consumer> {
             false => member.protocols.metadata(&group.protocol),
         };
         let target = embedded::decode_assignment(member.assignment.clone(), cx.image)?;
+        let subscription = embedded::subscription(metadata)?;
         let member = Member {
             instance: member.instance.clone(),
             client: member.client.clone(),
-            topics: embedded::subscription(metadata)?
-                .topics
-                .into_iter()
-                .collect(),
+            rack: subscription.rack_id.filter(|rack| !rack.is_empty()),
+            topics: subscription.topics.into_iter().collect(),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             classic: Some((member.session_timeout_ms, member.protocols.clone())),
             position: Position {
@@ -135,7 +134,9 @@ impl Consumer {
             .is_some_and(|id| self.members[id].classic.is_none());
         self.replace(replaced, &id);
         let resubscribed = self.update(cx, &id, |member| {
-            member.client = from.client_id.clone();
+            member.client = client_of(from);
+            let rack = subscription.rack_id.filter(|rack| !rack.is_empty());
+            member.rack = rack.or(member.rack.take());
             member.instance = instance.cloned().or(member.instance.take());
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
             member.topics = subscription.topics.into_iter().collect();
@@ -200,9 +201,10 @@ impl Consumer {
         member.deadlines.sync = None;
         member.renew_session(cx);
         let assigned = member.position.assigned.keys().copied().collect();
-        Ok(Outcome::Synced(embedded::encode_assignment(
-            &assigned, metadata, cx.image,
-        )))
+        Ok(Outcome::Synced(
+            embedded::encode_assignment(&assigned, metadata, cx.image),
+            [request.protocol_type.clone(), request.protocol_name.clone()],
+        ))
     }
 
     pub(super) fn classic_heartbeat(

@@ -20,6 +20,7 @@ mod racks;
 mod regexes;
 mod requests;
 mod shard;
+mod translation;
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ use trialog_core::config::Config;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
 use trialog_core::group::{Groups, Request, RequestContext};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
-use trialog_core::io::Effect;
+use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::time::{Instant, Now};
@@ -44,6 +45,7 @@ use history::History;
 use outcome::Outcome;
 use requests::{OpenRequest, Stage};
 use shard::{Phase, Shard};
+use translation::Translations;
 
 /// The checker of all group coordinators of a run.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +64,8 @@ struct Step<'a> {
     node: &'a Node,
     /// The node's clocks during the step.
     now: Now,
+    /// The effects of the step.
+    effects: &'a [Effect],
 }
 
 type Histories = BTreeMap<PartitionIndex, History>;
@@ -73,6 +77,7 @@ struct NodeModel {
     image: Image,
     shards: BTreeMap<PartitionIndex, Shard>,
     open: BTreeMap<Waiter, OpenRequest>,
+    translations: Translations,
     /// The request that the next coordinator operation must handle.
     arrived: Option<(RequestContext, Request)>,
     /// The leaderships that ended in this step.
@@ -105,10 +110,16 @@ impl Failure {
 }
 
 impl Check for Coordinators {
+    fn on_input(&mut self, step: &observation::Step<'_>, input: &Input, _: &mut Model) {
+        if let Some(process) = self.nodes.get_mut(&step.machine) {
+            process.translations.receive(input);
+        }
+    }
+
     fn on_step(
         &mut self,
         step: &observation::Step<'_>,
-        _: &[Effect],
+        effects: &[Effect],
         group_events: &mut Vec<TraceEvent<Groups>>,
         model: &mut Model,
     ) {
@@ -119,6 +130,7 @@ impl Check for Coordinators {
             incarnation: host.incarnation,
             node,
             now: host.clock.now(step.now),
+            effects,
         };
         self.stepped(&step, std::mem::take(group_events), model);
     }
@@ -136,6 +148,10 @@ impl Coordinators {
         }
         let result = process
             .apply_all(step, &mut self.histories, events)
+            .and_then(|()| {
+                let translated = process.translations.check(step.effects);
+                translated.map_err(|why| Failure::wrong(None, why))
+            })
             .and_then(|()| process.check_idle(step));
         let expired = process
             .shards
@@ -307,6 +323,10 @@ impl NodeModel {
                 context,
                 request,
             } => {
+                if step.config().authorizer_class_name().is_empty() {
+                    self.translations
+                        .submitted(&context, &request, self.shards.len());
+                }
                 self.request(
                     step,
                     histories.entry(partition).or_default(),
@@ -336,6 +356,7 @@ impl NodeModel {
                 )?;
             }
             TraceEvent::Response(waiter, response) => {
+                self.translations.responded(waiter, &response);
                 let open = self.open.remove(&waiter);
                 let open = open.ok_or_else(|| {
                     Failure::wrong(
@@ -495,9 +516,10 @@ impl NodeModel {
             };
         }
         shard.compare(&mut cx).map_err(|why| fail(&cx.group, why))?;
-        if let Some(why) = cx.invalid_choice {
+        if let Some(why) = cx.invalid_choice.take() {
             return Err(fail(&cx.group, why));
         }
+        cx.check_timestamps().map_err(|why| fail(&cx.group, why))?;
         if cx.must_write && decision.records.is_empty() {
             return Err(fail(
                 &cx.group,

@@ -68,7 +68,10 @@ impl Group {
                     Ok(topic) if !topic.partitions.contains_key(&key.1) => {
                         unknown.insert(key, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                     }
-                    Ok(_) if metadata.len() > cx.limit(broker_key::OFFSET_METADATA_MAX_BYTES) => {
+                    Ok(_)
+                        if metadata.encode_utf16().count()
+                            > cx.limit(broker_key::OFFSET_METADATA_MAX_BYTES) =>
+                    {
                         known.insert(key, ErrorCode::OFFSET_METADATA_TOO_LARGE)
                     }
                     Ok(topic) => {
@@ -89,6 +92,7 @@ impl Group {
                 };
             }
         }
+        // Producers from before KIP-447 name no member.
         let is_anonymous = request.generation_id_or_member_epoch == -1
             && request.member_id.is_empty()
             && request.group_instance_id.is_none();
@@ -99,16 +103,8 @@ impl Group {
             }
             Kind::Absent if version >= 9 => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Kind::Absent => Err(ErrorCode::ILLEGAL_GENERATION),
-            // A producer from before KIP-447 names no member.
             _ if producer.is_some() && is_anonymous => Ok(()),
-            // A transactional commit neither waits for the assignment nor renews the session (`ClassicGroup.validateOffsetCommit`).
-            Kind::Classic(group) if producer.is_some() => {
-                match group.clone().admit_commit(cx, request) {
-                    Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
-                    admitted => admitted,
-                }
-            }
-            Kind::Classic(group) => group.admit_commit(cx, request),
+            Kind::Classic(group) => group.admit_commit(cx, request, producer.is_some()),
             Kind::Consumer(group) => {
                 let partitions = writes
                     .iter()
@@ -220,7 +216,11 @@ impl Group {
                 } else if is_subscribed(&self.kind, &sent.name) {
                     ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
                 } else {
-                    cx.must_write |= self.offsets.remove(&key).is_some();
+                    let pending = self
+                        .pending
+                        .extract_if(.., |pending| pending.key == key)
+                        .count();
+                    cx.must_write |= self.offsets.remove(&key).is_some() || pending > 0;
                     ErrorCode::NONE
                 };
                 codes.insert(key, code);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trialog_core::group::Response;
+use trialog_core::group::{RequestContext, Response};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::consumer_group_describe_response::{
     Assignment, DescribedGroup as DescribedConsumerGroup,
@@ -16,6 +16,8 @@ pub(super) type Partition = (Uuid, i32);
 pub(super) type Partitions = BTreeSet<Partition>;
 /// By topic name and partition index.
 pub(super) type ByPartition<T> = BTreeMap<(Str, i32), T>;
+/// The client id and host of a member.
+pub(super) type Client = (Str, Str);
 /// An offset with its leader epoch and metadata.
 pub(super) type Fetched = (i64, i32, Str);
 
@@ -25,8 +27,10 @@ pub(super) enum Outcome {
     Code(ErrorCode),
     MemberIdRequired(Str),
     Joined(Joined),
-    Synced(Bytes),
-    Left(Vec<ErrorCode>),
+    /// The assignment, and the protocol type and name.
+    Synced(Bytes, [Option<Str>; 2]),
+    /// The member id, instance id and result of each member.
+    Left(Vec<(Str, Option<Str>, ErrorCode)>),
     Heartbeat {
         member: Str,
         epoch: i32,
@@ -68,13 +72,14 @@ pub(super) struct Description {
 pub(super) enum MemberDescription {
     Classic {
         instance: Option<Str>,
-        client: Str,
+        client: Client,
         metadata: Bytes,
         assignment: Bytes,
     },
     Consumer {
         instance: Option<Str>,
-        client: Str,
+        client: Client,
+        rack: Option<Str>,
         is_classic: bool,
         epoch: i32,
         topics: BTreeSet<Str>,
@@ -111,12 +116,23 @@ impl Outcome {
                 (join.error_code, Outcome::Joined(joined))
             }
             Response::SyncGroup(sync) => {
-                (sync.error_code, Outcome::Synced(sync.assignment.clone()))
+                let protocol = [sync.protocol_type.clone(), sync.protocol_name.clone()];
+                (
+                    sync.error_code,
+                    Outcome::Synced(sync.assignment.clone(), protocol),
+                )
             }
             Response::Heartbeat(heartbeat) => (heartbeat.error_code, Outcome::OK),
             Response::DeleteGroup(result) => (result.error_code, Outcome::OK),
             Response::LeaveGroup(leave) => {
-                let codes = leave.members.iter().map(|member| member.error_code);
+                let members = leave.members.iter().cloned();
+                let codes = members.map(|member| {
+                    (
+                        member.member_id,
+                        member.group_instance_id,
+                        member.error_code,
+                    )
+                });
                 (leave.error_code, Outcome::Left(codes.collect()))
             }
             Response::ConsumerGroupHeartbeat(heartbeat) => {
@@ -219,6 +235,10 @@ impl Outcome {
     }
 }
 
+pub(super) fn client_of(from: &RequestContext) -> Client {
+    (from.client_id.clone(), from.client_host.clone())
+}
+
 pub(super) fn flatten<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> Partitions {
     topics
         .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic, *index)))
@@ -238,7 +258,7 @@ fn classic(group: &DescribedGroup) -> Description {
     let members = group.members.iter().map(|member| {
         let description = MemberDescription::Classic {
             instance: member.group_instance_id.clone(),
-            client: member.client_id.clone(),
+            client: (member.client_id.clone(), member.client_host.clone()),
             metadata: member.member_metadata.clone(),
             assignment: member.member_assignment.clone(),
         };
@@ -257,7 +277,8 @@ fn consumer(group: &DescribedConsumerGroup) -> Description {
     let members = group.members.iter().map(|member| {
         let description = MemberDescription::Consumer {
             instance: member.instance_id.clone(),
-            client: member.client_id.clone(),
+            client: (member.client_id.clone(), member.client_host.clone()),
+            rack: member.rack_id.clone(),
             is_classic: member.member_type == 0,
             epoch: member.member_epoch,
             topics: member.subscribed_topic_names.iter().cloned().collect(),

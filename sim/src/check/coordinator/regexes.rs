@@ -1,6 +1,6 @@
 //! The model of subscriptions by regular expression. The coordinator chooses when to resolve one; the result must be right and timely.
 //!
-//! Simulated members use only alternatives of names, each with an optional `.*` at the end.
+//! Simulated members use only alternatives of names, each with an optional `.*` at the end. A name may be quoted with `\Q` and `\E`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,16 +62,22 @@ impl Regexes {
 }
 
 pub(super) fn is_valid(regex: &str) -> bool {
-    regex.matches('(').count() == regex.matches(')').count()
+    let depth = regex.chars().try_fold(0_usize, |depth, c| match c {
+        '(' => Some(depth + 1),
+        ')' => depth.checked_sub(1),
+        _ => Some(depth),
+    });
+    depth == Some(0)
 }
 
 fn matching(cx: &Context, regex: &str) -> BTreeSet<Str> {
+    let literal = |text: &str| text.replace(r"\Q", "").replace(r"\E", "");
     let matches = |name: &&Str| {
         regex
             .split('|')
             .any(|pattern| match pattern.strip_suffix(".*") {
-                Some(prefix) => name.starts_with(prefix),
-                None => name.as_str() == pattern,
+                Some(prefix) => name.starts_with(&literal(prefix)),
+                None => name.as_str() == literal(pattern),
             })
     };
     cx.image

@@ -158,6 +158,9 @@ impl Shard {
             group
                 .offsets
                 .retain(|(topic, _), _| !deleted.contains(topic));
+            group
+                .pending
+                .retain(|pending| !deleted.contains(&pending.key.0));
             match cause {
                 Cause::Loaded => group.resume(cx),
                 Cause::Timer => {
@@ -266,6 +269,10 @@ impl Shard {
                     .fetch(cx, version, request);
             }
             Request::ListGroups { states, types } => {
+                let states: Vec<Str> = states
+                    .iter()
+                    .map(|state| state.trim_ascii().to_owned().into())
+                    .collect();
                 let passes = |filter: &[Str], value: &str| {
                     filter.is_empty()
                         || filter
@@ -278,7 +285,7 @@ impl Shard {
                         Some(_) => ("consumer", "consumer".into()),
                         None => ("classic", group.protocol_type),
                     };
-                    (passes(states, &group.state) && passes(types, kind))
+                    (passes(&states, &group.state) && passes(types, kind))
                         .then(|| [(*name).clone(), kind.into(), protocol_type, group.state])
                 });
                 return Ok(Outcome::Listed(rows.collect()));

@@ -56,10 +56,11 @@ pub struct Subscription {
 
 const VERSION: i16 = 3;
 
-fn message(body: &impl Message) -> Bytes {
+/// A version above [`VERSION`] has the same fields.
+fn message(version: i16, body: &impl Message) -> Bytes {
     let mut writer = Writer::new();
-    writer.int16(VERSION);
-    match body.encode(&mut writer, VERSION) {
+    writer.int16(version);
+    match body.encode(&mut writer, version.min(VERSION)) {
         Ok(()) => writer.into_bytes(),
         Err(error) => panic!("a member built a message that cannot be encoded: {error}"),
     }
@@ -83,23 +84,33 @@ impl Subscription {
     /// Encodes the subscription for JoinGroup.
     #[must_use]
     pub fn encoded(&self, generation: i32) -> Bytes {
+        self.encoded_as(VERSION, generation, None)
+    }
+
+    /// Encodes the fields that this version has.
+    #[must_use]
+    pub fn encoded_as(&self, version: i16, generation: i32, rack: Option<&'static str>) -> Bytes {
         let owned = by_topic(&self.owned).into_iter();
-        message(&ConsumerProtocolSubscription {
-            topics: self
-                .topics
-                .iter()
-                .map(|topic| topic_name(*topic).into())
-                .collect(),
-            owned_partitions: owned
-                .map(|(topic, partitions)| Owned {
-                    topic: topic_name(topic).into(),
-                    partitions,
-                    ..Default::default()
-                })
-                .collect(),
-            generation_id: generation,
-            ..Default::default()
-        })
+        message(
+            version,
+            &ConsumerProtocolSubscription {
+                topics: self
+                    .topics
+                    .iter()
+                    .map(|topic| topic_name(*topic).into())
+                    .collect(),
+                owned_partitions: owned
+                    .map(|(topic, partitions)| Owned {
+                        topic: topic_name(topic).into(),
+                        partitions,
+                        ..Default::default()
+                    })
+                    .collect(),
+                generation_id: generation,
+                rack_id: rack.map(Str::from),
+                ..Default::default()
+            },
+        )
     }
 
     /// Decodes a member's JoinGroup metadata.
@@ -132,17 +143,27 @@ fn partitions<'a>(topic: &str, indexes: &'a [i32]) -> impl Iterator<Item = Topic
 /// Encodes a member's assignment for SyncGroup.
 #[must_use]
 pub fn encoded(assignment: &[TopicPartition]) -> Bytes {
+    encoded_with(assignment, None)
+}
+
+/// Encodes an assignment with the user data of a custom assignor.
+#[must_use]
+pub fn encoded_with(assignment: &[TopicPartition], user_data: Option<Bytes>) -> Bytes {
     let topics = by_topic(assignment).into_iter();
-    message(&ConsumerProtocolAssignment {
-        assigned_partitions: topics
-            .map(|(topic, partitions)| Assigned {
-                topic: topic_name(topic).into(),
-                partitions,
-                ..Default::default()
-            })
-            .collect(),
-        ..Default::default()
-    })
+    message(
+        VERSION,
+        &ConsumerProtocolAssignment {
+            user_data,
+            assigned_partitions: topics
+                .map(|(topic, partitions)| Assigned {
+                    topic: topic_name(topic).into(),
+                    partitions,
+                    ..Default::default()
+                })
+                .collect(),
+            ..Default::default()
+        },
+    )
 }
 
 /// Decodes an assignment; `None` if it is malformed. Empty bytes are an empty assignment.

@@ -151,7 +151,14 @@ pub(in crate::plan) fn clients(
             pipelines::pipeline(cx, item, id, &mut ids, config, has_epoch_bumps)
         })?,
         fuzzers: each(&fuzzers, |item| {
-            item.over(groups::fuzzer(cx, ids.of(item, 60), &all), &[])
+            let transactions = match pipelines.is_empty() {
+                true => 0,
+                false => 1 + u8::from(has_epoch_bumps),
+            };
+            item.over(
+                groups::fuzzer(cx, ids.of(item, 60), &all, transactions),
+                &[],
+            )
         })?,
         malformed: each(&malformed, |item| {
             let id = ids.of(item, 70);

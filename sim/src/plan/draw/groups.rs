@@ -98,7 +98,13 @@ fn member(cx: &Context<'_>, item: &Field<'_>, id: u64, group: &Group) -> Result<
     item.over(drawn, &[])
 }
 
-pub(super) fn fuzzer(cx: &Context<'_>, id: u64, topics: &[TopicNo]) -> fuzzer::Settings {
+/// `transaction_version_max` is 0 if the seed has no transactions.
+pub(super) fn fuzzer(
+    cx: &Context<'_>,
+    id: u64,
+    topics: &[TopicNo],
+    transaction_version_max: u8,
+) -> fuzzer::Settings {
     // All fuzzers behave alike, so that their group can stabilize.
     let mut shared = cx.draws("fuzzer group", 0);
     let subscriptions = [
@@ -108,9 +114,13 @@ pub(super) fn fuzzer(cx: &Context<'_>, id: u64, topics: &[TopicNo]) -> fuzzer::S
     ];
     fuzzer::Settings {
         id: id as usize,
-        classic_share: shared.pick(&[0, 0, 2, 3, 4, 4]),
+        classic_share: shared.pick(&[0, 1, 2, 2, 3, 4]),
         topics: shared.pick(&subscriptions).to_vec(),
         rarity: shared.pick(&[5, 10, 20]),
+        transaction_version: cx
+            .draws("fuzzer transactions", id)
+            .pick(&[1, 2])
+            .min(transaction_version_max),
         connection: connection(&mut cx.draws("client", id), AGE_MAX),
     }
 }

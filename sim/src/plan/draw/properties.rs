@@ -188,16 +188,23 @@ impl Drawn<'_> {
             "group.consumer.assignors",
             &["uniform,range", "uniform,range", "range,uniform"],
         );
+        self.set(
+            "group.consumer.regex.refresh.interval.ms",
+            &[10_000, 600_000, 600_000],
+        );
         if self.cx.has_clients() {
             return;
         }
-        // In a cluster, the next coordinator's clock may be minutes ahead, and all offsets would expire.
-        if self.cx.nodes == 1 && self.one_in(4, "offset expiry") {
+        // In a cluster, offsets also expire when a node whose clock is ahead becomes their coordinator.
+        if self.one_in(if self.cx.nodes == 1 { 4 } else { 6 }, "offset expiry") {
             self.set("offsets.retention.minutes", &[1]);
             self.set("offsets.retention.check.interval.ms", &[500]);
         }
         // Fuzzers commit offsets with a short retention of their own.
-        self.set("offsets.retention.check.interval.ms", &[1500, 600_000]);
+        self.set(
+            "offsets.retention.check.interval.ms",
+            &[1500, 1500, 600_000],
+        );
         if self.one_in(3, "migration") {
             self.set(
                 "group.consumer.migration.policy",
@@ -208,8 +215,8 @@ impl Drawn<'_> {
         // then adds a member, and the abandoned ones can keep a small group full for ever.
         if self.one_in(4, "group size") && !self.properties.contains_key("connections.max.idle.ms")
         {
-            self.set("group.max.size", &[3]);
-            self.set("group.consumer.max.size", &[3]);
+            self.set("group.max.size", &[3, 3, 4]);
+            self.set("group.consumer.max.size", &[3, 3, 4]);
         }
     }
 }

@@ -1,32 +1,22 @@
-//! The fuzzer's requests about offsets, and those of an operator.
+//! The fuzzer as an operator: it describes, lists, configures and deletes groups, and removes members.
 
 use bytes::Bytes;
-use trialog_core::ids::Uuid;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use trialog_core::wire::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use trialog_core::wire::offset_delete_request::{
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use trialog_core::wire::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
 use trialog_core::wire::{
     ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode,
-    IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, Str,
+    IncrementalAlterConfigsRequest, ListGroupsRequest, Str,
 };
 
 use super::{GROUP, GroupFuzzer, Identity, decode, one_in, pick, pick_instance, pick_version};
 use crate::check::Invariant;
-use crate::client::{Cx, group_name, topic_name};
+use crate::client::{Cx, group_name};
 
-/// The value of `offset.metadata.max.bytes` that the fuzzer probes.
-pub const METADATA_MAX_BYTES: usize = 20;
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 /// The groups that DescribeGroups and ConsumerGroupDescribe name: those of the fuzzers, then those of ordinary consumers.
 fn described_groups() -> Vec<Str> {
@@ -35,116 +25,7 @@ fn described_groups() -> Vec<Str> {
         .into()
 }
 
-/// Metadata that repeats its offset and leader epoch, so that any fuzzer can check a fetched offset.
-fn label(offset: i64, leader_epoch: i32) -> String {
-    format!("{offset}/{leader_epoch}")
-}
-
 impl GroupFuzzer {
-    /// A topic and one or two partitions, which may not exist.
-    fn pick_partitions(&self, cx: &mut Cx<'_>) -> (Str, Uuid, Vec<i32>) {
-        let topic = if one_in(cx, 2) {
-            pick(cx, &self.settings.topics)
-        } else {
-            pick(cx, &[0, 1, 2, 3, 3, 4])
-        };
-        let id = self.topics.get(&topic).map_or(Uuid([7; 16]), |(id, _)| *id);
-        let partitions: &[i32] = pick(cx, &[&[0][..], &[0], &[1], &[0, 1], &[2, 0]]);
-        (topic_name(topic).into(), id, partitions.to_vec())
-    }
-
-    pub(super) fn commit(&mut self, cx: &mut Cx<'_>) {
-        let version = pick_version(cx, ApiKey::OffsetCommit, 0);
-        let (group_id, identity) = match one_in(cx, 8) {
-            true => (
-                group_name(GROUP + 1).into(),
-                Identity {
-                    epoch: -1,
-                    ..Identity::default()
-                },
-            ),
-            false => (self.group_id(cx), self.identity(cx)),
-        };
-        let (name, topic_id, partitions) = self.pick_partitions(cx);
-        let partitions = partitions.into_iter().map(|partition_index| {
-            let committed_offset = cx.below(1000, 12).cast_signed();
-            let committed_leader_epoch = if version >= 6 {
-                pick(cx, &[-1, 0, 3, 7])
-            } else {
-                -1
-            };
-            let width = pick(
-                cx,
-                &[0, 0, 0, 0, METADATA_MAX_BYTES, METADATA_MAX_BYTES + 1],
-            );
-            let metadata = format!("{:width$}", label(committed_offset, committed_leader_epoch));
-            OffsetCommitRequestPartition {
-                partition_index,
-                committed_offset,
-                committed_leader_epoch,
-                committed_metadata: Some(metadata.into()),
-                ..Default::default()
-            }
-        });
-        let request = OffsetCommitRequest {
-            group_id,
-            generation_id_or_member_epoch: identity.epoch,
-            member_id: identity.member,
-            group_instance_id: identity.instance.filter(|_| version >= 7),
-            topics: vec![OffsetCommitRequestTopic {
-                name,
-                topic_id,
-                partitions: partitions.collect(),
-                ..Default::default()
-            }],
-            retention_time_ms: pick(cx, &[-1, 1000, 8000]),
-            ..Default::default()
-        };
-        self.send(cx, version, &request);
-    }
-
-    pub(super) fn fetch(&mut self, cx: &mut Cx<'_>) {
-        let version = pick_version(cx, ApiKey::OffsetFetch, 0);
-        let (group_id, identity) = (self.group_id(cx), self.identity(cx));
-        let (name, topic_id, partition_indexes) = self.pick_partitions(cx);
-        let names_topics = version < 2 || one_in(cx, 2);
-        let mut request = OffsetFetchRequest {
-            require_stable: version >= 7 && one_in(cx, 3),
-            ..Default::default()
-        };
-        if version < 8 {
-            request.group_id = group_id;
-            request.topics = names_topics.then(|| {
-                vec![OffsetFetchRequestTopic {
-                    name,
-                    partition_indexes,
-                    ..Default::default()
-                }]
-            });
-        } else {
-            request.groups.push(OffsetFetchRequestGroup {
-                group_id,
-                member_id: Some(identity.member).filter(|id| !id.is_empty()),
-                member_epoch: identity.epoch,
-                topics: names_topics.then(|| {
-                    vec![OffsetFetchRequestTopics {
-                        name,
-                        topic_id,
-                        partition_indexes,
-                        ..Default::default()
-                    }]
-                }),
-                ..Default::default()
-            });
-            request.groups.push(OffsetFetchRequestGroup {
-                group_id: group_name(0).into(),
-                topics: None,
-                ..Default::default()
-            });
-        }
-        self.send(cx, version, &request);
-    }
-
     pub(super) fn administer(&mut self, cx: &mut Cx<'_>) {
         let group_id: Str = if one_in(cx, 4) {
             group_name(GROUP + 1).into()
@@ -176,45 +57,26 @@ impl GroupFuzzer {
             }
             4 | 5 => {
                 let version = pick_version(cx, ApiKey::DeleteGroups, 0);
+                let mut groups_names = vec![group_id];
+                if one_in(cx, 4) {
+                    groups_names.push(group_name(pick(cx, &[GROUP, GROUP + 1])).into());
+                }
                 self.send(
                     cx,
                     version,
                     &DeleteGroupsRequest {
-                        groups_names: vec![group_id],
+                        groups_names,
                         ..Default::default()
                     },
                 );
             }
-            6 | 7 => {
-                let (name, _, partitions) = self.pick_partitions(cx);
-                let partitions =
-                    partitions
-                        .into_iter()
-                        .map(|partition_index| OffsetDeleteRequestPartition {
-                            partition_index,
-                            ..Default::default()
-                        });
-                let topics = vec![OffsetDeleteRequestTopic {
-                    name,
-                    partitions: partitions.collect(),
-                    ..Default::default()
-                }];
-                self.send(
-                    cx,
-                    0,
-                    &OffsetDeleteRequest {
-                        group_id,
-                        topics,
-                        ..Default::default()
-                    },
-                );
-            }
+            6 | 7 | 10 => self.delete_offsets(cx, group_id),
             8 if one_in(cx, 2) => {
                 let by_instance = Identity {
                     instance: Some(pick_instance(cx)),
                     ..Identity::default()
                 };
-                let members = vec![by_instance, pick(cx, &self.seen)];
+                let members = vec![by_instance, pick(cx, &self.seen), pick(cx, &self.seen)];
                 self.remove_members(cx, members);
             }
             9 if one_in(cx, 4) => self.configure(cx),
@@ -230,7 +92,13 @@ impl GroupFuzzer {
                 let request = ListGroupsRequest {
                     states_filter: filter(
                         4,
-                        &["stable", "Empty", "PreparingRebalance", "Reconciling"],
+                        &[
+                            "stable",
+                            " Empty ",
+                            "PreparingRebalance",
+                            "Reconciling",
+                            "Assigning",
+                        ],
                     ),
                     types_filter: filter(5, &["Classic", "consumer"]),
                     ..Default::default()
@@ -242,17 +110,18 @@ impl GroupFuzzer {
 
     fn configure(&mut self, cx: &mut Cx<'_>) {
         let settings = [
-            ("consumer.session.timeout.ms", "3000"),
-            ("consumer.heartbeat.interval.ms", "300"),
-            ("consumer.assignment.interval.ms", "200"),
+            ("consumer.session.timeout.ms", ["1500", "3000"]),
+            ("consumer.heartbeat.interval.ms", ["300", "1000"]),
+            ("consumer.assignment.interval.ms", ["0", "2000"]),
         ];
-        let (name, value) = pick(cx, &settings);
+        let (name, values) = pick(cx, &settings);
         let resource = AlterConfigsResource {
             resource_type: Resource::GROUP,
             resource_name: group_name(GROUP).into(),
             configs: vec![AlterableConfig {
                 name: name.into(),
-                value: Some(value.into()),
+                config_operation: pick(cx, &[SET, SET, DELETE]),
+                value: Some(pick(cx, &values).into()),
                 ..Default::default()
             }],
             ..Default::default()
@@ -304,25 +173,6 @@ impl GroupFuzzer {
                     });
                 }
                 Some(group.error_code)
-            }
-            // Versions before 8 are translated after the model has seen the response.
-            ApiKey::OffsetFetch => {
-                let response = decode::<OffsetFetchRequest>(cx, version, frame)?;
-                for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-                    let (offset, metadata) = (
-                        partition.committed_offset,
-                        partition.metadata.as_deref().unwrap_or_default(),
-                    );
-                    let matches = match version {
-                        _ if offset < 0 => metadata.is_empty(),
-                        ..5 => metadata.starts_with(&format!("{offset}/")),
-                        _ => metadata.trim_end() == label(offset, partition.committed_leader_epoch),
-                    };
-                    if !matches {
-                        cx.checker.violate(Invariant::CommittedOffset, format!("OffsetFetch v{version} returned what no client committed: {partition:?}"));
-                    }
-                }
-                Some(response.error_code)
             }
             _ => None,
         }

@@ -1,6 +1,9 @@
 //! The fuzzer as a member: joins, syncs, heartbeats and leaves, in either protocol.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use trialog_core::ids::Uuid;
 use trialog_core::wire::consumer_group_heartbeat_request::TopicPartitions;
 use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
 use trialog_core::wire::leave_group_request::MemberIdentity;
@@ -16,7 +19,8 @@ use crate::client::group::assignor::{self, Strategy, Subscription};
 use crate::client::{Cx, SECOND, topic_name};
 
 /// Protocol lists that overlap, so that the vote matters. The last two exclude each other.
-const OFFERS: [&[&str]; 6] = [
+const OFFERS: [&[&str]; 7] = [
+    &["b", "b", "a"],
     &["a", "b"],
     &["b", "a"],
     &["c", "b", "a"],
@@ -24,8 +28,11 @@ const OFFERS: [&[&str]; 6] = [
     &["a"],
     &["b"],
 ];
-/// The model understands only these forms. `topic-1` must not match `topic-101`.
-const REGEXES: [&str; 6] = [
+/// The model understands only these forms. An expression must match an entire name: `topic-1` must not match `topic-101`.
+const REGEXES: [&str; 9] = [
+    "topic-1|opic-2",
+    r"\Qtopic-\E.*",
+    r"\Qtopic-.*\E|topic-3",
     "topic-.*",
     "topic-1.*",
     "topic-1",
@@ -49,6 +56,10 @@ pub(super) struct Membership {
     is_classic: bool,
     next: Step,
     topics: Vec<TopicNo>,
+    /// KIP-848: it subscribes with this expression too.
+    regex: Option<&'static str>,
+    /// The partitions of its last two assignments.
+    recent: [Vec<TopicPartition>; 2],
     /// Until then the member only heartbeats: it does not join, sync or revoke.
     stuck_until: u64,
     classic: ClassicState,
@@ -61,18 +72,49 @@ pub(super) struct Membership {
 struct ClassicState {
     protocol_type: &'static str,
     offer: &'static [&'static str],
+    /// The version of its subscription; `None` if that is malformed.
+    version: Option<i16>,
     /// A cooperative member keeps its partitions when it joins again.
     is_cooperative: bool,
     owned: Vec<TopicPartition>,
     joined: JoinGroupResponse,
 }
 
+/// Any topics in any order, perhaps twice.
+fn pick_topics(cx: &mut Cx<'_>) -> Vec<TopicNo> {
+    (0..cx.below(5, 16))
+        .map(|_| pick(cx, &[0, 1, 2, 3, 4]))
+        .collect()
+}
+
+fn pick_rack(cx: &mut Cx<'_>) -> Option<Str> {
+    one_in(cx, 4).then(|| pick(cx, &["a", "b"]).into())
+}
+
 impl GroupFuzzer {
+    /// Partitions that the member owns, or has just lost.
+    pub(super) fn partitions_of_member(&self) -> Vec<TopicPartition> {
+        let member = self.membership.as_ref();
+        member.map_or_else(Vec::new, |member| member.recent.concat())
+    }
+
     fn new_membership(&self, cx: &mut Cx<'_>) -> Membership {
         let is_classic = cx.below(4, 7) < self.settings.classic_share;
         let member = match is_classic || one_in(cx, 4) {
             true => Str::EMPTY,
             false => format!("member-{:08x}", cx.below(1 << 32, 8)).into(),
+        };
+        // An expression is refreshed only if it stays in use for ten seconds, so most members share one.
+        let regex = match cx.below(6, 18) {
+            _ if is_classic => None,
+            0 | 1 => Some("topic-.*"),
+            2 => Some(pick(cx, &REGEXES)),
+            _ => None,
+        };
+        let topics = match cx.below(4, 15) {
+            0 | 1 if regex.is_some() => Vec::new(),
+            0 => pick_topics(cx),
+            _ => self.settings.topics.clone(),
         };
         Membership {
             identity: Identity {
@@ -81,7 +123,8 @@ impl GroupFuzzer {
                 epoch: 0,
             },
             is_classic,
-            topics: self.settings.topics.clone(),
+            topics,
+            regex,
             classic: ClassicState {
                 protocol_type: if self.misbehaves(cx, 2) {
                     "connect"
@@ -89,6 +132,7 @@ impl GroupFuzzer {
                     "consumer"
                 },
                 offer: pick(cx, &OFFERS),
+                version: (!self.misbehaves(cx, 2)).then(|| pick(cx, &[0, 1, 2, 3, 3, 4])),
                 is_cooperative: one_in(cx, 2),
                 ..ClassicState::default()
             },
@@ -110,7 +154,12 @@ impl GroupFuzzer {
         }
         let resubscribes = self.misbehaves(cx, 3);
         if resubscribes {
-            member.topics = (0..5).filter(|_| one_in(cx, 2)).collect();
+            match cx.below(4, 17) {
+                0 if member.is_classic => member.classic.offer = pick(cx, &OFFERS),
+                0 => member.regex = Some(pick(cx, &REGEXES)),
+                1 if member.regex.is_some() => member.regex = Some(""),
+                _ => member.topics = pick_topics(cx),
+            }
         }
         if member.identity.epoch > 0 && self.misbehaves(cx, 2) {
             member.stuck_until = cx.now + cx.below(5 * SECOND, 9);
@@ -127,15 +176,27 @@ impl GroupFuzzer {
                 member.next
             }
         };
+        // A client may revoke its partitions before it reports a new subscription.
+        if resubscribes && one_in(cx, 3) {
+            member.owned.clear();
+        }
         self.membership = Some(member.clone());
         let (group_id, identity) = (self.group_id(cx), self.identity(cx));
         match step {
-            _ if !member.is_classic => {
+            // Rarely, a member of the consumer protocol sends a classic Heartbeat.
+            _ if !member.is_classic && (step != Step::Heartbeat || !self.misbehaves(cx, 4)) => {
                 self.consumer_heartbeat(cx, group_id, identity, member, step, resubscribes)
             }
             Step::Join => self.join(cx, group_id, identity, member),
-            Step::Sync => self.sync(cx, group_id, identity, member.classic),
+            Step::Sync => {
+                self.sync(cx, group_id, identity, member.classic);
+                // The retry on a new connection replaces a request that still waits.
+                if self.misbehaves(cx, 1) {
+                    self.session.restart(cx);
+                }
+            }
             Step::Heartbeat => {
+                self.is_forged |= !member.is_classic;
                 let version = pick_version(cx, ApiKey::Heartbeat, 0);
                 let request = HeartbeatRequest {
                     group_id,
@@ -159,6 +220,12 @@ impl GroupFuzzer {
             topics: member.topics,
             owned: member.classic.owned,
         };
+        // A constant rack lets a member repeat its JoinGroup unchanged.
+        let rack = [None, Some("a"), Some("")][member.classic.offer.len() % 3];
+        let metadata = |rank| match member.classic.version {
+            Some(version) => subscription.encoded_as(version, rank, rack),
+            None => Bytes::from_static(&[0, 0, 1]),
+        };
         // The metadata differs between protocols, so that a mix-up shows.
         let protocols =
             member
@@ -168,7 +235,7 @@ impl GroupFuzzer {
                 .zip(0..)
                 .map(|(name, rank)| JoinGroupRequestProtocol {
                     name: (*name).into(),
-                    metadata: subscription.encoded(rank),
+                    metadata: metadata(rank),
                     ..Default::default()
                 });
         let mut request = JoinGroupRequest {
@@ -183,7 +250,8 @@ impl GroupFuzzer {
         };
         if self.misbehaves(cx, 2) {
             match cx.below(4, 10) {
-                0 => request.protocols.clear(),
+                // The session timeout is checked first, and this is its limit.
+                0 => (request.protocols, request.session_timeout_ms) = (Vec::new(), 1_800_000),
                 1 => request.protocol_type = Str::EMPTY,
                 _ => request.session_timeout_ms = pick(cx, &[999, 1_800_001]),
             }
@@ -210,11 +278,13 @@ impl GroupFuzzer {
             .map(|(topic, (_, count))| (*topic, *count));
         let assignment_by_member =
             assignor::assign(Strategy::RoundRobin, &members.collect(), &counts.collect());
+        // A consumer group cannot keep user data, so it prevents an upgrade.
+        let user_data = pick(cx, &[None, None, None, Some(""), Some(""), Some("data")]);
         let assignments = assignment_by_member
             .into_iter()
             .map(|(member_id, partitions)| SyncGroupRequestAssignment {
                 member_id,
-                assignment: assignor::encoded(&partitions),
+                assignment: assignor::encoded_with(&partitions, user_data.map(Bytes::from)),
                 ..Default::default()
             });
         let mut request = SyncGroupRequest {
@@ -248,8 +318,10 @@ impl GroupFuzzer {
         resubscribes: bool,
     ) {
         let version = i16::from(!identity.member.is_empty());
+        let regex = member.regex.filter(|_| version >= 1);
         let joins = step == Step::Join;
         let is_full = joins || one_in(cx, 4);
+        let names_topics = regex.is_none() || !member.topics.is_empty();
         let topics = member.topics.iter().map(|topic| topic_name(*topic).into());
         let mut request = ConsumerGroupHeartbeatRequest {
             group_id,
@@ -261,9 +333,10 @@ impl GroupFuzzer {
             } else {
                 -1
             },
-            subscribed_topic_names: (is_full || resubscribes).then(|| topics.collect()),
-            subscribed_topic_regex: (version >= 1 && self.misbehaves(cx, 2))
-                .then(|| pick(cx, &REGEXES).into()),
+            rack_id: pick_rack(cx),
+            subscribed_topic_names: (resubscribes || (is_full && names_topics))
+                .then(|| topics.collect()),
+            subscribed_topic_regex: regex.filter(|_| is_full || resubscribes).map(Str::from),
             server_assignor: self
                 .misbehaves(cx, 2)
                 .then(|| pick(cx, &["range", "uniform"]).into()),
@@ -274,12 +347,23 @@ impl GroupFuzzer {
             ..Default::default()
         };
         if self.misbehaves(cx, 2) {
-            match cx.below(6, 11) {
+            match cx.below(11, 11) {
                 0 => request.server_assignor = Some("other".into()),
-                1 if version >= 1 => request.subscribed_topic_regex = Some("(".into()),
+                1 if version >= 1 => {
+                    request.subscribed_topic_regex = Some(pick(cx, &["(", "a)(b"]).into())
+                }
                 2 => request.instance_id = Some(Str::EMPTY),
                 3 => request.rebalance_timeout_ms = -1,
                 4 => request.member_id = Str::EMPTY,
+                5 => request.rack_id = Some(" ".into()),
+                6 => request.member_epoch = pick(cx, &[-3, -2]),
+                7 => {
+                    (
+                        request.subscribed_topic_names,
+                        request.subscribed_topic_regex,
+                    ) = (None, None)
+                }
+                8 => request.topic_partitions = None,
                 _ => request.topic_partitions = Some(member.assigned),
             }
         }
@@ -340,7 +424,7 @@ impl GroupFuzzer {
         frame: Bytes,
     ) -> Option<ErrorCode> {
         let member = self.membership.as_mut().filter(|_| !self.is_forged)?;
-        let error = member.on_response(cx, api, version, frame)?;
+        let error = member.on_response(cx, api, version, frame, &self.topics)?;
         match error {
             ErrorCode::REBALANCE_IN_PROGRESS
             | ErrorCode::ILLEGAL_GENERATION
@@ -359,12 +443,19 @@ impl GroupFuzzer {
 }
 
 impl Membership {
+    fn note_assignment(&mut self, partitions: Vec<TopicPartition>) {
+        if self.recent[0] != partitions {
+            self.recent[1] = std::mem::replace(&mut self.recent[0], partitions);
+        }
+    }
+
     fn on_response(
         &mut self,
         cx: &mut Cx<'_>,
         api: ApiKey,
         version: i16,
         frame: Bytes,
+        known: &BTreeMap<TopicNo, (Uuid, i32)>,
     ) -> Option<ErrorCode> {
         match api {
             ApiKey::JoinGroup => {
@@ -383,9 +474,10 @@ impl Membership {
             ApiKey::SyncGroup => {
                 let response = decode::<SyncGroupRequest>(cx, version, frame)?;
                 if response.error_code == ErrorCode::NONE {
-                    let kept = assignor::decoded(&response.assignment)
-                        .filter(|_| self.classic.is_cooperative);
-                    self.classic.owned = kept.into_iter().flatten().collect();
+                    let assigned = assignor::decoded(&response.assignment).unwrap_or_default();
+                    self.note_assignment(assigned.iter().copied().collect());
+                    let kept = assigned.into_iter().filter(|_| self.classic.is_cooperative);
+                    self.classic.owned = kept.collect();
                     self.next = Step::Heartbeat;
                 }
                 Some(response.error_code)
@@ -405,6 +497,18 @@ impl Membership {
                         ..Default::default()
                     });
                     self.assigned = topics.collect();
+                    let partitions = known.iter().flat_map(|(topic, (id, _))| {
+                        let assigned = self
+                            .assigned
+                            .iter()
+                            .filter(move |entry| entry.topic_id == *id);
+                        let indexes = assigned.flat_map(|entry| &entry.partitions);
+                        indexes.map(|index| TopicPartition {
+                            topic: *topic,
+                            index: *index,
+                        })
+                    });
+                    self.note_assignment(partitions.collect());
                 }
                 Some(response.error_code)
             }

@@ -2,11 +2,12 @@
 //!
 //! It follows the protocol often enough for its group to stabilize. In between it hangs, keeps heartbeating while it ignores a
 //! rebalance, restarts, changes protocol and subscription, and uses stale epochs or the ids of other members. The model in
-//! [`check::coordinator`](crate::check::coordinator) knows the right response to each request, so this client checks only what the
-//! API layer adds.
+//! [`check::coordinator`](crate::check::coordinator) knows the right response to each request, so this client checks little.
 
 mod admin;
 mod membership;
+mod offsets;
+mod transaction;
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,10 @@ use crate::check::{GroupNo, Invariant, TopicNo};
 use crate::client::session::{Profile, Session, SessionEvent};
 use crate::client::{Cx, MILLISECOND, SECOND, group_name, topic_number};
 use crate::net::ToClient;
-pub use admin::METADATA_MAX_BYTES;
 use membership::Membership;
+pub use offsets::METADATA_MAX_BYTES;
+use offsets::Selection;
+use transaction::Transaction;
 
 /// The group that all fuzzers join. They use the next number for a group without members.
 pub const GROUP: GroupNo = 8;
@@ -41,6 +44,9 @@ pub struct Settings {
     pub topics: Vec<TopicNo>,
     /// Each kind of misbehaviour affects about one in this many requests.
     pub rarity: u64,
+    /// The transaction protocol in which it also commits offsets: 1 or 2, or 0 for none.
+    #[serde(default)]
+    pub transaction_version: u8,
     /// How it connects.
     pub connection: Profile,
 }
@@ -54,6 +60,16 @@ struct Identity {
     epoch: i32,
 }
 
+impl Identity {
+    /// A client that is no member.
+    fn anonymous() -> Identity {
+        Identity {
+            epoch: -1,
+            ..Identity::default()
+        }
+    }
+}
+
 /// See the module documentation.
 #[derive(Clone, Debug)]
 pub struct GroupFuzzer {
@@ -63,6 +79,9 @@ pub struct GroupFuzzer {
     /// The id and partition count of each topic.
     topics: BTreeMap<TopicNo, (Uuid, i32)>,
     membership: Option<Membership>,
+    transaction: Transaction,
+    /// The partitions of its last commit.
+    committed: Selection,
     /// Recent identities of other members and of earlier incarnations.
     seen: Vec<Identity>,
     /// The request in flight has a wrong identity, so its response says nothing about the membership.
@@ -109,6 +128,8 @@ impl GroupFuzzer {
             coordinator: None,
             topics: BTreeMap::new(),
             membership: None,
+            transaction: Transaction::default(),
+            committed: Selection::new(),
             seen: vec![Identity {
                 member: "unknown".into(),
                 instance: None,
@@ -127,6 +148,7 @@ impl GroupFuzzer {
 
     pub(in crate::client) fn restart(&mut self, cx: &mut Cx<'_>) {
         self.session.restart(cx);
+        self.transaction = Transaction::default();
         self.end_membership();
     }
 
@@ -146,7 +168,19 @@ impl GroupFuzzer {
         for session_event in self.session.on_event(cx, event) {
             match session_event {
                 SessionEvent::Up => {}
-                SessionEvent::Lost(_) => self.coordinator = None,
+                SessionEvent::Lost(lost) => {
+                    self.coordinator = None;
+                    if !lost.is_empty() || !self.transaction.is_open() {
+                        self.transaction = Transaction::default();
+                    }
+                }
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } if self.transaction.is_waiting => {
+                    self.on_transaction_response(cx, tag, version, frame);
+                }
                 SessionEvent::Response {
                     tag,
                     version,
@@ -162,7 +196,7 @@ impl GroupFuzzer {
                     let pause_max = if self.misbehaves(cx, 4) {
                         6 * SECOND
                     } else {
-                        400 * MILLISECOND
+                        300 * MILLISECOND
                     };
                     self.next_request = cx.now + cx.below(pause_max, 4);
                 }
@@ -200,6 +234,9 @@ impl GroupFuzzer {
                 },
             );
         }
+        if self.advance_transaction(cx) {
+            return;
+        }
         let Some(coordinator) = self.coordinator else {
             let version = pick_version(cx, ApiKey::FindCoordinator, 0);
             let mut request = FindCoordinatorRequest::default();
@@ -212,14 +249,20 @@ impl GroupFuzzer {
         if cx.nodes > 1 && self.session.connect_to(cx, coordinator) {
             return;
         }
+        if let Some(group_id) = self.transactional_commit_due(cx) {
+            return self.commit(cx, Some(group_id));
+        }
         let is_break = cx.now % PERIOD >= PERIOD / 5 * 4;
         match cx.below(10, 5) {
             _ if self.membership.is_some() && (is_break || self.misbehaves(cx, 6)) => {
                 self.leave(cx)
             }
-            0 | 1 => self.commit(cx),
+            0 | 1 => self.commit(cx, None),
             2 => self.fetch(cx),
             3 => self.administer(cx),
+            4 | 5 if self.transaction.is_open() => {
+                self.delete_offsets(cx, self.transaction.group_id.clone())
+            }
             _ if is_break => self.administer(cx),
             _ => self.participate(cx),
         }
@@ -295,18 +338,16 @@ impl GroupFuzzer {
 
     /// The identity for the next request, which is sometimes wrong.
     fn identity(&mut self, cx: &mut Cx<'_>) -> Identity {
-        let anonymous = Identity {
-            epoch: -1,
-            ..Identity::default()
-        };
         let mut identity = self
             .membership
             .as_ref()
-            .map_or(anonymous.clone(), |membership| membership.identity.clone());
+            .map_or_else(Identity::anonymous, |membership| {
+                membership.identity.clone()
+            });
         if self.misbehaves(cx, 1) {
             self.is_forged = true;
             match cx.below(8, 6) {
-                0 => identity = anonymous,
+                0 => identity = Identity::anonymous(),
                 1 | 2 => identity = pick(cx, &self.seen),
                 3 => identity.instance = Some(pick_instance(cx)),
                 _ => identity.epoch += pick(cx, &[-3, -2, -1, -1, -1, 1]),
