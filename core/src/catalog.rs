@@ -80,6 +80,8 @@ pub mod mark {
         trialog_log::Mark,
         trialog_quorum::Mark,
         trialog_partition::Mark,
+        trialog_group::Mark,
+        trialog_coordinator::Mark,
         crate::instrumentation::Mark,
     }
 }

@@ -18,6 +18,7 @@ trialog_base::mutants! {
     DeleteRecordsBeforeSync = 80,
     AwaitProducerIdsForever = 81,
     OmitCoordinatorMessage = 103,
+    IgnoreBatchedRequireStable = 370,
     TrustEarlierStability = 119,
     SleepThroughMarker = 120,
     AcceptLateMarker = 346,

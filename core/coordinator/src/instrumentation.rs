@@ -1,4 +1,4 @@
-//! The mutants of this package. The numbers order reports, and are unique across packages.
+//! The mutants and marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
     AnswerBeforeCommit = 82,
@@ -11,4 +11,13 @@ trialog_base::mutants! {
     ReadUncommittedGroups = 102,
     ActBeforeCommit = 126,
     DeduplicateOffsetBatches = 130,
+}
+
+trialog_base::marks! {
+    /// A response failed because its records were not committed within `offsets.commit.timeout.ms`.
+    CoordinatorWriteTimedOut = 372,
+    /// A coordinator discarded its state after a failed append.
+    CoordinatorReloaded = 373,
+    /// A load waited for the records of an earlier leader to be committed.
+    LoadAwaitedCommit = 374,
 }

@@ -35,7 +35,7 @@ use trialog_wire::{ErrorCode, Str};
 use committed::{Committed, Write};
 use load::Load;
 
-pub use instrumentation::Mutant;
+pub use instrumentation::{Mark, Mutant};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
     ContextOf, CoordinatorContext, IdMap, Machine, Record, Timers, Usage, Waiter,
@@ -406,6 +406,7 @@ impl<M: Machine> Coordinator<M> {
                     held.deadline = cx.now.mono + Duration::from_secs(3600);
                 }
             } else if let Some(held) = shard.held.pop_front() {
+                cx.out.mark(Mark::CoordinatorWriteTimedOut);
                 let replies = held.replies.into_iter();
                 self.responses
                     .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));
@@ -526,6 +527,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Discards the machine's state, and loads it again from the log.
     fn reload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+        cx.out.mark(Mark::CoordinatorReloaded);
         self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
         if let Some(shard) = self.shards.get_mut(&index) {
             shard.machine = M::default();

@@ -17,7 +17,7 @@ use trialog_wire::ids::{LogId, Offset, PartitionIndex};
 use super::{
     Cause, Committed, Coordinator, LOAD_RETRY_BACKOFF, Machine, Record, TraceEvent, log_error,
 };
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// The size of one read.
 const CHUNK_BYTES: i64 = 128 * 1024;
@@ -87,6 +87,7 @@ impl<M: Machine> Coordinator<M> {
             )
         });
         if !committed {
+            cx.out.mark(Mark::LoadAwaitedCommit);
             shard.load = Some(Load::AwaitingCommit);
             return;
         }

@@ -1,4 +1,4 @@
-//! The mutants of this package. The numbers order reports, and are unique across packages.
+//! The mutants and marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
     ForgetTombstone = 85,
@@ -25,4 +25,26 @@ trialog_base::mutants! {
     DeleteSubscribedOffsets = 112,
     PreferTransactionalOffset = 125,
     ExceedGroupLimit = 307,
+    AcceptFencedTransactionalCommit = 365,
+    KeepDeletedPendingOffset = 366,
+    AcceptCommitBeforeOwnership = 367,
+    ForgetMemberRack = 368,
+    ForgetEmptySince = 369,
+}
+
+trialog_base::marks! {
+    /// A classic group with members became a consumer group.
+    GroupUpgraded = 365,
+    /// A consumer group became a classic group.
+    GroupDowngraded = 366,
+    /// A static member of a stable classic group was replaced without a rebalance.
+    RebalanceSkipped = 367,
+    /// A commit with an earlier member epoch was accepted, because the member has owned its partitions since then.
+    EarlierEpochAccepted = 368,
+    /// OffsetDelete removed the offset of an open transaction.
+    PendingOffsetDeleted = 369,
+    /// An expiry check deleted offsets.
+    OffsetsExpired = 370,
+    /// A regular expression that was resolved before matched other topics.
+    RegexMatchesChanged = 371,
 }

@@ -15,7 +15,7 @@ mod limits;
 pub mod offsets;
 mod reads;
 
-pub use instrumentation::Mutant;
+pub use instrumentation::{Mark, Mutant};
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -97,6 +97,24 @@ bank! {
     /// OffsetDelete removes offsets of a topic that the group is subscribed to.
     DeleteSubscribedOffsets: on 1 [GroupModel],
 
+    /// TxnOffsetCommit accepts an earlier generation, so a consumer that has lost its partitions commits them. (KIP-447.)
+    AcceptFencedTransactionalCommit: on 1 [GroupModel],
+
+    /// OffsetDelete ignores the offset of an open transaction, which appears when that commits.
+    KeepDeletedPendingOffset: on 1 [GroupModel],
+
+    /// OffsetCommit accepts the member epoch before the one in which the member got the partition. (KIP-1251.)
+    AcceptCommitBeforeOwnership: on 1 [GroupModel],
+
+    /// A heartbeat that omits the member's rack clears it.
+    ForgetMemberRack: on 1 [GroupModel],
+
+    /// The record of an empty group lacks the time at which it became empty, so its offsets expire early after a failover.
+    ForgetEmptySince: on 1 [GroupModel],
+
+    /// An OffsetFetch for several groups applies `require_stable` only to the first.
+    IgnoreBatchedRequireStable: on 1 [GroupModel],
+
     /// A coordinator creates groups beyond `trialog.max.groups`.
     ExceedGroupLimit: on 1 [GroupModel]
         missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",

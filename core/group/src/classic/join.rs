@@ -12,7 +12,7 @@ use super::{
     ClassicGroup, CoordinatorContext, Group, GroupContext, Groups, Member, RequestContext,
     Response, State, millis,
 };
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// How long a new member's first JoinGroup may wait. The member cannot send heartbeats before its first response, so without this timeout a
 /// dead one would stay in the group forever. A live one retries.
@@ -296,6 +296,7 @@ impl GroupContext<'_, '_> {
 
     /// Responds to a replaced static member with the current generation, so that the other members are not disturbed.
     fn skip_rebalance(&mut self, pending: PendingJoin, id: &Str, old_leader: Option<Str>) {
+        self.ctx.mark(Mark::RebalanceSkipped);
         self.group.take_join(id);
         let mut response = self.join_response(id);
         if pending.version >= SKIP_ASSIGNMENT_FROM {

@@ -6,6 +6,7 @@ use trialog_wire::group_metadata_value::MemberMetadata;
 use trialog_wire::{GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
 
 use super::{ClassicGroup, GroupContext, Member, Protocol, State};
+use crate::instrumentation::Mutant;
 
 /// The version that Kafka writes. Kafka also reads version 4, which has the same fields.
 const VERSION: i16 = 3;
@@ -129,7 +130,10 @@ impl GroupContext<'_, '_> {
         let key = GroupRecordKey::from(GroupMetadataKey {
             group: self.name.clone(),
         });
-        let value = self.group.to_value();
+        let mut value = self.group.to_value();
+        if value.members.is_empty() && self.ctx.mutants.has(Mutant::ForgetEmptySince) {
+            value.current_state_timestamp = -1;
+        }
         let record = crate::encode(&key, Some(&(value.clone().into(), VERSION)));
         let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
         if BATCH_BYTES + record.key.len() + value_bytes > self.record_bytes_max() {

@@ -15,6 +15,7 @@ use trialog_wire::{ErrorCode, Str};
 
 use super::admission::{Rejection, reject};
 use super::{GroupTimer, Timer};
+use crate::instrumentation::Mark;
 use crate::{CoordinatorContext, Groups, RequestContext};
 
 /// The maximum length of an expression, in bytes.
@@ -303,7 +304,11 @@ impl Groups {
             };
             let entry = group.expressions.all.get(&expression);
             if entry.is_some_and(|entry| entry.members > 0) {
-                changed |= *group.expressions.topics(&expression) != *resolved.topics;
+                let differs = *group.expressions.topics(&expression) != *resolved.topics;
+                if differs && group.expressions.is_resolved(&expression) {
+                    ctx.mark(Mark::RegexMatchesChanged);
+                }
+                changed |= differs;
                 self.put_expression(ctx, name, &expression, Some(&resolved));
             }
         }

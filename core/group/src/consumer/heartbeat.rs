@@ -11,6 +11,7 @@ use super::admission::{Rejection, check, reject};
 use super::member::{CurrentAssignment, JOIN, LEAVE, STATIC_LEAVE, Subscription};
 use super::records::by_topic;
 use super::{RequestContext, TopicPartition, settings};
+use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
 
 impl Groups {
@@ -74,7 +75,9 @@ impl Groups {
         if let Some(replaced) = replaced {
             self.replace_member(ctx, &name, &replaced, &id);
         }
-        let change = self.update_subscription(ctx, &name, &id, |before| {
+        let forgets_rack = request.rack_id.is_none() && ctx.mutants.has(Mutant::ForgetMemberRack);
+        let change = self.update_subscription(ctx, &name, &id, |mut before| {
+            before.rack.take_if(|_| forgets_rack);
             before.updated_by_heartbeat(request_ctx, request)
         });
         self.bump_epoch_if_due(ctx, request_ctx, &name, &id, change);

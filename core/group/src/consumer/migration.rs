@@ -12,6 +12,7 @@ use super::admission::{Rejection, reject};
 use super::member::{CurrentAssignment, Member, MemberState, Subscription};
 use super::{ConsumerGroup, Target, embedded};
 use crate::classic::{ClassicGroup, Member as ClassicMember, Protocol};
+use crate::instrumentation::Mark;
 use crate::{CoordinatorContext, Group, Groups, encode, record_bytes_max};
 
 /// An upper estimate of the batch and record overhead, beyond the key and value.
@@ -136,6 +137,7 @@ impl Groups {
         }
         let upgraded = upgraded.filter(|group| !group.members.is_empty());
         if let Some(group) = upgraded {
+            ctx.mark(Mark::GroupUpgraded);
             for (key, value) in group.records(&name) {
                 self.put(ctx, key, Some(value));
             }
@@ -191,6 +193,7 @@ impl Groups {
             }
         }
         self.resume_classic(ctx, name);
+        ctx.mark(Mark::GroupDowngraded);
         true
     }
 }

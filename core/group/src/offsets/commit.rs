@@ -12,7 +12,7 @@ use trialog_wire::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetC
 
 use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use super::{NO_EXPIRY, key, version};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// From this version on a topic is named by its id.
 const TOPIC_IDS: i16 = 10;
@@ -229,6 +229,11 @@ impl Groups {
             Some(Group::Classic(group)) if is_transactional => {
                 match group.check_commit(member, instance, generation, version) {
                     Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
+                    Err(ErrorCode::ILLEGAL_GENERATION)
+                        if ctx.mutants.has(Mutant::AcceptFencedTransactionalCommit) =>
+                    {
+                        Ok(())
+                    }
                     checked => checked,
                 }
             }
@@ -247,21 +252,26 @@ impl Groups {
                         Ok(())
                     }
                     // Accept a stale member epoch if the member has owned each partition since that epoch (KIP-1251).
-                    Err(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::ILLEGAL_GENERATION) => topics
-                        .iter()
-                        .flat_map(|topic| {
+                    Err(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::ILLEGAL_GENERATION) => {
+                        let written = topics.iter().flat_map(|topic| {
                             topic
                                 .written(ctx)
-                                .map(|partition| (topic.topic_id, partition))
-                        })
-                        .try_for_each(|(topic, partition)| {
-                            group.check_partition_commit(
-                                member,
-                                generation,
-                                topic,
-                                partition.partition_index,
-                            )
-                        }),
+                                .map(|partition| (topic.topic_id, partition.partition_index))
+                        });
+                        let written: Vec<_> = written.collect();
+                        let check = |epoch| {
+                            written.iter().try_for_each(|(topic, index)| {
+                                group.check_partition_commit(member, epoch, *topic, *index)
+                            })
+                        };
+                        let (checked, rule) =
+                            (check(generation), Mutant::AcceptCommitBeforeOwnership);
+                        ctx.mutants.instead(rule, checked, || {
+                            checked.or(check(generation.saturating_add(1)))
+                        })?;
+                        ctx.mark(Mark::EarlierEpochAccepted);
+                        Ok(())
+                    }
                     known => known,
                 }
             }

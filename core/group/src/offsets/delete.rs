@@ -8,7 +8,7 @@ use trialog_wire::{ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, Str};
 
 use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use super::key;
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 impl Groups {
     pub(crate) fn delete_offsets(
@@ -105,8 +105,12 @@ impl Groups {
         {
             return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
         }
+        let is_pending = self.offsets.has_open_transaction(group, topic, partition);
+        if is_pending {
+            ctx.mark(Mark::PendingOffsetDeleted);
+        }
         if self.offsets.has_committed(group, topic, partition)
-            || self.offsets.has_open_transaction(group, topic, partition)
+            || (is_pending && !ctx.mutants.has(Mutant::KeepDeletedPendingOffset))
         {
             self.put(ctx, key(group, topic, partition), None);
         }

@@ -12,7 +12,7 @@ use trialog_wire::Str;
 
 use super::super::{CoordinatorContext, Group, Groups, Timer};
 use super::{Committed, NO_EXPIRY, key};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// How many offsets, topics and groups one step examines.
 const CHUNK_SIZE: usize = 1000;
@@ -203,6 +203,9 @@ impl Groups {
             let rule = Mutant::ExpireFromLastCommit;
             let start = ctx.mutants.instead(rule, start, || start.and(commit));
             let found = self.scan_group((retention, start), scan, &name, after, &mut budget);
+            if scan.deleted.is_empty() && !found.to_delete.is_empty() {
+                ctx.mark(Mark::OffsetsExpired);
+            }
             for (topic, partition) in found.to_delete {
                 self.put(ctx, key(&name, &topic, partition), None);
             }

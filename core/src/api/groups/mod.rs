@@ -18,6 +18,7 @@ use split::{Shape, Targets};
 use crate::api::context::RequestContext;
 use crate::api::coordinator_request::{CoordinatorApi, Part};
 use crate::api::env::Env;
+use crate::instrumentation::Mutant;
 
 impl CoordinatorApi for Shape {
     type Machine = Groups;
@@ -52,7 +53,13 @@ impl CoordinatorApi for Shape {
         parts: impl Iterator<Item = (PartitionIndex, Waiter, Request)>,
     ) {
         let client_host = Str::from(format!("/{}", ctx.client.address));
-        for (partition, waiter, request) in parts {
+        for (partition, waiter, mut request) in parts {
+            if let Request::OffsetFetch { require_stable, .. } = &mut request
+                && waiter.part > 0
+                && cx.mutants.has(Mutant::IgnoreBatchedRequireStable)
+            {
+                *require_stable = false;
+            }
             let origin = trialog_group::RequestContext {
                 waiter,
                 version: ctx.version,
