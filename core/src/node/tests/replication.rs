@@ -215,3 +215,30 @@ fn a_new_disk_is_filled_from_the_others() {
     let member = &cluster.members[first];
     assert!(member.marks.contains(&Mark::MayHaveLost.into()));
 }
+
+/// Otherwise the high watermark would wait for that follower until the partition's next write.
+#[test]
+fn a_follower_reports_its_offset_again_after_a_late_fetch() {
+    let (mut cluster, topic) = replicated(&[]);
+    let leader = cluster.led(topic, None, 3);
+    assert_eq!(cluster.write(leader, topic, &["a", "b"]), ErrorCode::NONE);
+    // The follower's session stops reporting the idle partition.
+    cluster.until(Duration::from_secs(3), |_| false);
+    let follower = NodeId((leader as i32 + 1) % 3 + 1);
+    let recorded = |cluster: &Cluster| {
+        let partitions = cluster.members[leader].node.as_ref()?.partitions();
+        let partition = partitions.find(topic, PartitionIndex(0))?;
+        partition.fetch_offset(follower)
+    };
+    let image = cluster.members[leader].node.as_ref().expect("runs").image();
+    let mut late = fetch(topic, 0);
+    late.replica_state.replica_id = follower.0;
+    late.replica_state.replica_epoch = image.broker_epoch(follower);
+    cluster.send_request(leader, 15, &late);
+    for expected in [0, 2] {
+        let is_recorded = cluster.until(Duration::from_secs(2), |cluster| {
+            recorded(cluster) == Some(Offset(expected))
+        });
+        assert!(is_recorded, "{expected}: {:?}", recorded(&cluster));
+    }
+}
