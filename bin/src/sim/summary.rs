@@ -39,8 +39,8 @@ pub struct Summary {
 struct Risks {
     acknowledged: Tally,
     lost: BTreeMap<String, Tally>,
-    /// The permitted causes of loss that no seed has tested.
-    untested: Vec<String>,
+    /// The permitted causes of loss that no seed has tested; `None` until a seed has counted its losses.
+    untested: Option<Vec<String>>,
     duplicates: Tally,
     redeliveries: Tally,
     longest_outage: Option<(u64, OutageRecord)>,
@@ -82,6 +82,12 @@ impl Tally {
 
 impl Risks {
     fn add(&mut self, record: &Record) {
+        // Other violations end a run before it counts its losses.
+        if record.violation.is_none() || !record.risk.lost_records.is_empty() {
+            let causes = &record.risk.untested_causes;
+            let untested = self.untested.get_or_insert_with(|| causes.clone());
+            untested.retain(|cause| causes.contains(cause));
+        }
         let Record { seed, risk, .. } = record;
         let lost = risk
             .lost_records
@@ -124,13 +130,13 @@ impl Risks {
                 .iter()
                 .map(|(cause, tally)| tally.row(&format!("lost: {cause}"))),
         );
-        for cause in &self.untested {
+        for cause in self.untested.iter().flatten() {
             table.add_row([&format!("lost: {cause}"), "not tested"]);
         }
         if self.acknowledged.total == 0 {
             table.add_row(["lost", "not tested"]);
         } else if self.lost.is_empty() {
-            let name = if self.untested.is_empty() {
+            let name = if self.untested.as_ref().is_none_or(Vec::is_empty) {
                 "lost"
             } else {
                 "lost: other causes"
@@ -201,7 +207,6 @@ impl Summary {
         for (never, unexercised) in [
             (apis, &record.unexercised_apis),
             (errors, &record.unexercised_errors),
-            (&mut self.risks.untested, &record.risk.untested_causes),
         ] {
             match self.seeds {
                 1 => never.clone_from(unexercised),
