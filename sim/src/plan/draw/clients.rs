@@ -151,7 +151,7 @@ pub(in crate::plan) fn clients(
             pipelines::pipeline(cx, item, id, &mut ids, config, has_epoch_bumps)
         })?,
         fuzzers: each(&fuzzers, |item| {
-            let transactions = match pipelines.is_empty() {
+            let transactions = match pipelines.is_empty() || field.is_written() {
                 true => 0,
                 false => 1 + u8::from(has_epoch_bumps),
             };
