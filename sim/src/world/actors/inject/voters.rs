@@ -78,14 +78,27 @@ pub(super) fn can_lose_metadata(env: &Env, machine: MachineId) -> bool {
     if !voters.contains(victim.replica()) {
         return true;
     }
-    let others = env.machines.iter().filter(|other| {
-        other.replica() != victim.replica() && voters.contains(other.replica()) && !is_blank(other)
-    });
     let epoch = saved_epoch(victim);
-    voters.is_majority(others.clone().map(Machine::replica))
-        && others
+    has_majority_without(env, machine)
+        && other_voters(env, machine)
             .filter_map(Machine::node)
             .all(|node| Some(node.quorum().epoch()) >= epoch)
+}
+
+/// Whether a majority of the voters can vote without this machine's disks.
+pub(super) fn has_majority_without(env: &Env, machine: MachineId) -> bool {
+    let others = other_voters(env, machine).map(Machine::replica);
+    env.voters().committed().is_majority(others)
+}
+
+/// The voters that have their disks, except `machine`.
+fn other_voters(env: &Env, machine: MachineId) -> impl Iterator<Item = &Machine> + Clone {
+    let victim = env.machines[machine].replica();
+    env.machines.iter().filter(move |other| {
+        other.replica() != victim
+            && env.voters().committed().contains(other.replica())
+            && !is_blank(other)
+    })
 }
 
 /// Whether a controller has new disks, and has not caught up since.

@@ -13,7 +13,9 @@ use crate::net::MachineId;
 use crate::plan::ADMIN;
 use crate::trace::Injection;
 use crate::world::actors::inject::inject;
-use crate::world::actors::inject::voters::{can_lose_metadata, replace_disks};
+use crate::world::actors::inject::voters::{
+    can_lose_metadata, has_majority_without, replace_disks,
+};
 use crate::world::actors::operator::Operator;
 use crate::world::env::{Env, Signal, newest};
 
@@ -26,8 +28,8 @@ struct NewDisks {
 }
 
 pub fn arm(env: &mut Env, mut fault: Active) {
-    // This machine would stay down until the other serves, which may need it for a quorum.
-    if fault.planned.force && is_replacing(env) {
+    // This machine would stay down for a quorum that needs it, and its partitions would count as lost.
+    if fault.planned.force && (is_replacing(env) || !has_majority_without(env, fault.machine)) {
         inject(env, &fault.step(Fault::PowerCut, fault.machine));
         return;
     }
@@ -108,6 +110,7 @@ fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
     // The node with the newest image may be down.
     image.offset == env.monitors.newest
         && can_lose_metadata(env, machine)
+        && (!force || others_serve(env, machine))
         && image
             .topics
             .partitions_after(None)
@@ -118,4 +121,19 @@ fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
                 }
                 false => !state.isr.is_empty() && !state.isr.contains(&node_id(machine)),
             })
+}
+
+/// Do all other nodes serve the newest metadata? An electable replica that is down could leave the ELR when it returns, after the admin has
+/// chosen the partitions for unclean elections.
+fn others_serve(env: &Env, machine: MachineId) -> bool {
+    let mut others = (0..)
+        .zip(&env.machines)
+        .filter(|(index, _)| *index != machine);
+    others.all(|(_, other)| {
+        !other.has_disk_failure
+            && !other.stopping
+            && other
+                .node()
+                .is_some_and(|node| node.is_ready() && node.image().offset == env.monitors.newest)
+    })
 }
