@@ -83,9 +83,9 @@ impl Retention {
         let properties = model.admin.properties(node_view.image.topics.id(name)?)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (age, size) = (value("retention.ms"), value("retention.bytes"));
-        let defaults = node_view.machines[node_view.machine].config().set();
+
         let deletes = (properties.get("cleanup.policy"))
-            .or(defaults.get("log.cleanup.policy"))
+            .or(model.topic_default("cleanup.policy"))
             .is_none_or(|policy| policy.contains("delete"));
         if !deletes || (age.is_none() && size.is_none()) {
             return None;

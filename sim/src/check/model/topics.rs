@@ -147,6 +147,11 @@ impl Model {
             .collect();
     }
 
+    /// The value that topics inherit for the property `name`, if the brokers set one.
+    pub(in crate::check) fn topic_default(&self, name: &str) -> Option<&String> {
+        self.topic_defaults.get(name)
+    }
+
     /// The rules of a topic that sets `configs`.
     #[must_use]
     pub fn rules_with(&self, configs: &BTreeMap<String, String>) -> TopicRules {
