@@ -168,7 +168,7 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
 }
 
 #[test]
-fn an_explanation_follows_a_transaction_from_its_timeout_to_its_commit() {
+fn an_explanation_follows_a_transaction_to_the_abort_after_its_timeout() {
     let mutant = const { mutant::named("AbortWithoutEpochBump") };
     assert_in_order(
         &explanation_with(&stalling_transactions(), mutant, "after its TIMEOUT"),

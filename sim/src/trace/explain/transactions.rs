@@ -11,8 +11,9 @@ use crate::trace::transactions::{Batch, Step};
 const HISTORY_MAX: usize = 28;
 
 /// The invariants that a transaction's history can explain. A lost or diverging record needs that of its replicas, even in a transaction.
-const TRANSACTIONAL: [Invariant; 5] = [
+const TRANSACTIONAL: [Invariant; 6] = [
     Invariant::Atomicity,
+    Invariant::TransactionModel,
     Invariant::ExactlyOnce,
     Invariant::Progress,
     Invariant::Fencing,
