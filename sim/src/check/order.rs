@@ -41,8 +41,16 @@ fn order_violation(
         if !in_order || send.to != tp || send.first_offset != Some(offset) {
             continue;
         }
+        // Compaction or a deletion may remove part of a plain producer's batch before anyone reads it. Those records first appear in its
+        // retry. Kafka filters a batch record by record too (`Cleaner.shouldRetainRecord`).
+        let is_retry_of = |nth: u32| {
+            !producer.idempotent
+                && send.attempts > 1
+                && producer.sends[nth as usize].at == send.at
+                && (model.rules(tp.topic).compact || model.kept_from(tp) > 0)
+        };
         match last.insert(id.producer, (id.nth, offset)) {
-            Some((nth, before)) if nth > id.nth => {
+            Some((nth, before)) if nth > id.nth && !is_retry_of(nth) => {
                 return Some(format!(
                     "{tp}: {id} at {offset} comes after p{}#{nth} at {before}",
                     id.producer,

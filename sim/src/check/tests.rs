@@ -535,6 +535,31 @@ fn a_producer_with_several_requests_in_flight_keeps_the_order_of_what_it_sent_on
 }
 
 #[test]
+fn a_retried_batch_may_first_be_seen_in_part_only_after_compaction() {
+    for compact in [false, true] {
+        let mut checker = Checker::new();
+        checker.creating(
+            0,
+            "orders",
+            1,
+            TopicRules {
+                compact,
+                ..TopicRules::default()
+            },
+        );
+        checker.created(0, 1);
+        let producer = checker.add_producer(false, true, Compression::None);
+        let ids = Vec::from_iter((0..2).map(|_| checker.sends(producer, T, 100, 20)));
+        checker.attempts(&ids, true);
+        checker.attempts(&ids, true);
+        poll(&mut checker, 1, 2, &ids[1..]);
+        checker.acked(&ids, T, Some(2), -1);
+        checker.audit();
+        assert_eq!(violated(&checker), (!compact).then_some(Invariant::Order));
+    }
+}
+
+#[test]
 fn a_producer_id_is_given_out_once() {
     let mut checker = Checker::new();
     checker.producer_id(1);
