@@ -389,6 +389,10 @@ impl RollingHash {
                 self.entry(12, file.0, "", *at);
                 self.parts(data);
             }
+            DiskOp::WriteSynced { file, at, data } => {
+                self.entry(18, file.0, "", *at);
+                self.parts(data);
+            }
             DiskOp::Read { file, at, len } => {
                 self.entry(13, file.0, "", *at);
                 self.word(u64::from(*len));

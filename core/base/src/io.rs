@@ -20,6 +20,7 @@
 //! - [`DiskDone::Synced`]: the data survives power loss.
 //! - [`DiskOp::Sync`] covers the writes, truncations and size changes of its files that *completed before it was issued*.
 //! - A `Sync` does not cover the files' directory entries, blocks no other operation, and is not atomic.
+//! - [`DiskOp::WriteSynced`] covers only its own bytes and the file length that they need. It waits for no write or sync of another file.
 //! - [`DiskOp::SyncDir`] makes the directory's entries durable as of its issue: creations, renames, removals.
 //! - Overwriting synced bytes leaves each 512-byte sector either old or new after power loss.
 //! - Neither side ever retries a failed sync.
@@ -57,6 +58,9 @@ pub use trialog_wire::Parts;
 
 /// The frame limit of a connection that has not authenticated: 64 KiB.
 pub const FRAME_LIMIT_UNTRUSTED: u32 = 64 * 1024;
+
+/// A [`DiskOp::WriteSynced`] is fastest if its position and length are multiples of this.
+pub const DIRECT_ALIGNMENT: usize = 4096;
 
 /// The component of the core that waits for a completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -487,6 +491,16 @@ pub enum DiskOp {
     },
     /// Write all of `data` at byte `at`, growing the file as needed. [`DiskDone::Written`].
     Write {
+        /// The file.
+        file: FileId,
+        /// Byte position.
+        at: u64,
+        /// The bytes to write.
+        data: Parts,
+    },
+    /// Write all of `data` at byte `at`, and make it durable. [`DiskDone::Synced`]. It is not atomic: a power loss leaves each sector old or
+    /// new, and a process crash may leave the bytes in the page cache only. After [`DiskError::Full`] it may be repeated.
+    WriteSynced {
         /// The file.
         file: FileId,
         /// Byte position.

@@ -26,6 +26,8 @@ pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 pub(super) const FILE: OFlags = OFlags::RDWR.union(OFlags::CLOEXEC);
 pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 pub(super) const NEW: OFlags = OFlags::CREATE.union(OFlags::EXCL);
+/// The `O_DIRECT` descriptors that a log directory keeps open.
+pub(super) const DIRECT_MAX: usize = 2;
 
 /// The open descriptors of one log directory. Descriptors that are in use may exceed `capacity`: a few for each thread.
 struct Cache {
@@ -63,6 +65,8 @@ struct LogDir {
     descriptor: Arc<OwnedFd>,
     index: usize,
     cache: Cache,
+    /// `O_DIRECT` descriptors by key, oldest first. They are not in the cache, where a free slot may cost a sync of another file.
+    direct: Mutex<Vec<(u64, Arc<OwnedFd>)>>,
     /// Held for reading while a handle opens its path, and for writing while a path changes.
     paths: RwLock<()>,
     sync_failed: AtomicBool,
@@ -109,7 +113,8 @@ impl Cache {
         }
         drop(table);
         if dirty {
-            handle.sync_through(&descriptor);
+            // The next sync in the log directory reports a failure.
+            let _ = handle.sync_through(&descriptor);
         }
         true
     }
@@ -132,6 +137,7 @@ impl Handle {
                 next_key: AtomicU64::new(0),
                 table: Mutex::default(),
             },
+            direct: Mutex::default(),
             paths: RwLock::default(),
             sync_failed: AtomicBool::new(false),
         });
@@ -152,6 +158,29 @@ impl Handle {
             Some(descriptor) => Ok(descriptor),
             None => self.log_dir.cache.with_slot(|| self.reopen()),
         }
+    }
+
+    /// A descriptor with `O_DIRECT`. Fails if the file system has no direct I/O, or the file no path.
+    pub(super) fn direct_descriptor(&self) -> Result<Arc<OwnedFd>, Errno> {
+        let log_dir = &self.log_dir;
+        if let Some((_, open)) = lock(&log_dir.direct)
+            .iter()
+            .find(|(key, _)| *key == self.key)
+        {
+            return Ok(Arc::clone(open));
+        }
+        let _paths = log_dir.paths.read();
+        let (path, flags) = (
+            self.path().ok_or(Errno::NOENT)?,
+            self.flags | OFlags::DIRECT,
+        );
+        let open = || rustix::fs::openat(&log_dir.descriptor, &path, flags, Mode::empty());
+        let descriptor = Arc::new(retry_on_intr(open)?);
+        let mut direct = lock(&log_dir.direct);
+        let _closed_after_unlock = (direct.len() >= DIRECT_MAX).then(|| direct.remove(0));
+        direct.push((self.key, Arc::clone(&descriptor)));
+        drop(direct);
+        Ok(descriptor)
     }
 
     /// The descriptor, if the handle's entry has been removed.
@@ -216,6 +245,11 @@ impl Handle {
         } else {
             result
         }
+    }
+
+    /// As [`Handle::mark_synced`], for a sync that covers only its own write.
+    pub(super) fn mark_range_synced(&self, result: Result<(), Errno>) -> Result<(), Errno> {
+        self.mark_synced(0, result.map_err(|_| Errno::IO))
     }
 
     /// Opens an entry of this directory. One thread makes all calls of this, [`Handle::rename`] and [`Handle::unlink`].
@@ -318,10 +352,11 @@ impl Handle {
         }
     }
 
-    fn sync_through(&self, descriptor: &OwnedFd) {
+    /// Syncs the file through its cached `descriptor`.
+    pub(super) fn sync_through(&self, descriptor: &OwnedFd) -> Result<(), Errno> {
         let (_lock, version) = (self.lock_for_sync(), self.version());
-        // The next sync in the log directory reports a failure.
-        let _ = self.mark_synced(version, retry_on_intr(|| rustix::fs::fdatasync(descriptor)));
+        let result = retry_on_intr(|| rustix::fs::fdatasync(descriptor));
+        self.mark_synced(version, result.map_err(|_| Errno::IO))
     }
 
     fn child(&self, name: &Name) -> Option<Arc<Handle>> {
@@ -354,6 +389,9 @@ impl Drop for Handle {
     fn drop(&mut self) {
         // The descriptor closes at the end, when no lock is held.
         let _slot = lock(&self.log_dir.cache.table).remove(self.key);
+        let _direct: Vec<_> = lock(&self.log_dir.direct)
+            .extract_if(.., |(key, _)| *key == self.key)
+            .collect();
         let name = lock(&self.name).take();
         if let (Some(parent), Some(name)) = (&self.parent, name) {
             let mut children = lock(&parent.children);

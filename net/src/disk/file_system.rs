@@ -29,6 +29,7 @@ pub(super) struct FileSystem {
     lock_file: Mutex<OwnedFd>,
     device: u64,
     is_ext4: bool,
+    honors_dsync: bool,
     opened: Instant,
     /// Milliseconds after `opened` from which `syncfs` may be used.
     usable_from_ms: AtomicU64,
@@ -42,6 +43,7 @@ impl FileSystem {
         Ok(FileSystem {
             device: rustix::fs::fstat(&lock_file)?.st_dev,
             is_ext4: kind == Ok(EXT4),
+            honors_dsync: matches!(kind, Ok(EXT4 | XFS)),
             lock_file: Mutex::new(lock_file),
             opened: Instant::now(),
             usable_from_ms: AtomicU64::new(if safe { 0 } else { NEVER }),
@@ -54,6 +56,11 @@ impl FileSystem {
 
     pub(super) fn is_ext4(&self) -> bool {
         self.is_ext4
+    }
+
+    /// Whether a direct write with `RWF_DSYNC` is known to be durable. FUSE may leave the flag to a server that ignores it.
+    pub(super) fn honors_dsync(&self) -> bool {
+        self.honors_dsync
     }
 
     /// Whether [`FileSystem::sync`] is worth trying. Never blocks.

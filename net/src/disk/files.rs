@@ -23,6 +23,7 @@ use super::file_system::FileSystem;
 use super::log_dir::{DiskOptions, LogDirThreads};
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::reads::Read;
+use super::synced_writes::SyncedWrite;
 use super::syncs::SyncTask;
 use super::writes::Write;
 use super::{Completion, Disk};
@@ -149,6 +150,20 @@ impl FileDisk {
                     file,
                     at,
                     data,
+                });
+                return Some(());
+            }
+            DiskOp::WriteSynced { file, at, data } => {
+                let (is_background, file) = (file.is_background(), self.file(file)?);
+                let threads = self.threads(&file);
+                threads.synced_writes.tasks.push(SyncedWrite {
+                    write: Write {
+                        token,
+                        file,
+                        at,
+                        data,
+                    },
+                    _foreground: (!is_background).then(|| threads.foreground_syncs.start()),
                 });
                 return Some(());
             }

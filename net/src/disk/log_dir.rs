@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::descriptors::Handle;
+use super::descriptors::{DIRECT_MAX, Handle};
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
 use super::file_system::FileSystem;
@@ -11,6 +11,7 @@ use super::foreground_syncs::ForegroundSyncs;
 use super::outcome::Outcomes;
 use super::reads::{Read, Reader};
 use super::reclaim::Reclaimer;
+use super::synced_writes::{self, SyncedWrite, SyncedWriter};
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
 use crate::pool::{Pool, Worker};
@@ -35,12 +36,12 @@ pub struct DiskOptions {
 }
 
 impl DiskOptions {
-    /// The descriptors that a log directory needs besides its cache: itself, its lock and its rings.
+    /// The descriptors that a log directory needs besides its cache: itself, its lock, its rings and those for direct I/O.
     #[must_use]
     pub fn descriptors_per_dir(&self) -> usize {
         match self.backend {
-            Backend::Threads => 2,
-            Backend::Uring { .. } => 2 + 2 * self.pool_size() + self.write_threads,
+            Backend::Threads => 2 + DIRECT_MAX,
+            Backend::Uring { .. } => 2 + DIRECT_MAX + 2 * self.pool_size() + self.write_threads,
         }
     }
 
@@ -60,6 +61,7 @@ pub(super) struct Staged<T> {
 
 pub(super) struct LogDirThreads {
     pub(super) entries: Staged<EntryTask>,
+    pub(super) synced_writes: Staged<SyncedWrite>,
     _reclaims: Pool<Arc<Handle>>,
     pub(super) foreground_syncs: Arc<ForegroundSyncs>,
     /// For [background files](trialog_core::ids::FileId::in_background). A producer's write never waits in a queue behind theirs.
@@ -107,8 +109,17 @@ impl LogDirThreads {
                 outcomes: sender.clone(),
             }
         })?;
+        let sender = outcomes.clone();
+        let writer = move || SyncedWriter::new(Arc::clone(&file_system), sender.clone());
+        let synced_writes = Staged::start(
+            "trialog-journal",
+            synced_writes::THREADS,
+            Priority::Normal,
+            writer,
+        )?;
         Ok(LogDirThreads {
             entries,
+            synced_writes,
             _reclaims: reclaims,
             foreground_syncs,
             background,
@@ -125,6 +136,7 @@ impl LogDirThreads {
 
     /// Hands the staged tasks to the threads.
     pub(super) fn flush(&mut self) {
+        self.synced_writes.flush();
         self.foreground.flush();
         self.entries.flush();
         self.background.flush();

@@ -179,6 +179,11 @@ impl MemoryDisk {
                 }
                 return Ok(DiskDone::Written);
             }
+            DiskOp::WriteSynced { file, at, data } => {
+                drop(nodes);
+                self.carry_out(DiskOp::Write { file, at, data })?;
+                return Ok(DiskDone::Synced);
+            }
             DiskOp::Read { file, at, len } => {
                 let content = nodes.content(self.file(file)?)?;
                 let from = usize::try_from(at).map_or(content.len(), |at| at.min(content.len()));

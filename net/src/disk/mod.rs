@@ -25,6 +25,7 @@ mod reads;
 mod reclaim;
 mod ring;
 mod symlinks;
+mod synced_writes;
 mod syncs;
 #[cfg(test)]
 mod tests;

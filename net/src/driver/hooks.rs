@@ -46,7 +46,7 @@ pub trait Observer: Send {
     fn event(&mut self, event: &Event);
     /// A socket task reported a problem.
     fn warned(&mut self, kind: ConnectionWarning);
-    /// A [`DiskOp::Sync`] completed, `elapsed` after the machine issued it.
+    /// A [`DiskOp::Sync`] or [`DiskOp::WriteSynced`] completed, `elapsed` after the machine issued it.
     fn synced(&mut self, elapsed: Duration);
 }
 
@@ -104,7 +104,7 @@ impl<M> Hooks<M> {
             for effect in &out.effects {
                 if let Effect::Disk {
                     token,
-                    op: DiskOp::Sync { .. },
+                    op: DiskOp::Sync { .. } | DiskOp::WriteSynced { .. },
                 } = effect
                 {
                     syncs.insert(*token, now.mono);

@@ -85,6 +85,7 @@ outlines! {
     27 => MapKeys { token, len, batches_digest }
     28 => Clean { token, len, rules_digest }
     29 => SetModified { token, file, time }
+    30 => WriteSynced { token, file, at, len, digest }
     40 => Sasl { conn, role_digest, len }
 }
 
@@ -229,6 +230,13 @@ fn of_disk(token: u64, op: &DiskOp, redactor: &Redactor) -> Kind {
         },
         DiskOp::SyncDir { dir } => Kind::SyncDir { token, dir: dir.0 },
         DiskOp::Write { file, at, data } => Kind::Write {
+            token,
+            file: file.0,
+            at: *at,
+            len: data.len() as u64,
+            digest: Digest::of(redactor.written(*file, data)),
+        },
+        DiskOp::WriteSynced { file, at, data } => Kind::WriteSynced {
             token,
             file: file.0,
             at: *at,

@@ -54,6 +54,7 @@ pub const CASES: &[(&str, Case)] = &[
     ),
     ("pages are in byte order", paging),
     ("syncs return Synced", syncs),
+    ("reads see synced writes of any alignment", synced_writes),
     ("an id can be closed and the file opened again", reopen),
 ];
 
@@ -66,6 +67,7 @@ pub const POWER_CASES: &[(&str, PowerCase)] = &[
         sectors_old_or_new,
     ),
     ("a synced truncate survives", truncate_survives),
+    ("synced writes survive", synced_writes_survive),
 ];
 
 /// The behaviour of a full disk.
@@ -82,6 +84,7 @@ pub const FULL_DISK_CASES: &[(&str, FullDiskCase)] = &[
         "a write to a full disk is partial, and can be repeated",
         full_write_is_partial,
     ),
+    ("a synced write needs space only to grow", full_synced_write),
 ];
 
 /// A driver may keep the lock of a log directory in it.
@@ -587,4 +590,69 @@ fn full_write_is_partial(disk: &mut dyn BoundedDevice, root: DirId) {
     disk.set_free_bytes(None);
     write(disk, 1, 5000, &payload);
     assert_eq!(read(disk, 1, 5000, 100_000), payload);
+}
+
+fn write_synced(disk: &mut dyn Device, at: usize, bytes: &[u8]) -> Result<DiskDone, DiskError> {
+    let mut data = Parts::new();
+    for slice in bytes.chunks(50) {
+        data.push(Bytes::copy_from_slice(slice));
+    }
+    disk.run(DiskOp::WriteSynced {
+        file: FileId(1),
+        at: at as u64,
+        data,
+    })
+}
+
+/// Overwrites an unsynced write, and then cached pages, with aligned and unaligned writes. Returns the file's content.
+fn mix_synced_writes(disk: &mut dyn Device, root: DirId) -> Vec<u8> {
+    create(disk, root, "a", 1);
+    assert_eq!(
+        disk.run(DiskOp::SyncDir { dir: root }),
+        Ok(DiskDone::Synced)
+    );
+    write(disk, 1, 100, &[9; 5000]);
+    let mut content = Vec::new();
+    for (at, len) in [
+        (0, 65_536),
+        (4096, 4096),
+        (5000, 77),
+        (0, 0),
+        (65_000, 1000),
+        (69_632, 8192),
+        (0, 4096),
+    ] {
+        let bytes: Vec<u8> = (0..len).map(|nth| ((nth + len) % 251) as u8).collect();
+        assert_eq!(write_synced(disk, at, &bytes), Ok(DiskDone::Synced));
+        super::overwrite(&mut content, at as u64, &bytes);
+        assert!(read(disk, 1, 0, 1 << 20) == content, "{len} bytes at {at}");
+    }
+    content
+}
+
+fn synced_writes(disk: &mut dyn Device, root: DirId) {
+    mix_synced_writes(disk, root);
+    assert_eq!(disk.run(unlink(root, "a")), Ok(DiskDone::Done));
+    create(disk, root, "a", 2);
+    assert_eq!(write_synced(disk, 0, &[5; 4096]), Ok(DiskDone::Synced));
+    assert_eq!(&read(disk, 1, 0, 4096)[..], &[5; 4096]);
+    assert!(read(disk, 2, 0, 4096).is_empty());
+}
+
+fn synced_writes_survive(disk: &mut dyn PoweredDevice, root: DirId) {
+    let content = mix_synced_writes(disk, root);
+    let root = disk.power_cut();
+    assert_eq!(open(disk, root, "a", 1), Ok(content.len() as u64));
+    assert!(read(disk, 1, 0, 1 << 20) == content);
+}
+
+fn full_synced_write(disk: &mut dyn BoundedDevice, root: DirId) {
+    create(disk, root, "a", 1);
+    assert_eq!(write_synced(disk, 0, &[1; 4096]), Ok(DiskDone::Synced));
+    disk.set_free_bytes(Some(100));
+    assert_eq!(write_synced(disk, 4096, &[2; 4096]), Err(DiskError::Full));
+    assert_eq!(write_synced(disk, 0, &[3; 4096]), Ok(DiskDone::Synced));
+    disk.set_free_bytes(None);
+    assert_eq!(write_synced(disk, 4096, &[3; 4096]), Ok(DiskDone::Synced));
+    assert_eq!(&read(disk, 1, 0, 9000)[..], &[3; 8192]);
 }

@@ -45,6 +45,7 @@ impl Disk {
             | DiskOp::Sync { root: dir, .. } => self.dirs.get(dir),
             DiskOp::Close { file }
             | DiskOp::Write { file, .. }
+            | DiskOp::WriteSynced { file, .. }
             | DiskOp::Read { file, .. }
             | DiskOp::Truncate { file, .. }
             | DiskOp::SetModified { file, .. }
@@ -99,6 +100,7 @@ impl Disk {
             | DiskOp::SyncDir { dir } => need_dir(dir),
             DiskOp::Close { file }
             | DiskOp::Write { file, .. }
+            | DiskOp::WriteSynced { file, .. }
             | DiskOp::Read { file, .. }
             | DiskOp::Truncate { file, .. }
             | DiskOp::SetModified { file, .. }
@@ -127,6 +129,7 @@ fn changes(op: &DiskOp) -> bool {
         | DiskOp::Rename { .. }
         | DiskOp::Unlink { .. }
         | DiskOp::Write { .. }
+        | DiskOp::WriteSynced { .. }
         | DiskOp::Truncate { .. }
         | DiskOp::Allocate { .. }
         | DiskOp::SetModified { .. }

@@ -106,11 +106,14 @@ impl Disk {
             let sync = matches!(flight.op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
             match choices.below(3, subsystem, key) {
                 // A sync whose completion was not reported guarantees nothing: its writes count as unsynced.
-                0 if !sync => {
-                    let _ = self.complete(id);
-                }
+                0 if !sync => match flight.op.clone() {
+                    DiskOp::WriteSynced { file, at, data } => _ = self.write(file, at, &data),
+                    _ => _ = self.complete(id),
+                },
                 1 => {
-                    if let DiskOp::Write { file, at, data } = flight.op.clone() {
+                    if let DiskOp::Write { file, at, data }
+                    | DiskOp::WriteSynced { file, at, data } = flight.op.clone()
+                    {
                         let pages = (data.len() as u64).div_ceil(PAGE);
                         let edge = (at / PAGE + choices.below(pages + 1, subsystem, key)) * PAGE;
                         self.write_prefix(file, at, &data, edge.saturating_sub(at));

@@ -11,6 +11,7 @@ mod decay;
 mod loss;
 mod misdirected;
 pub mod stall;
+mod synced_write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -484,6 +485,7 @@ impl Disk {
             DiskOp::CloseDir { .. }
             | DiskOp::Close { .. }
             | DiskOp::Write { .. }
+            | DiskOp::WriteSynced { .. }
             | DiskOp::Read { .. }
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
@@ -507,6 +509,12 @@ impl Disk {
         match op {
             DiskOp::Write { file, at, data } => {
                 format!("Write {{ file: {file}, at: {at}, len: {} }}", data.len())
+            }
+            DiskOp::WriteSynced { file, at, data } => {
+                format!(
+                    "WriteSynced {{ file: {file}, at: {at}, len: {} }}",
+                    data.len()
+                )
             }
             DiskOp::MakeDir { .. }
             | DiskOp::OpenDir { .. }
@@ -556,6 +564,7 @@ impl Disk {
             DiskOp::Unlink { name, .. } => ("unlink", role(name), 0),
             DiskOp::SyncDir { .. } => ("sync-dir", String::new(), 0),
             DiskOp::Write { file, data, .. } => ("write", of_file(file), data.len() as u64),
+            DiskOp::WriteSynced { file, data, .. } => ("sync", of_file(file), data.len() as u64),
             DiskOp::Read { file, len, .. } => ("read", of_file(file), u64::from(*len)),
             DiskOp::Truncate { file, .. } => ("truncate", of_file(file), 0),
             DiskOp::Allocate { file, .. } => ("allocate", of_file(file), 0),
@@ -628,6 +637,9 @@ impl Disk {
         }
         if let DiskOp::Write { file, at, data } = &flight.op {
             self.write_prefix(*file, *at, data, written);
+        }
+        if let DiskOp::WriteSynced { file, at, data } = &flight.op {
+            self.fail_synced_write(*file, *at, data, written);
         }
         Err(error)
     }
@@ -769,23 +781,8 @@ impl Disk {
                 }
                 Ok(DiskDone::Synced)
             }
-            DiskOp::Write { file, at, data } => {
-                let len = self.open_file(*file)?.cache.len() as u64;
-                let grows = (*at + data.len() as u64).saturating_sub(len);
-                if let Err(full) = self.take_space(grows) {
-                    // Write the bytes that fit.
-                    let free = self.free_bytes.as_mut().map_or(0, std::mem::take);
-                    let fits = (len + free).saturating_sub(*at);
-                    self.write_prefix(*file, *at, data, fits);
-                    return Err(full);
-                }
-                let target = self.open_file(*file)?;
-                target.change(Change::Write {
-                    at: *at,
-                    data: data.clone(),
-                });
-                Ok(DiskDone::Written)
-            }
+            DiskOp::Write { file, at, data } => self.write(*file, *at, data),
+            DiskOp::WriteSynced { file, at, data } => self.write_synced(*file, *at, data),
             DiskOp::Read { file, at, len } => {
                 let read = self.open_file(*file)?.read(*at, u64::from(*len))?;
                 Ok(DiskDone::Read(read))
@@ -881,6 +878,24 @@ impl Disk {
             .collect();
         let more = remaining.next().is_some();
         Ok(DiskDone::Listed { entries, more })
+    }
+
+    fn write(&mut self, file: FileId, at: u64, data: &Parts) -> Result<DiskDone, DiskError> {
+        let len = self.open_file(file)?.cache.len() as u64;
+        let grows = (at + data.len() as u64).saturating_sub(len);
+        if let Err(full) = self.take_space(grows) {
+            // Write the bytes that fit.
+            let free = self.free_bytes.as_mut().map_or(0, std::mem::take);
+            let fits = (len + free).saturating_sub(at);
+            self.write_prefix(file, at, data, fits);
+            return Err(full);
+        }
+        let target = self.open_file(file)?;
+        target.change(Change::Write {
+            at,
+            data: data.clone(),
+        });
+        Ok(DiskDone::Written)
     }
 
     fn write_prefix(&mut self, file: FileId, at: u64, data: &Parts, written: u64) {

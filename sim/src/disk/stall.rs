@@ -17,7 +17,7 @@ impl Stall {
     pub fn blocks(self, disk: &Disk, id: OpId) -> bool {
         let kind = disk.subject(id).kind;
         kind != "read"
-            && kind.starts_with("sync") == self.blocks_syncs
+            && (kind.starts_with("sync") == self.blocks_syncs || disk.is_synced_write(id))
             && self.root.is_none_or(|root| disk.is_in(id, root))
     }
 }

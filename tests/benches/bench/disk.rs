@@ -170,6 +170,10 @@ impl Disk {
                 }
                 return Ok(DiskDone::Written);
             }
+            DiskOp::WriteSynced { file, at, data } => {
+                self.run(DiskOp::Write { file, at, data })?;
+                return Ok(DiskDone::Synced);
+            }
             DiskOp::Read { file, at, len } => {
                 let Some(Some(content)) = self.entries.get(&self.files[&file]) else {
                     return Err(DiskError::Failed);

@@ -10,8 +10,10 @@ use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Token};
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::disk::{Backend, Disk, DiskOptions};
-use trialog_sim::disk::conformance::{BoundedDevice, CASES, Device, FULL_DISK_CASES};
-use trialog_tests::crashfs::CrashFs;
+use trialog_sim::disk::conformance::{
+    BoundedDevice, CASES, Device, FULL_DISK_CASES, POWER_CASES, PoweredDevice,
+};
+use trialog_tests::crashfs::{CrashFs, Plan};
 
 const ROOT: DirId = DirId(0);
 /// The suite issues one operation at a time, so the ring must take single ones.
@@ -75,19 +77,39 @@ impl Driven {
     }
 }
 
-/// The driver's disk on a file system that can be full.
-struct Bounded {
-    files: Driven,
+/// The driver's disk on a file system that can be full or lose power.
+struct OnCrashFs {
+    /// `None` while the power is off.
+    files: Option<Driven>,
+    backend: Backend,
     fs: CrashFs,
 }
 
-impl Device for Bounded {
-    fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError> {
-        self.files.run(op)
+impl OnCrashFs {
+    fn new(backend: Backend) -> OnCrashFs {
+        let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
+        let files = Some(Driven::files(&fs.path(), 100, backend));
+        OnCrashFs { files, backend, fs }
     }
 }
 
-impl BoundedDevice for Bounded {
+impl PoweredDevice for OnCrashFs {
+    fn power_cut(&mut self) -> DirId {
+        self.fs
+            .power_cut(Plan::lost(), || self.files = None)
+            .expect("it mounts again");
+        self.files = Some(Driven::files(&self.fs.path(), 100, self.backend));
+        ROOT
+    }
+}
+
+impl Device for OnCrashFs {
+    fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError> {
+        self.files.as_mut().expect("it has power").run(op)
+    }
+}
+
+impl BoundedDevice for OnCrashFs {
     fn set_free_bytes(&mut self, bytes: Option<u64>) {
         self.fs.set_free_bytes(bytes);
     }
@@ -127,10 +149,17 @@ fn real_files_pass_the_suite_of_a_full_disk() {
     for (name, case) in FULL_DISK_CASES {
         println!("{name}");
         for backend in BACKENDS {
-            let fs =
-                CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
-            let files = Driven::files(&fs.path(), 100, backend);
-            case(&mut Bounded { files, fs }, ROOT);
+            case(&mut OnCrashFs::new(backend), ROOT);
+        }
+    }
+}
+
+#[test]
+fn real_files_pass_the_suite_of_a_power_loss() {
+    for (name, case) in POWER_CASES {
+        println!("{name}");
+        for backend in BACKENDS {
+            case(&mut OnCrashFs::new(backend), ROOT);
         }
     }
 }

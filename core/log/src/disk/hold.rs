@@ -45,6 +45,7 @@ impl Held {
                 | DiskOp::RemoveDir { .. }
                 | DiskOp::List { .. }
                 | DiskOp::Open { .. }
+                | DiskOp::WriteSynced { .. }
                 | DiskOp::Read { .. }
                 | DiskOp::Truncate { .. }
                 | DiskOp::Allocate { .. }

@@ -189,6 +189,7 @@ impl Change {
             DiskOp::Sync { files, .. } => {
                 (!files.iter().any(|file| file.is_background())).then_some(Change::Sync)
             }
+            DiskOp::WriteSynced { file, .. } => (!file.is_background()).then_some(Change::Sync),
             DiskOp::SyncDir { .. } => Some(Change::Sync),
             DiskOp::OpenDir { .. }
             | DiskOp::CloseDir { .. }

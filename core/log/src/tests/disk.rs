@@ -306,6 +306,7 @@ impl Disk {
     ) -> Option<(Token, Result<DiskDone, DiskError>)> {
         let hangs = |op: &DiskOp| match op {
             DiskOp::Sync { root, .. } => self.hung_root == Some(*root),
+            DiskOp::WriteSynced { file, .. } => self.is_in(*file, self.hung_root),
             DiskOp::Open { dir, .. } => self.hung_dir == Some(*dir),
             _ => false,
         };
@@ -328,7 +329,37 @@ impl Disk {
     }
 
     fn fails(&self, op: &DiskOp) -> bool {
-        matches!(op, DiskOp::Sync { root, .. } if self.failing_root == Some(*root))
+        match op {
+            DiskOp::Sync { root, .. } => self.failing_root == Some(*root),
+            DiskOp::WriteSynced { file, .. } => self.is_in(*file, self.failing_root),
+            _ => false,
+        }
+    }
+
+    /// Whether `file` is an entry of `dir`.
+    fn is_in(&self, file: FileId, dir: Option<DirId>) -> bool {
+        let is_file =
+            |node: &Node| matches!(node, Node::File(inode) if *inode == self.open_files[&file]);
+        dir.is_some_and(|dir| self.dirs[&self.open_dirs[&dir]].now.values().any(is_file))
+    }
+
+    fn write_synced(&mut self, inode: u64, at: usize, data: Bytes) -> Result<DiskDone, DiskError> {
+        let end = at + data.len();
+        let file = self.files.get_mut(&inode).expect("there");
+        if let Some(free) = &mut self.free_bytes {
+            let grows = end.saturating_sub(file.now.len());
+            *free = free.checked_sub(grows).ok_or(DiskError::Full)?;
+        }
+        self.syncs += 1;
+        let write = Change::Write(at, data);
+        apply(&mut file.now, &write);
+        if std::mem::take(&mut self.fail_sync) {
+            file.changes.push(Change::Dropped(end));
+            return Err(DiskError::Failed);
+        }
+        file.changes.push(write);
+        file.synced = file.changes.len();
+        Ok(DiskDone::Synced)
     }
 
     fn execute(&mut self, issued: &Issued) -> Result<DiskDone, DiskError> {
@@ -485,6 +516,9 @@ impl Disk {
                 self.change(inode, Change::Write(*at as usize, data));
                 Ok(DiskDone::Written)
             }
+            DiskOp::WriteSynced { file, at, data } => {
+                self.write_synced(self.open_files[file], *at as usize, data.to_bytes())
+            }
             DiskOp::Read { .. } if std::mem::take(&mut self.fail_read) => Err(DiskError::Failed),
             DiskOp::Read { file, at, len } => {
                 let bytes = &self.files[&self.open_files[file]].now;
@@ -612,6 +646,7 @@ fn touched(op: &DiskOp) -> Vec<DirId> {
         | DiskOp::SyncDir { dir } => vec![*dir],
         DiskOp::Close { .. }
         | DiskOp::Write { .. }
+        | DiskOp::WriteSynced { .. }
         | DiskOp::Read { .. }
         | DiskOp::Truncate { .. }
         | DiskOp::Allocate { .. }
@@ -623,6 +658,7 @@ fn touched(op: &DiskOp) -> Vec<DirId> {
 fn uses(op: &DiskOp, used: FileId) -> bool {
     match op {
         DiskOp::Write { file, .. }
+        | DiskOp::WriteSynced { file, .. }
         | DiskOp::Read { file, .. }
         | DiskOp::Truncate { file, .. }
         | DiskOp::Close { file } => *file == used,

@@ -162,6 +162,10 @@ impl Disk {
                 content[at..at + data.len()].copy_from_slice(&data);
                 Ok(DiskDone::Written)
             }
+            DiskOp::WriteSynced { file, at, data } => {
+                self.run(DiskOp::Write { file, at, data })?;
+                Ok(DiskDone::Synced)
+            }
             DiskOp::Read { file, at, len } => {
                 let content = self.content(file);
                 let from = usize::try_from(at).unwrap().min(content.len());

@@ -102,7 +102,7 @@ fn a_client_that_goes_leaves_no_request_half_appended() {
                 matches!(
                     effect,
                     Effect::Disk {
-                        op: DiskOp::Sync { .. },
+                        op: DiskOp::Sync { .. } | DiskOp::WriteSynced { .. },
                         ..
                     }
                 )

@@ -398,7 +398,7 @@ impl World {
 }
 
 fn is_sync(effect: &Effect) -> bool {
-    let sync = |op: &DiskOp| matches!(op, DiskOp::Sync { .. });
+    let sync = |op: &DiskOp| matches!(op, DiskOp::Sync { .. } | DiskOp::WriteSynced { .. });
     matches!(effect, Effect::Disk { op, .. } if sync(op))
 }
 

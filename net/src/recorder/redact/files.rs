@@ -70,6 +70,7 @@ impl Files {
             | DiskOp::Unlink { .. }
             | DiskOp::SyncDir { .. }
             | DiskOp::Write { .. }
+            | DiskOp::WriteSynced { .. }
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
             | DiskOp::SetModified { .. }

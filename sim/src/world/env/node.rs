@@ -292,7 +292,9 @@ impl Env {
         let disk = &host.disk;
         let is_meant = |target: &Target| {
             let what = &target.what;
-            let is = what == info.kind || disk.creates(id, what);
+            let is = what == info.kind
+                || (what == "write" && disk.is_synced_write(id))
+                || disk.creates(id, what);
             is && target.root.is_none_or(|root| disk.is_in(id, root))
         };
         let next = host.failing.as_mut();

@@ -191,7 +191,8 @@ impl<'a> Fork<'a> {
                 None
             }
             Effect::Disk { token, op } => {
-                outcome.has_written |= matches!(op, DiskOp::Write { .. });
+                outcome.has_written |=
+                    matches!(op, DiskOp::Write { .. } | DiskOp::WriteSynced { .. });
                 let disk = self.disk.to_mut();
                 let op = disk.submit(op).map_err(End::Failed)?;
                 let result = disk.complete(op);
