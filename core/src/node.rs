@@ -69,6 +69,7 @@ macro_rules! view {
 
 pub mod api_table;
 
+mod batch;
 pub mod gauges;
 mod inspect;
 mod lifecycle;
@@ -93,6 +94,7 @@ use trialog_base::peer::PeerInput;
 use trialog_base::rng::Rng;
 use trialog_base::time::{Instant, Now};
 use trialog_base::trigger::Trigger;
+use trialog_base::work::Received;
 use trialog_controller::Controller;
 use trialog_log::{DiskUsage, LogStore, Sizes};
 use trialog_metadata::{ChangeReporter, Image};
@@ -129,6 +131,7 @@ pub struct Node {
     /// The time of the last step.
     now: Instant,
     scheduler: scheduler::Scheduler,
+    batch: batch::Batch,
 
     quorum: Quorum,
     outage: Outage,
@@ -192,6 +195,7 @@ impl Node {
             shutdown: None,
             now: Instant::default(),
             scheduler: scheduler::Scheduler::new(),
+            batch: batch::Batch::default(),
             store: LogStore::new(trialog_partition::replicas::store_config(&config), &boot),
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),
@@ -239,8 +243,7 @@ impl Node {
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
         self.replay.records = 0;
         self.now = now.mono;
-        self.route_input(&mut cx, input);
-        self.run_tasks(&mut cx);
+        self.step_in_batch(&mut cx, input);
         self.mutants = mutants;
     }
 
@@ -277,9 +280,15 @@ impl Node {
                 Some(owner) => self.route_to_peers(cx, owner, PeerInput::Frame(conn, frame)),
                 None => {
                     cx.wake(Trigger::Requests);
-                    self.conns.frame(now, conn, frame, cx.out);
+                    self.conns.frame(now, conn, Received::Frame(frame), cx.out);
                 }
             },
+            Input::Produce { conn, produce } => {
+                cx.wake(Trigger::Requests);
+                self.conns
+                    .frame(now, conn, Received::Produce(produce), cx.out);
+            }
+            Input::BeginBatch | Input::EndBatch => {}
             Input::Sent { conn, bytes } => {
                 cx.wake(Trigger::Requests);
                 self.conns.sent(now, conn, bytes, cx.out);

@@ -16,6 +16,7 @@ pub mod disk_usage;
 pub mod driver;
 pub mod events;
 pub mod frame_memory;
+mod id_map;
 pub mod listen;
 pub mod machine;
 #[cfg(not(madsim))]

@@ -166,7 +166,10 @@ impl RollingHash {
                 self.word(conn.0);
                 self.shown(outcome);
             }
-            Input::DiskUsage { .. } => self.shown(input),
+            Input::DiskUsage { .. }
+            | Input::Produce { .. }
+            | Input::BeginBatch
+            | Input::EndBatch => self.shown(input),
             Input::Wakeup => self.word(10),
             Input::Shutdown => self.word(11),
         }

@@ -160,6 +160,12 @@ pub struct Machine {
     pub wakeup: Option<u64>,
     /// When the node runs its next chunk of long work.
     pub chunk: Option<u64>,
+    /// About one input in this many begins a batch; 0: none does.
+    pub batch_interval: u64,
+    /// When the open batch of inputs ends.
+    pub batch_end: Option<u64>,
+    /// Its driver decodes and checks Produce requests.
+    pub prepares: bool,
     /// Its incarnations so far, if the run captures them.
     pub captured: Option<Vec<Incarnation>>,
     /// The SASL credentials of its configuration.
@@ -420,6 +426,9 @@ impl Machine {
             restart_delay: 0,
             disks_replaced: 0,
             wakeup: None,
+            batch_interval: 0,
+            batch_end: None,
+            prepares: false,
             chunk: None,
             captured: None,
             keyring: Keyring::new(&config, &BTreeMap::new(), &[0; 24])
@@ -591,6 +600,7 @@ impl Machine {
         self.has_disk_failure = self.disk.needs_repair();
         self.has_stalled = false;
         self.wakeup = None;
+        self.batch_end = None;
         self.chunk = None;
         let log_dirs = self
             .disk
@@ -642,6 +652,7 @@ impl Machine {
         self.failing = None;
         self.incarnation += 1;
         self.wakeup = None;
+        self.batch_end = None;
         self.paused_until = 0;
         self.powered &= !power_cut;
     }
@@ -660,13 +671,14 @@ impl Machine {
         }
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             let kind = InputKind::of(&input);
+            let begins_batch = matches!(input, Input::BeginBatch);
             node.step(now, input, out);
             if let Err(lost) = self.wakeup_check.after_step(node, now, kind) {
                 panic!("lost wake-up: {lost}");
             }
             // A check costs a quarter of a step, and still finds a broken invariant a few steps later.
             self.unchecked += 1;
-            if self.unchecked >= CHECK_EVERY {
+            if self.unchecked >= CHECK_EVERY && !begins_batch {
                 self.unchecked = 0;
                 node.check();
             }

@@ -27,7 +27,7 @@ pub struct InputKind(u8);
 impl InputKind {
     pub fn of(input: &Input) -> InputKind {
         InputKind(match input {
-            Input::Frame { .. } => 0,
+            Input::Frame { .. } | Input::Produce { .. } => 0,
             Input::Disk { result: Ok(_), .. } => 1,
             Input::Disk { result: Err(_), .. } => 2,
             Input::Worked { .. } => 3,
@@ -37,6 +37,7 @@ impl InputKind {
             Input::Opened { .. } | Input::Connected { .. } => 7,
             Input::Certified { .. } | Input::Sasl { .. } => 8,
             Input::Start | Input::Shutdown | Input::DiskUsage { .. } => 9,
+            Input::BeginBatch | Input::EndBatch => 10,
         })
     }
 }

@@ -359,6 +359,7 @@ impl Machine for Script {
                 out.push(Effect::FrameLimit { conn, limit: LIMIT });
             }
             Input::Frame { conn, frame } => self.frame(now, conn, frame, out),
+            Input::Produce { conn, produce } => self.frame(now, conn, produce.frame, out),
             Input::Sent { conn, bytes } => {
                 let session = self.sessions.get_mut(&conn).expect("open");
                 session.sent += bytes;
@@ -380,7 +381,7 @@ impl Machine for Script {
                 self.completed(now, token, out);
             }
             Input::Worked { token, .. } => self.completed(now, token, out),
-            Input::Wakeup | Input::DiskUsage { .. } => {}
+            Input::Wakeup | Input::DiskUsage { .. } | Input::BeginBatch | Input::EndBatch => {}
             Input::Shutdown => self.stopping = true,
             Input::Connected { .. }
             | Input::ConnectFailed { .. }

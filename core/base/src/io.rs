@@ -2,7 +2,7 @@
 //!
 //! # The contract
 //! A driver owns connections, files and clocks. It calls `Node::step` with one [`Input`] and carries out the
-//! [`Effect`]s in list order. The core makes every decision: the driver never retries, reorders a connection's bytes, interprets a frame, or
+//! [`Effect`]s in list order. The core makes every decision: the driver never retries, reorders a connection's bytes, acts on a frame's content, or
 //! drops an effect.
 //!
 //! **Connections.** The driver gives each connection a [`ConnId`] that it never reuses, listens on the listeners of [`Boot`], and splits bytes
@@ -29,10 +29,13 @@
 //! **Work.** [`Effect::Work`] is a pure job over payload bytes. The driver calls [`work::run`](crate::work::run), inline or on another thread,
 //! and returns the result with [`Input::Worked`], in any order.
 //!
+//! **Batches.** A driver may put the inputs that are ready between [`Input::BeginBatch`] and [`Input::EndBatch`]. The core may then delay
+//! work until the end, so that requests share it. The driver still carries out the effects of each step, and never waits within a batch.
+//!
 //! **Security.** The driver runs TLS, and reports a client's certificate with [`Input::Certified`] before the connection's first frame. It also
 //! holds the secrets and the randomness of SASL: each [`Effect::Sasl`] gets one [`Input::Sasl`], even after the connection's `Closed`.
 //!
-//! **Time.** Each step receives [`Now`]. After each step the driver reads `Node::next_wakeup` and sends
+//! **Time.** Each step receives [`Now`]. After each batch or single step the driver reads `Node::next_wakeup` and sends
 //! [`Input::Wakeup`] at that time or soon after, unless an earlier input has changed it.
 //!
 //! **Shutdown.** [`Input::Shutdown`] requests a graceful stop. The core ends with [`Effect::Halt`] and accepts no step after it.
@@ -51,7 +54,7 @@ use crate::mutant::Mutants;
 use crate::rng::Rng;
 use crate::time::{Now, WallMs};
 use crate::trigger::{Trigger, Triggers};
-use crate::work::{Job, JobResult};
+use crate::work::{Job, JobResult, PreparedProduce, Received};
 
 pub use crate::event::CloseWhy;
 pub use trialog_wire::Parts;
@@ -216,6 +219,13 @@ pub enum Input {
         /// Header and body.
         frame: Bytes,
     },
+    /// As [`Input::Frame`], for a frame of an accepted connection that the driver has passed through [`Received::prepare`].
+    Produce {
+        /// The connection.
+        conn: ConnId,
+        /// The frame and its request.
+        produce: Box<PreparedProduce>,
+    },
     /// Bytes of earlier [`Effect::Send`]s reached the operating system.
     Sent {
         /// The connection.
@@ -253,10 +263,26 @@ pub enum Input {
         /// The free space that the node's user may fill.
         usable_bytes: u64,
     },
-    /// The time of `Node::next_wakeup` is reached.
+    /// The following inputs are ready together. It has no effects.
+    BeginBatch,
+    /// No further input is ready.
+    EndBatch,
+    /// The time of `Node::next_wakeup` is reached. It also ends a batch.
     Wakeup,
     /// The operator requests a graceful stop.
     Shutdown,
+}
+
+impl Input {
+    /// The input for a frame of `conn`.
+    #[inline]
+    #[must_use]
+    pub fn received(conn: ConnId, received: Received) -> Input {
+        match received {
+            Received::Frame(frame) => Input::Frame { conn, frame },
+            Received::Produce(produce) => Input::Produce { conn, produce },
+        }
+    }
 }
 
 /// Why an outgoing connection failed.

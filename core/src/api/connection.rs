@@ -19,6 +19,7 @@ use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
 use trialog_base::time::Instant;
+use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
 use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
@@ -86,7 +87,7 @@ struct Connection {
     client: Client,
     access: Access,
     /// Frames that have not started, with their arrival times, oldest first.
-    queued: VecDeque<(Bytes, Instant)>,
+    queued: VecDeque<(Received, Instant)>,
     /// Started requests, by ascending id.
     running: VecDeque<Running>,
     /// Response bytes that have not reached the operating system.
@@ -304,15 +305,15 @@ impl Connections {
     /// Drops the requests of a connection that have not started.
     pub fn drop_queued(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(&conn) {
-            for (frame, _) in connection.queued.drain(..) {
-                self.held -= frame.len() as u64;
+            for (request, _) in connection.queued.drain(..) {
+                self.held -= request.frame().len() as u64;
                 self.waiting -= 1;
             }
         }
     }
 
     /// A frame arrived.
-    pub fn frame(&mut self, now: Instant, conn: ConnId, frame: Bytes, out: &mut Effects) {
+    pub fn frame(&mut self, now: Instant, conn: ConnId, request: Received, out: &mut Effects) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
         };
@@ -320,8 +321,8 @@ impl Connections {
             return;
         }
         connection.active = now;
-        self.held += frame.len() as u64;
-        connection.queued.push_back((frame, now));
+        self.held += request.frame().len() as u64;
+        connection.queued.push_back((request, now));
         self.waiting += 1;
         self.ready.insert(conn);
         if self.is_full() {
@@ -438,14 +439,22 @@ impl Connections {
         }
         let (next, _) = connection.queued.front()?;
         let access = connection.access;
-        let produce =
-            access.is_granted() && next.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        let produce = access.is_granted()
+            && next.frame().first_chunk() == Some(&ApiKey::Produce.code().to_be_bytes());
         // Any other request runs alone, so it is enough to check the last one.
         let overlaps = |last: &Running| last.produce && produce;
         if !connection.running.back().is_none_or(overlaps) {
             return None;
         }
-        let (frame, received_at) = connection.queued.pop_front()?;
+        let (request, received_at) = connection.queued.pop_front()?;
+        let (frame, prepared) = match request {
+            Received::Produce(prepared) if produce => (
+                prepared.frame,
+                Some((prepared.header, prepared.request, prepared.summary)),
+            ),
+            Received::Produce(prepared) => (prepared.frame, None),
+            Received::Frame(frame) => (frame, None),
+        };
         self.waiting -= 1;
         let id = RequestId(self.next_request);
         self.next_request += 1;
@@ -455,12 +464,16 @@ impl Connections {
             bytes: frame.len() as u64,
             response: None,
         });
-        let mut body = Reader::new(frame.clone());
-        let header = if access == (Access::Tokens { raw: true }) {
+        let (mut body, mut decoded, mut records) = (Reader::new(Bytes::new()), None, None);
+        let header = if let Some((header, request, summary)) = prepared {
+            (decoded, records) = (Some(request), summary);
+            Ok(header)
+        } else if access == (Access::Tokens { raw: true }) {
             let header;
             (header, body) = access::wrap_raw_token(&frame);
             Ok(header)
         } else {
+            body = Reader::new(frame.clone());
             RequestHeader::decode(&mut body)
         };
         let header = header
@@ -497,9 +510,15 @@ impl Connections {
             from_replica: false,
             envelope: None,
             denied: None,
+            records,
         };
         self.charge_start(cx, &ctx);
-        Some(Incoming { ctx, body, frame })
+        Some(Incoming {
+            ctx,
+            body,
+            frame,
+            decoded,
+        })
     }
 
     /// Pauses or resumes a connection according to its pending requests and unsent bytes.
@@ -535,6 +554,11 @@ impl Connections {
         } else {
             out.push(Effect::Resume { conn });
         }
+    }
+
+    /// True if two more queued requests stay within `queued.max.requests`.
+    pub fn may_queue(&self) -> bool {
+        self.waiting + 1 < self.limits.requests
     }
 
     /// True if requests exceed their budget.
@@ -638,7 +662,11 @@ impl Connections {
             .values()
             .map(|c| {
                 let running: u64 = c.running.iter().map(|r| r.bytes).sum();
-                running as usize + c.queued.iter().map(|(frame, _)| frame.len()).sum::<usize>()
+                running as usize
+                    + c.queued
+                        .iter()
+                        .map(|(request, _)| request.frame().len())
+                        .sum::<usize>()
             })
             .sum();
         assert_eq!(held as u64, self.held, "bytes of pending requests");

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use trialog_base::acl::{Access, Acls};
 use trialog_base::config::Config;
 use trialog_base::time::Instant;
+use trialog_base::work::RecordsSummary;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
-use trialog_wire::{ApiKey, Reader, Str};
+use trialog_wire::{ApiKey, ProduceRequest, Reader, Str};
 
 use super::authorization::Denied;
 
@@ -58,6 +59,8 @@ pub struct RequestContext {
     pub envelope: Option<EnvelopeHeader>,
     /// The errors for the parts of the request that the authorizer removed.
     pub denied: Option<Arc<Denied>>,
+    /// Set if the driver has checked the batches of this Produce request.
+    pub records: Option<RecordsSummary>,
 }
 
 /// The data needed to respond to an Envelope.
@@ -71,10 +74,12 @@ pub struct EnvelopeHeader {
 #[derive(Clone, Debug)]
 pub struct Incoming {
     pub ctx: RequestContext,
-    /// Positioned after the header.
+    /// Positioned after the header. Empty if the driver has decoded the request.
     pub body: Reader,
     /// Header and body, as received.
     pub frame: Bytes,
+    /// The body, if the driver has decoded it.
+    pub decoded: Option<ProduceRequest>,
 }
 
 impl RequestContext {
@@ -104,6 +109,7 @@ impl RequestContext {
             from_replica: false,
             envelope: None,
             denied: None,
+            records: None,
         }
     }
 }

@@ -140,6 +140,17 @@ impl DelayedOperations {
         deadline: Option<Instant>,
     ) {
         operation.for_each_key(&mut |key| self.watch(partitions, key, id));
+        self.insert_watching(cx, id, operation, deadline);
+    }
+
+    /// As [`DelayedOperations::insert`], for an operation whose keys are watched already.
+    pub fn insert_watching(
+        &mut self,
+        cx: &mut Cx,
+        id: RequestId,
+        operation: Box<dyn DelayedOperation>,
+        deadline: Option<Instant>,
+    ) {
         if let Some(at) = deadline {
             self.deadlines.insert((at, id));
             cx.wake(Trigger::Requests);

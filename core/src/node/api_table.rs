@@ -77,8 +77,8 @@ macro_rules! api_table {
                     listeners: Listeners::$listeners,
                     route: Route::$route,
                     permission: || $permission.to_string(),
-                    serve: |$node, $cx, incoming| {
-                        let Some(mut $request) = $node.decode($cx, &incoming) else { return };
+                    serve: |$node, $cx, mut incoming| {
+                        let Some(mut $request) = $node.decode($cx, &mut incoming) else { return };
                         let rejection = None$(.or({ let $ctx = &incoming.ctx; $check }))?;
                         let Some($ctx) = $node.admit($cx, Route::$route, incoming, rejection) else { return };
                         let Some($ctx) = $node.authorize($cx, Route::$route, $ctx, &$permission, &mut $request) else { return };

@@ -53,10 +53,13 @@ impl Node {
         ))
     }
 
-    /// Whether the node runs and no task is ready.
+    /// Whether the node runs, no batch is open, and no task is ready.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.phase != Phase::Halted && self.scheduler.is_idle() && !self.store.has_events()
+        self.phase != Phase::Halted
+            && !self.batch.is_open()
+            && self.scheduler.is_idle()
+            && !self.store.has_events()
     }
 
     /// A number for the set of tasks that the last step ran, by which the simulator recognizes rare steps.

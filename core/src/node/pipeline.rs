@@ -1,5 +1,7 @@
 //! The path of every request: look up its row in the API table, decode it, admit it, authorize it, run its handler, complete it.
 
+use std::any::Any;
+
 use trialog_base::io::{CloseWhy, Cx, Wake};
 use trialog_wire::{
     AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
@@ -77,7 +79,15 @@ impl Node {
     }
 
     /// Decodes the body. If it is malformed, completes the request and returns `None`.
-    pub(super) fn decode<R: Request>(&mut self, cx: &mut Cx, incoming: &Incoming) -> Option<R> {
+    pub(super) fn decode<R: Request + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        incoming: &mut Incoming,
+    ) -> Option<R> {
+        let decoded: &mut dyn Any = &mut incoming.decoded;
+        if let Some(request @ Some(_)) = decoded.downcast_mut::<Option<R>>() {
+            return request.take();
+        }
         let ctx = &incoming.ctx;
         assert_eq!(R::API, ctx.api, "the row has the handler of another API");
         match R::decode(&mut incoming.body.clone(), ctx.version) {

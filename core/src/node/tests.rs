@@ -2,6 +2,7 @@
 
 mod acls;
 mod altering;
+mod batches;
 mod clients;
 mod cluster;
 mod connections;

@@ -1,9 +1,9 @@
 //! The messages between the driver and the socket tasks.
 
-use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Token};
+use trialog_core::work::Received;
 
 use super::Socket;
 use crate::events::ConnectionWarning;
@@ -57,7 +57,7 @@ pub enum Message {
         /// On which connection.
         conn: ConnId,
         /// At least one, in order.
-        frames: Vec<Bytes>,
+        frames: Vec<Received>,
         /// The connection may read further ahead when the driver drops this.
         permit: OwnedSemaphorePermit,
     },

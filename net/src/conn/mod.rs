@@ -1,4 +1,5 @@
-//! One connection: a task that owns the socket, splits its input into frames and sends the core's output. It never interprets a frame.
+//! One connection: a task that owns the socket, splits its input into frames and sends the core's output. It also
+//! [prepares](trialog_core::work::Received::prepare) Produce requests, while their bytes are in its core's cache.
 
 mod halves;
 mod message;
@@ -40,6 +41,8 @@ pub struct Socket {
 /// Links a connection's task to the driver.
 pub(crate) struct Task {
     pub(crate) conn: ConnId,
+    /// The peer opened the connection, so its frames are requests.
+    pub(crate) is_accepted: bool,
     pub(crate) control: watch::Receiver<Control>,
     pub(crate) out: UnboundedReceiver<Parts>,
     pub(crate) inbox: Sender<Message>,
@@ -63,6 +66,7 @@ impl Task {
     ) {
         let Task {
             conn,
+            is_accepted,
             control,
             out,
             inbox,
@@ -71,7 +75,7 @@ impl Task {
         let reason = tokio::select! {
             biased;
             reason = writer::run(*conn, &mut writing, control.clone(), out, inbox) => reason,
-            reason = reader::run(*conn, peer, &mut reading, control.clone(), inbox, memory) => reason,
+            reason = reader::run(*conn, *is_accepted, peer, &mut reading, control.clone(), inbox, memory) => reason,
         };
         if reason == CloseReason::CoreClosed {
             linger(&mut reading, &mut writing).await;

@@ -7,7 +7,7 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, watch};
@@ -15,6 +15,7 @@ use tokio::time::sleep_until;
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseReason;
 use trialog_core::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
+use trialog_core::work::Received;
 
 use super::halves::Source;
 use super::message::{Control, Message};
@@ -30,6 +31,7 @@ const SHARED_FRAME_MAX: usize = 2048;
 /// ends it then.
 pub(super) async fn run(
     conn: ConnId,
+    is_accepted: bool,
     peer: &str,
     socket: &mut impl Source,
     mut control: watch::Receiver<Control>,
@@ -91,7 +93,7 @@ pub(super) async fn run(
         }
         // A login lifts the limit, and its client may respond before the change above is seen.
         buffer.decoder.set_limit(control.borrow().limit);
-        let (frames, error) = buffer.take_frames();
+        let (frames, error) = buffer.take_frames(is_accepted);
         #[cfg(madsim)]
         {
             super::planted::split_length(&mut buffer.decoder, limit);
@@ -100,7 +102,7 @@ pub(super) async fn run(
         if !frames.is_empty() {
             let bytes = frames
                 .iter()
-                .map(|frame| size_of::<Bytes>() + frame.len())
+                .map(|received| size_of::<Received>() + received.frame().len())
                 .sum::<usize>()
                 .min(READ_AHEAD_BYTES);
             let permit = Arc::clone(&read_ahead)
@@ -191,7 +193,7 @@ impl FrameBuffer {
         buffer.limit(limit)
     }
 
-    fn take_frames(&mut self) -> (Vec<Bytes>, Option<FrameError>) {
+    fn take_frames(&mut self, are_requests: bool) -> (Vec<Received>, Option<FrameError>) {
         let mut frames = Vec::new();
         loop {
             match self.decoder.next_frame() {
@@ -202,7 +204,10 @@ impl FrameBuffer {
                         let rest = self.decoder.space(0);
                         *rest = BytesMut::from(&rest[..]);
                     }
-                    frames.push(frame);
+                    frames.push(match are_requests {
+                        true => Received::prepare(frame),
+                        false => Received::Frame(frame),
+                    });
                 }
                 end => return (frames, end.err()),
             }

@@ -36,6 +36,7 @@ async fn paused_in_a_frame() -> Served {
         stream,
         Task {
             conn: ConnId(1),
+            is_accepted: true,
             control: controlled,
             out: sending,
             inbox: sender,
@@ -87,7 +88,7 @@ async fn a_frame_that_has_its_reservation_is_read_while_paused_and_nothing_behin
     let Ok(Some(Message::Frames { frames, .. })) = message else {
         panic!("{message:?}");
     };
-    assert_eq!((frames.len(), frames[0].len()), (1, FRAME));
+    assert_eq!((frames.len(), frames[0].frame().len()), (1, FRAME));
     let reservation = timeout(SOON, served.memory.reserve(FRAME)).await;
     assert!(reservation.is_ok(), "it is not given back");
     let next = timeout(Duration::from_millis(50), served.inbox.recv()).await;

@@ -20,6 +20,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::Name;
 
+use crate::id_map::IdMap;
 use crate::pool::lock;
 
 pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
@@ -74,7 +75,7 @@ struct LogDir {
 
 #[derive(Default)]
 struct Table {
-    by_key: HashMap<u64, Slot>,
+    by_key: IdMap<u64, Slot>,
     /// The keys, least recently used first.
     by_use: BTreeMap<u64, u64>,
     uses: u64,

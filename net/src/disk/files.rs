@@ -3,7 +3,6 @@
 //! This code runs on the stepping thread, so after [`FileDisk::open`] it makes no system call on a file. It never drops the last reference
 //! to a handle either, since that closes the descriptor.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -27,6 +26,7 @@ use super::synced_writes::SyncedWrite;
 use super::syncs::SyncTask;
 use super::writes::Write;
 use super::{Completion, Disk};
+use crate::id_map::IdMap;
 
 /// Batches of completions that one poll takes.
 const BATCHES_MAX: usize = 64;
@@ -66,8 +66,8 @@ impl std::error::Error for OpenError {}
 
 /// The files of some log directories. Dropping it waits for the operations that have started.
 pub struct FileDisk {
-    dirs: HashMap<DirId, Arc<Handle>>,
-    files: HashMap<FileId, Arc<Handle>>,
+    dirs: IdMap<DirId, Arc<Handle>>,
+    files: IdMap<FileId, Arc<Handle>>,
     /// Indexed by [`Handle::log_dir_index`].
     log_dirs: Vec<LogDirThreads>,
     outcomes: UnboundedReceiver<Vec<Outcome>>,
@@ -86,7 +86,7 @@ impl FileDisk {
     ) -> Result<FileDisk, OpenError> {
         let (sender, outcomes) = unbounded_channel();
         let sender = Outcomes(sender);
-        let (mut dirs, mut log_dirs, mut failed) = (HashMap::new(), Vec::new(), Vec::new());
+        let (mut dirs, mut log_dirs, mut failed) = (IdMap::default(), Vec::new(), Vec::new());
         for (id, path) in roots {
             match open_and_lock(path) {
                 Ok((dir, device, file_system)) => {
@@ -107,7 +107,7 @@ impl FileDisk {
         }
         Ok(FileDisk {
             dirs,
-            files: HashMap::new(),
+            files: IdMap::default(),
             log_dirs,
             outcomes,
         })

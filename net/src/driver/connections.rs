@@ -1,20 +1,21 @@
 //! The driver's side of the open connections: their channels, and the frames that the core has not taken yet.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
-use bytes::Bytes;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{FRAME_LIMIT_UNTRUSTED, Parts};
+use trialog_core::work::Received;
 
 use crate::conn::Control;
+use crate::id_map::IdMap;
 
 /// Calls that name a closed connection do nothing.
 #[derive(Default)]
 pub(super) struct Connections {
-    open: HashMap<ConnId, Connection>,
+    open: IdMap<ConnId, Connection>,
     last_id: u64,
 }
 
@@ -22,7 +23,7 @@ struct Connection {
     /// `None` once the core has closed the connection. The task ends when it has sent the rest.
     out: Option<UnboundedSender<Parts>>,
     control: watch::Sender<Control>,
-    frames: VecDeque<Bytes>,
+    frames: VecDeque<Received>,
     /// The remote address, for the log.
     peer: String,
     /// The task that owns the socket, once it runs.
@@ -81,19 +82,19 @@ impl Connections {
         }
     }
 
-    pub(super) fn queue_frames(&mut self, conn: ConnId, frames: Vec<Bytes>) {
+    pub(super) fn queue_frames(&mut self, conn: ConnId, frames: Vec<Received>) {
         if let Some(open) = self.open.get_mut(&conn).filter(|open| open.out.is_some()) {
             open.frames.extend(frames);
         }
     }
 
     /// The next queued frame, unless the connection is paused.
-    pub(super) fn next_frame(&mut self, conn: ConnId) -> Option<Bytes> {
+    pub(super) fn next_frame(&mut self, conn: ConnId) -> Option<Received> {
         let open = self.open.get_mut(&conn)?;
         open.frames.pop_front_if(|_| !open.control.borrow().paused)
     }
 
-    pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Bytes> {
+    pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Received> {
         self.open.get_mut(&conn)?.frames.pop_front()
     }
 

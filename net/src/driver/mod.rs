@@ -143,6 +143,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         hooks: world.hooks,
         sync_starts: SyncStarts::new(),
         step_time: StepTime::new(),
+        is_in_batch: false,
         halt: None,
     };
     driver.step(Input::Start);
@@ -173,6 +174,8 @@ struct Driver<M> {
     hooks: Hooks<M>,
     sync_starts: SyncStarts,
     step_time: StepTime,
+    /// The machine has had [`Input::BeginBatch`], but not its end.
+    is_in_batch: bool,
     halt: Option<Halt>,
 }
 
@@ -250,14 +253,35 @@ impl<M: Machine> Driver<M> {
             if let Some(usage) = usage {
                 self.step(usage);
             }
+            if self.has_several_inputs(&messages) {
+                self.begin_batch();
+            }
             self.step_results();
             for (conn, outcome) in logins.drain(..) {
                 self.step(Input::Sasl { conn, outcome });
             }
             messages.drain(..).for_each(|message| self.receive(message));
+            self.flush();
             if self.wakeup().is_some_and(|at| at <= Instant::now()) {
                 self.step(Input::Wakeup);
             }
+        }
+    }
+
+    /// A single input is a batch by itself, which saves two steps.
+    fn has_several_inputs(&self, messages: &[Message]) -> bool {
+        let from_sockets = match messages {
+            [Message::Frames { frames, .. }] => frames.len(),
+            [Message::Batch(..)] => return true,
+            _ => messages.len(),
+        };
+        from_sockets + self.queues.disk_results.len() + self.queues.job_results.len() > 1
+    }
+
+    /// [`Driver::flush`] ends it.
+    fn begin_batch(&mut self) {
+        if !std::mem::replace(&mut self.is_in_batch, true) {
+            self.step(Input::BeginBatch);
         }
     }
 
@@ -266,14 +290,20 @@ impl<M: Machine> Driver<M> {
         Some(self.clock.moment(at))
     }
 
-    /// Empties the queues. Disk operations go last, so that as many as possible share a submission.
+    /// Empties the queues and ends the batch. Disk operations go last, so that as many as possible share a submission.
     fn flush(&mut self) {
         while self.halt.is_none() {
             let queues = &mut self.queues;
             if let Some(conn) = queues.resumed.pop_front() {
+                self.begin_batch();
                 self.deliver(conn);
             } else if !queues.jobs.is_empty() {
                 self.work.submit(&mut queues.jobs, &mut queues.job_results);
+                if queues.job_results.len() > 1 {
+                    self.begin_batch();
+                }
+            } else if std::mem::take(&mut self.is_in_batch) {
+                self.step(Input::EndBatch);
             } else if !queues.disk_ops.is_empty() {
                 self.disk
                     .submit(&mut queues.disk_ops, &mut queues.disk_results);
@@ -314,7 +344,8 @@ impl<M: Machine> Driver<M> {
             .after_step(now, &self.effects, &mut self.sync_starts);
         self.effects.events.clear();
         let connections = &mut self.connections;
-        for effect in self.effects.effects.drain(..) {
+        let mut effects = self.effects.effects.drain(..);
+        while let Some(effect) = effects.next() {
             match effect {
                 Effect::Connect {
                     token,
@@ -322,7 +353,15 @@ impl<M: Machine> Driver<M> {
                     port,
                     timeout,
                 } => self.network.connect(token, host, port, timeout),
-                Effect::Send { conn, parts } => connections.send(conn, parts),
+                Effect::Send { conn, mut parts } => {
+                    // One sync completes many pipelined requests, whose responses then share a message.
+                    while matches!(effects.as_slice(), [Effect::Send { conn: next, .. }, ..] if *next == conn)
+                        && let Some(Effect::Send { parts: next, .. }) = effects.next()
+                    {
+                        parts.append(next);
+                    }
+                    connections.send(conn, parts);
+                }
                 Effect::Pause { conn } => {
                     connections.control(conn, |control| control.paused = true)
                 }
@@ -371,7 +410,9 @@ impl<M: Machine> Driver<M> {
             },
             Message::Frames { conn, frames, .. } => {
                 if self.admission.end_probation(conn)
-                    && !frames.first().is_some_and(is_from_replica_fetcher)
+                    && !frames
+                        .first()
+                        .is_some_and(|first| is_from_replica_fetcher(first.frame()))
                 {
                     return self.evict(conn);
                 }
@@ -395,7 +436,7 @@ impl<M: Machine> Driver<M> {
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
-                    self.step(Input::Frame { conn, frame });
+                    self.step(Input::received(conn, frame));
                 }
                 self.remove(conn, reason);
             }
@@ -432,14 +473,16 @@ impl<M: Machine> Driver<M> {
         let (conn, control, out) = self.connections.add(conn::peer_name(&socket.stream));
         self.admission.opened(conn, class);
         self.step(input(conn));
-        let task = self.network.serve(conn, socket, control, out);
+        let task = self
+            .network
+            .serve(conn, class != Class::Outgoing, socket, control, out);
         self.connections.set_task(conn, task);
         conn
     }
 
     fn deliver(&mut self, conn: ConnId) {
         while let Some(frame) = self.connections.next_frame(conn) {
-            self.step(Input::Frame { conn, frame });
+            self.step(Input::received(conn, frame));
         }
     }
 

@@ -73,6 +73,7 @@ impl Network {
     pub(super) fn serve(
         &self,
         conn: ConnId,
+        is_accepted: bool,
         socket: Socket,
         control: watch::Receiver<Control>,
         out: UnboundedReceiver<Parts>,
@@ -81,6 +82,7 @@ impl Network {
         let (inbox, memory) = (inbox.clone(), self.frame_memory.clone());
         let task = Task {
             conn,
+            is_accepted,
             control,
             out,
             inbox,

@@ -16,8 +16,8 @@ use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
 use trialog_core::work::{
-    EndMarker, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
-    UnpackedBatch, UnpackedRecord, ValidBatch,
+    EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind, RecordsSummary,
+    ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
 };
 
 use super::Origin;
@@ -343,6 +343,19 @@ impl Item for KeyMap {
     }
 }
 
+/// A replay decodes the frame again. It cannot compute the summary, because the records are redacted.
+impl Item for Box<PreparedProduce> {
+    fn put(&self, to: &mut Writer) {
+        self.frame.put(to);
+        self.summary.put(to);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, Torn> {
+        let mut produce = PreparedProduce::decode(&Bytes::take(from)?).ok_or(Torn)?;
+        produce.summary = Item::take(from)?;
+        Ok(produce)
+    }
+}
+
 /// Newtypes over one number.
 macro_rules! newtypes {
     ($($type:ident)*) => { $(impl Item for $type {
@@ -404,6 +417,7 @@ structures! {
     Token { component, slot, generation }
     Entry { name, dir, len, modified }
     ValidBatch { header, body, log_append_time, marker }
+    RecordsSummary { min_timestamp, has_keys }
     EndMarker { commit, coordinator_epoch }
     RecordsFault { kind, message, records }
     Scanned { batches, rest }
@@ -445,6 +459,9 @@ enums! {
         11 => Certified { conn: conn, principal: principal }
         12 => Sasl { conn: conn, outcome: outcome }
         13 => DiskUsage { dir: dir, total_bytes: total_bytes, usable_bytes: usable_bytes }
+        14 => Produce { conn: conn, produce: produce }
+        15 => BeginBatch {}
+        16 => EndBatch {}
     }
     Outcome {
         0 => Continue { token: token, state: state }

@@ -173,6 +173,9 @@ impl Machine for Store {
             Input::Shutdown => out.push(Effect::Halt { halt: Halt::Clean }),
             Input::Disk { .. }
             | Input::DiskUsage { .. }
+            | Input::Produce { .. }
+            | Input::BeginBatch
+            | Input::EndBatch
             | Input::Opened { .. }
             | Input::Certified { .. }
             | Input::Sasl { .. }

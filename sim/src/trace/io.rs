@@ -15,6 +15,9 @@ fn name(token: Token) -> String {
 pub fn input(input: &Input) -> String {
     match input {
         Input::Frame { conn, frame } => format!("{conn:?} frame of {} bytes", frame.len()),
+        Input::Produce { conn, produce } => {
+            format!("{conn:?} frame of {} bytes", produce.frame.len())
+        }
         Input::Disk { token, result } => match result {
             Ok(DiskDone::Read(bytes)) => format!("{} read {} bytes", name(*token), bytes.len()),
             Ok(done) => format!("{} {done:?}", name(*token)),
@@ -30,6 +33,8 @@ pub fn input(input: &Input) -> String {
         | Input::Sent { .. }
         | Input::Closed { .. }
         | Input::DiskUsage { .. }
+        | Input::BeginBatch
+        | Input::EndBatch
         | Input::Wakeup
         | Input::Shutdown => format!("{input:?}"),
     }

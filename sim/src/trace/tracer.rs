@@ -162,6 +162,13 @@ impl Tracer {
                 outgoing: false,
                 bytes: frame.clone(),
             }),
+            Input::Produce { conn, produce } => self.frame(&Frame {
+                at,
+                node,
+                conn: *conn,
+                outgoing: false,
+                bytes: produce.frame.clone(),
+            }),
             Input::Connected { token, conn } => connections.connected(*token, Some(*conn)),
             Input::ConnectFailed { token, .. } => connections.connected(*token, None),
             Input::Closed { conn, .. } => connections.closed(*conn),
@@ -174,6 +181,8 @@ impl Tracer {
             | Input::Sent { .. }
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
+            | Input::BeginBatch
+            | Input::EndBatch
             | Input::Wakeup => {}
         }
     }

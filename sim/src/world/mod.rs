@@ -58,6 +58,7 @@ impl World {
         }
         let machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
         let mut env = Env::new(plan.seed, machines, net, actors::all());
+        env.draw_drivers();
         env.has_sasl = plan.cluster.sasl.is_some();
         if options.probes {
             env.machines.iter_mut().for_each(Machine::probe);

@@ -6,6 +6,7 @@ pub mod clean;
 pub mod codec;
 mod find;
 mod messages;
+mod prepare;
 mod records;
 mod scan;
 mod unpack;
@@ -20,6 +21,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::time::WallMs;
 pub use messages::{Message, each as each_message};
+pub use prepare::{PreparedProduce, Received, RecordsSummary, needs_copy};
 
 /// A job to run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,10 +7,12 @@ use trialog_wire::batch::{
     encode_batch, header_and_body,
 };
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_wire::{ProduceRequest, request_frame};
 
 use super::codec::compress;
 use super::{
-    Job, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned, TimestampTarget,
+    Job, JobResult, Received, RecordsFault, RecordsFaultKind, ScanRest, Scanned, TimestampTarget,
     TimestampType, ValidBatch, ValidateRules, run, run_within,
 };
 use crate::time::WallMs;
@@ -490,5 +492,90 @@ proptest! {
         prop_assert_eq!(valid.header.count as usize, sizes.len());
         prop_assert_eq!(valid.header.leader_epoch, LeaderEpoch(-1));
         prop_assert_eq!(valid.header.base_sequence, 7);
+    }
+}
+
+/// The first of `batches`, if the summary of their request accepts it.
+fn accept_prepared(batches: &[&Bytes], rules: &ValidateRules) -> Option<ValidBatch> {
+    let partitions = batches.iter().map(|batch| PartitionProduceData {
+        records: Some((*batch).clone()),
+        ..Default::default()
+    });
+    let topic = TopicProduceData {
+        partition_data: partitions.collect(),
+        ..Default::default()
+    };
+    let request = ProduceRequest {
+        topic_data: vec![topic],
+        ..Default::default()
+    };
+    let frame = request_frame(9, 1, None, &request).expect("encoded");
+    let Received::Produce(produce) = Received::prepare(frame.to_bytes().slice(4..)) else {
+        return None;
+    };
+    let first = produce.request.topic_data[0].partition_data[0]
+        .records
+        .as_ref()?;
+    let valid = produce.summary?.accept(first, rules)?;
+    let is_shared = produce.frame.as_ptr_range().contains(&valid.body.as_ptr());
+    assert_ne!(
+        is_shared,
+        super::needs_copy(first.len(), produce.frame.len())
+    );
+    Some(valid)
+}
+
+#[test]
+fn a_summary_accepts_only_what_a_job_accepts_unchanged() {
+    let intact = good(3);
+    assert!(accept_prepared(&[&intact], &rules()).is_some());
+    assert!(accept_prepared(&[&intact, &good(100)], &rules()).is_some());
+    let mut batches = vec![
+        packed(&intact, Compression::Lz4),
+        [&intact[..], &intact].concat().into(),
+    ];
+    let times = [
+        i64::MIN,
+        -1,
+        0,
+        NOW - 11,
+        NOW - 10,
+        NOW + 10,
+        NOW + 11,
+        i64::MAX,
+    ];
+    for (time, key) in times
+        .into_iter()
+        .flat_map(|time| [(time, None), (time, Some("k"))])
+    {
+        let records = [record(time, key, "v"), record(NOW, Some("k"), "v")];
+        let count = if time == i64::MIN { 1 } else { 2 };
+        batches.push(encode_batch(BatchOptions::default(), &records[..count]));
+    }
+    for bit in 0..8 * intact.len() {
+        let mut flipped = intact.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        batches.push(flipped.clone().into());
+        let crc = checksum(&flipped);
+        flipped[PREFIX_LEN + 1..PREFIX_LEN + 5].copy_from_slice(&crc.to_be_bytes());
+        batches.push(flipped.into());
+    }
+    let changes: [fn(&mut ValidateRules); 7] = [
+        |_| {},
+        |rules| rules.compacted = true,
+        |rules| rules.timestamp_type = TimestampType::LogAppendTime,
+        |rules| (rules.timestamp_before_max_ms, rules.timestamp_after_max_ms) = (10, 10),
+        |rules| rules.compression = Some(Compression::Snappy),
+        |rules| rules.max_message_bytes = 100,
+        |rules| rules.now = WallMs(-5),
+    ];
+    for change in changes {
+        let mut rules = rules();
+        change(&mut rules);
+        for batch in &batches {
+            if let Some(accepted) = accept_prepared(&[batch, &intact], &rules) {
+                assert_eq!(validate(batch, rules.clone()), Ok(accepted), "{rules:?}");
+            }
+        }
     }
 }

@@ -139,7 +139,7 @@ fn only_batch(records: &Bytes) -> Result<BatchHeader, RecordsFault> {
     Ok(header)
 }
 
-fn check_header(header: &BatchHeader) -> Result<(), RecordsFault> {
+pub(super) fn check_header(header: &BatchHeader) -> Result<(), RecordsFault> {
     let invalid = |message: String| Err(fault(RecordsFaultKind::InvalidRecord, message));
     if header.base_offset != Offset(0) {
         return invalid(format!(
@@ -255,7 +255,7 @@ fn check_records(
     })
 }
 
-fn is_out_of_range(timestamp: i64, rules: &ValidateRules) -> bool {
+pub(super) fn is_out_of_range(timestamp: i64, rules: &ValidateRules) -> bool {
     if rules.timestamp_type != TimestampType::CreateTime || timestamp == NO_TIMESTAMP {
         return false;
     }

@@ -63,7 +63,12 @@ pub fn open(
         denied: None,
         ..*outer
     };
-    Ok(Incoming { ctx, body, frame })
+    Ok(Incoming {
+        ctx,
+        body,
+        frame,
+        decoded: None,
+    })
 }
 
 /// Fails an Envelope, given its own context or that of the request inside.
@@ -125,6 +130,7 @@ mod tests {
                 ctx,
                 body: Reader::new(frame.clone()),
                 frame,
+                decoded: None,
             };
             let outer = RequestContext::for_test(ApiKey::Envelope, 0);
             let inner = open(

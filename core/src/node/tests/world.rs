@@ -39,6 +39,8 @@ pub struct World {
     pub hold_syncs: bool,
     /// The disk is full: no file grows while this is true.
     pub full: bool,
+    /// Produce requests arrive decoded and checked.
+    pub prepares: bool,
     /// The creation of the directory with this name does not complete while this is set.
     pub hold_directory: Option<&'static str>,
     config: Config,
@@ -89,6 +91,7 @@ impl World {
             waiting: VecDeque::new(),
             hold_syncs: false,
             full: false,
+            prepares: false,
             hold_directory: None,
             config,
             sizes,
@@ -307,7 +310,10 @@ impl World {
     /// Sends raw bytes as a frame.
     pub fn send_raw(&mut self, conn: ConnId, frame: impl Into<Bytes>) {
         let frame = frame.into();
-        self.step(Input::Frame { conn, frame });
+        self.step(match self.prepares {
+            true => Input::received(conn, work::Received::prepare(frame)),
+            false => Input::Frame { conn, frame },
+        });
     }
 
     /// Sends a request; returns its correlation id.

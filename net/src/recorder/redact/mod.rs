@@ -20,8 +20,8 @@ use trialog_core::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
 use trialog_core::log::frontier_without_batch_checksums;
 use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::JobResult;
 use trialog_core::work::clean::KeyMap;
+use trialog_core::work::{JobResult, PreparedProduce};
 
 use files::Files;
 use frames::Connections;
@@ -84,6 +84,22 @@ impl Redactor {
             Input::Frame { conn, frame } => {
                 (*frame, fragment) = self.connections.received(*conn, frame, self.keep_payloads);
             }
+            Input::Produce { conn, produce } => {
+                let (conn, summary) = (*conn, produce.summary);
+                let (frame, _) =
+                    self.connections
+                        .received(conn, &produce.frame, self.keep_payloads);
+                match PreparedProduce::decode(&frame) {
+                    Some(redacted) => {
+                        **produce = PreparedProduce {
+                            summary,
+                            ..*redacted
+                        }
+                    }
+                    // It was a SASL token that looked like a request.
+                    None => input = Input::Frame { conn, frame },
+                }
+            }
             Input::Closed { conn, reason: _ } => self.connections.closed(*conn),
             Input::Disk { token, result } => {
                 let operation = self.files.complete(*token, result.is_ok());
@@ -118,6 +134,8 @@ impl Redactor {
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }
             | Input::DiskUsage { .. }
+            | Input::BeginBatch
+            | Input::EndBatch
             | Input::Wakeup
             | Input::Shutdown => {}
         }

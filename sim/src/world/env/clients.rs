@@ -145,6 +145,7 @@ impl Env {
                 ToNode::Sent(conn, bytes) => Input::Sent { conn, bytes },
                 ToNode::Closed(conn, reason) => Input::Closed { conn, reason },
             };
+            self.maybe_begin_batch(machine);
             self.step_node(machine, input);
             if let Some(conn) = opened {
                 self.signal(machine, Signal::Accepted(conn));

@@ -3,6 +3,7 @@
 //! It steps the nodes and carries out their effects. It knows the actors only as [`Actor`]s, and never decides when a fault occurs.
 
 mod actor;
+mod batches;
 mod clients;
 mod monitors;
 mod node;
@@ -245,6 +246,9 @@ impl Env {
                 if incarnation == woken.incarnation && woken.wakeup == Some(at) {
                     woken.wakeup = None;
                     match woken.next_wakeup() {
+                        Some(_) if woken.batch_end.take().is_some() => {
+                            self.step_node(machine, Input::EndBatch)
+                        }
                         Some((wants, _)) if wants <= self.now => {
                             woken.chunk = None;
                             self.step_node(machine, Input::Wakeup);

@@ -31,6 +31,7 @@ impl Env {
         if api == Some(ApiKey::Envelope) {
             self.signal(machine, Signal::ForwardedRequest);
         }
+        let input = self.prepare(machine, input);
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
         if stepped.is_ok() {
@@ -100,6 +101,7 @@ impl Env {
         }
         let at = match wants {
             None => return,
+            Some(_) if let Some(end) = self.machines[machine].batch_end => end.max(self.now),
             Some((_, Wake::Continue)) => self.next_chunk(machine),
             Some((wants, _)) => wants.max(self.now),
         };
@@ -364,6 +366,7 @@ impl Env {
         if result == Err(DiskError::Full) {
             self.count("disk-full");
         }
+        self.maybe_begin_batch(machine);
         self.step_node(machine, Input::Disk { token, result });
     }
 }

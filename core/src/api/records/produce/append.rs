@@ -17,7 +17,7 @@ pub(super) enum State {
     /// The validation job with this token is running.
     Checking(Token),
     /// Validated, and waiting for earlier appends of the connection.
-    Checked(Box<Result<ValidBatch, RecordsFault>>),
+    Checked(Result<ValidBatch, RecordsFault>),
     /// Appended; everything below `end` must be acknowledged.
     Appended {
         end: Offset,

@@ -73,10 +73,31 @@ impl Produces {
         request: ProduceRequest,
     ) {
         let (id, conn) = (ctx.id, ctx.conn);
-        let produce = PendingProduce::start(cx, logs, &mut self.validations, ctx, request);
+        let mut produce = PendingProduce::start(cx, logs, &mut self.validations, ctx, request);
+        if self.can_append_at_once(logs, &produce) {
+            produce.append_chunk(cx, logs, &mut self.limits, usize::MAX);
+            assert!(
+                produce.is_appended(),
+                "only a transaction needs a verification"
+            );
+            if produce.is_complete() {
+                return response::send(cx, conns, logs, produce);
+            }
+            let deadline = produce.acks_deadline();
+            return delayed.insert_watching(cx, id, Box::new(produce), deadline);
+        }
         delayed.insert(cx, logs.partitions, id, Box::new(produce), None);
         self.queues.entry(conn).or_default().push_back(id);
         self.append_in_order(cx, conns, logs, delayed, conn);
+    }
+
+    /// True if the request would wait for nothing in its connection's queue.
+    fn can_append_at_once(&self, logs: &LocalLogs, produce: &PendingProduce) -> bool {
+        produce.unchecked == 0
+            && produce.transaction.is_none()
+            && produce.slots.len() <= self.appends_per_step
+            && !self.queues.contains_key(&produce.ctx.conn)
+            && produce.opening(logs).is_none()
     }
 
     /// Takes the result of one partition's validation job.
@@ -103,7 +124,7 @@ impl Produces {
         if let Some(slot) = produce.slots.get_mut(validation.slot)
             && matches!(slot.state, State::Checking(_))
         {
-            slot.state = State::Checked(Box::new(result));
+            slot.state = State::Checked(result);
             produce.unchecked -= 1;
         }
         if produce.unchecked == 0 {
@@ -164,8 +185,7 @@ impl Produces {
                 return self.resumable.push_back(conn);
             }
             queue.pop_front();
-            // As in Kafka, only `acks=all` times out. The batch is appended, so a retry would duplicate it.
-            let deadline = (produce.acks == Acks::All).then_some(produce.deadline);
+            let deadline = produce.acks_deadline();
             if !produce.is_complete() {
                 delayed.set_deadline(cx, id, deadline);
             } else if let Some(produce) = delayed.take(cx, logs.partitions, id) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trialog_base::io::{Cx, Effect};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
-use trialog_base::work::{Job, RecordsFault, RecordsFaultKind};
+use trialog_base::work::{Job, RecordsFault, RecordsFaultKind, needs_copy};
 use trialog_controller::is_internal_topic;
 use trialog_partition::{Acks, LocalLogs, Waiter, Watch};
 use trialog_txn::verification::{Guard, Verification};
@@ -26,8 +26,6 @@ const ADMIN_CLIENT: &str = "__admin_client";
 const ZSTD_SINCE: i16 = 7;
 /// The first version that names topics by id. KIP-516.
 pub const TOPIC_IDS_SINCE: i16 = 13;
-/// A batch this many times smaller than its frame is copied, because a slice in the log's cache keeps the entire frame alive.
-const COPY_RATIO: u64 = 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct PendingProduce {
@@ -78,7 +76,7 @@ pub(super) struct Validation {
 }
 
 impl PendingProduce {
-    /// Resolves the partitions of a request, and starts a validation job for each batch.
+    /// Resolves the partitions of a request, and starts a validation job for each batch that needs one.
     pub fn start(
         cx: &mut Cx,
         logs: &LocalLogs,
@@ -89,6 +87,10 @@ impl PendingProduce {
         let (version, internal_allowed) = (ctx.version, ctx.client.id == ADMIN_CLIENT);
         let acks = Acks::from_wire(request.acks);
         let timeout = millis(request.timeout_ms);
+        let partitions = request
+            .topic_data
+            .iter()
+            .map(|topic| topic.partition_data.len());
         let mut produce = PendingProduce {
             ctx,
             acks: acks.unwrap_or(Acks::Leader),
@@ -97,7 +99,7 @@ impl PendingProduce {
             awaited_log: None,
             transaction: (request.transactional_id.clone()).map(|id| Transaction::new(id, version)),
             topics: Vec::with_capacity(request.topic_data.len()),
-            slots: Vec::new(),
+            slots: Vec::with_capacity(partitions.sum()),
             unchecked: 0,
             appended: 0,
             awaiting: BTreeMap::new(),
@@ -105,6 +107,7 @@ impl PendingProduce {
         let unnamed_transaction = request.transactional_id.is_none() && has_transactions(&request);
         let mut repeated = repeated(&request);
         let mut positions: BTreeMap<Topic, usize> = BTreeMap::new();
+        let has_one_topic = request.topic_data.len() == 1;
         for topic in request.topic_data {
             let (name, id) = (topic.name, topic.topic_id);
             let (topic, partitions) = (Topic { name, id }, topic.partition_data);
@@ -112,18 +115,22 @@ impl PendingProduce {
                 continue;
             }
             // A repeated topic is merged into its first entry.
-            let position = *positions
-                .entry(topic.clone())
-                .or_insert(produce.topics.len());
+            let position = match has_one_topic {
+                true => 0,
+                false => *positions
+                    .entry(topic.clone())
+                    .or_insert(produce.topics.len()),
+            };
+            let known = target_topic(logs, version, &topic, internal_allowed);
             if position == produce.topics.len() {
-                produce.topics.push(topic.clone());
+                produce.topics.push(topic);
             }
             for partition in partitions {
                 let index = PartitionIndex(partition.index);
-                if occurs_again(&mut repeated, &topic, index) {
+                if occurs_again(&mut repeated, &produce.topics[position], index) {
                     continue;
                 }
-                let target = target_log(logs, version, &topic, index, internal_allowed);
+                let target = known.and_then(|id| logs.log_by_id(id, index));
                 let target = match acks {
                     // Kafka fails the entire request if a transactional batch comes without a transactional id.
                     _ if unnamed_transaction => {
@@ -146,7 +153,7 @@ impl PendingProduce {
         produce
     }
 
-    /// Starts the validation of the next slot, or rejects it at once.
+    /// Starts the validation of the next slot, or decides at once.
     fn validate(
         &self,
         cx: &mut Cx,
@@ -169,13 +176,17 @@ impl PendingProduce {
             }
             (Ok(log), Some(records)) => match logs.view(log) {
                 Ok(view) => {
+                    let mut rules = view.config.rules(cx.now.wall);
+                    if let Some(summary) = self.ctx.records
+                        && let Some(batch) = summary.accept(&records, &rules)
+                    {
+                        return State::Checked(Ok(batch));
+                    }
                     let (request, slot) = (self.ctx.id, self.slots.len());
                     let token = validations.wait(Validation { request, slot });
-                    let mut rules = view.config.rules(cx.now.wall);
                     // The partitions of a request share the limit on record errors.
                     rules.record_errors_max = (rules.record_errors_max / (slot + 1)).max(3);
-                    rules.detach =
-                        (records.len() as u64) < u64::from(self.ctx.size_bytes) / COPY_RATIO;
+                    rules.detach = needs_copy(records.len(), self.ctx.size_bytes as usize);
                     let job = Job::Validate { records, rules };
                     cx.out.push(Effect::Work { token, job });
                     State::Checking(token)
@@ -191,6 +202,11 @@ impl PendingProduce {
         let partitions = targets.filter_map(|log| logs.partitions.of(log));
         let mut opening = partitions.filter(|partition| partition.is_opening());
         opening.next().map(|partition| partition.log)
+    }
+
+    /// When its wait for acks ends. As in Kafka, only `acks=all` times out: the batch is appended, so a retry would duplicate it.
+    pub fn acks_deadline(&self) -> Option<Instant> {
+        (self.acks == Acks::All).then_some(self.deadline)
     }
 
     pub fn is_appended(&self) -> bool {
@@ -246,7 +262,7 @@ impl PendingProduce {
                 message: String::new(),
                 records: Vec::new(),
             };
-            let checked = std::mem::replace(checked.as_mut(), Err(placeholder));
+            let checked = std::mem::replace(checked, Err(placeholder));
             if let Ok(batch) = &checked
                 && let Err(outcome) = producer_limits.admit(cx, logs, log, &batch.header)
             {
@@ -270,14 +286,13 @@ impl PendingProduce {
     }
 }
 
-/// The log that a partition of the request is appended to.
-fn target_log(
+/// The id of a topic of the request, if its client may append to it.
+fn target_topic(
     logs: &LocalLogs,
     version: i16,
     topic: &Topic,
-    index: PartitionIndex,
     internal_allowed: bool,
-) -> Result<LogId, ErrorCode> {
+) -> Result<Uuid, ErrorCode> {
     let named_by_id = version >= TOPIC_IDS_SINCE;
     let (known, unknown) = if named_by_id {
         let known = logs.image.topics.by_id(topic.id);
@@ -290,7 +305,7 @@ fn target_log(
     if is_internal_topic(&known.name) && !internal_allowed {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    logs.log_by_id(known.id, index)
+    Ok(known.id)
 }
 
 /// How often each partition occurs, if any occurs twice. As in Kafka, only the last occurrence counts.
@@ -298,6 +313,11 @@ type Repeated = BTreeMap<(Topic, PartitionIndex), usize>;
 
 /// Duplicates are rare, so this first looks for them without building a key for each partition.
 fn repeated(request: &ProduceRequest) -> Repeated {
+    if let [only] = &request.topic_data[..]
+        && only.partition_data.is_sorted_by(|a, b| a.index < b.index)
+    {
+        return Repeated::new();
+    }
     let mut topics: BTreeMap<(&str, Uuid), usize> = BTreeMap::new();
     let mut named: Vec<(usize, i32)> = Vec::new();
     for topic in &request.topic_data {

@@ -59,7 +59,7 @@ impl Slot {
         let State::Checked(checked) = &self.state else {
             return None;
         };
-        let header = checked.as_ref().as_ref().ok()?.header;
+        let header = checked.as_ref().ok()?.header;
         header.is_transactional().then_some((self.log?, header))
     }
 
