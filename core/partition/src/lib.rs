@@ -32,8 +32,11 @@ pub use watchers::{Waiter, Wakeups, Watch, Watchers};
 /// Every partition that this node has a replica of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partitions {
-    by_log: BTreeMap<LogId, Partition>,
-    by_topic: BTreeMap<(Uuid, PartitionIndex), LogId>,
+    /// Indexed by [`LogId`], because a request looks up each of its partitions several times.
+    by_log: Vec<Option<Box<Partition>>>,
+    /// The number of partitions in `by_log`.
+    len: usize,
+    by_topic: BTreeMap<(u128, PartitionIndex), LogId>,
     /// Partitions whose leader, epoch, ISR or log has changed since the last [`Partitions::take_reassigned`].
     reassigned: BTreeSet<LogId>,
     /// Led here, with replicas that are not in sync.
@@ -46,28 +49,42 @@ pub struct Partitions {
     waits_to_review: BTreeSet<LogId>,
 }
 
+/// An integer compares without a call of `memcmp`.
+fn key(topic_id: Uuid, index: PartitionIndex) -> (u128, PartitionIndex) {
+    (u128::from_be_bytes(topic_id.0), index)
+}
+
 impl Partitions {
     /// Adds a partition, or replaces the one with the same log.
     pub fn insert(&mut self, partition: Partition) {
-        let key = (partition.topic_id, partition.index);
+        let key = key(partition.topic_id, partition.index);
         let log = partition.log;
         self.by_topic.insert(key, log);
-        self.by_log.insert(log, partition);
+        let slot = log.0 as usize;
+        if slot >= self.by_log.len() {
+            self.by_log.resize(slot + 1, None);
+        }
+        self.len += usize::from(self.by_log[slot].replace(Box::new(partition)).is_none());
         self.review(log);
     }
 
     /// Removes a partition. The returned value still holds its waiters.
     pub fn remove(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<Partition> {
-        let log = self.by_topic.remove(&(topic_id, index))?;
-        let partition = self.by_log.remove(&log);
+        let log = self.by_topic.remove(&key(topic_id, index))?;
+        let partition = self.by_log[log.0 as usize].take();
+        self.len -= usize::from(partition.is_some());
         self.review(log);
-        partition
+        partition.map(|partition| *partition)
     }
 
     /// Records that a partition's leader, epoch, ISR or log has changed, for the replica fetchers and the ISR checks.
     pub fn review(&mut self, log: LogId) {
         self.reassigned.insert(log);
-        let led = self.by_log.get(&log).filter(|partition| partition.leads());
+        let led = self
+            .by_log
+            .get(log.0 as usize)
+            .and_then(Option::as_deref)
+            .filter(|partition| partition.leads());
         if led.is_some_and(Partition::awaits_followers) {
             self.waits_to_review.insert(log);
         }
@@ -102,8 +119,8 @@ impl Partitions {
     pub fn schedule_expand_checks(&mut self) {
         self.isr_checks.extend(&self.under_replicated);
         let waits = |log: &&LogId| {
-            self.by_log
-                .get(log)
+            self.by_log[log.0 as usize]
+                .as_deref()
                 .is_some_and(Partition::awaits_followers)
         };
         self.waits_to_review
@@ -148,39 +165,39 @@ impl Partitions {
     /// The partition of a log.
     #[must_use]
     pub fn of(&self, log: LogId) -> Option<&Partition> {
-        self.by_log.get(&log)
+        self.by_log.get(log.0 as usize)?.as_deref()
     }
 
     /// The partition of a log.
     pub fn of_mut(&mut self, log: LogId) -> Option<&mut Partition> {
-        self.by_log.get_mut(&log)
+        self.by_log.get_mut(log.0 as usize)?.as_deref_mut()
     }
 
     /// Looks up a partition by topic id and index.
     #[must_use]
     pub fn find(&self, topic_id: Uuid, index: PartitionIndex) -> Option<&Partition> {
-        self.by_log.get(self.by_topic.get(&(topic_id, index))?)
+        self.of(*self.by_topic.get(&key(topic_id, index))?)
     }
 
     /// Looks up a partition by topic id and index.
     pub fn find_mut(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<&mut Partition> {
-        self.by_log.get_mut(self.by_topic.get(&(topic_id, index))?)
+        self.of_mut(*self.by_topic.get(&key(topic_id, index))?)
     }
 
     /// All partitions, ordered by log id.
     pub fn iter(&self) -> impl Iterator<Item = &Partition> {
-        self.by_log.values()
+        self.by_log.iter().filter_map(Option::as_deref)
     }
 
     /// The number of partitions.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.by_log.len()
+        self.len
     }
 
     /// True if there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.by_log.is_empty()
+        self.len == 0
     }
 }

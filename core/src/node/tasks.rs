@@ -218,7 +218,11 @@ pub(super) const TASKS: [Task; 24] = [
     Task {
         name: "fetch sessions and the leader's throttle",
         triggers: &[Fetches, Metadata],
-        run: Run::Repeat(|node, _| node.api.fetch.retire_sessions(&mut logs!(node))),
+        run: Run::Repeat(|node, cx| {
+            let (conns, logs, delayed) = (&mut node.conns, &mut logs!(node), &mut node.delayed);
+            node.api.fetch.complete_satisfied(cx, conns, logs, delayed);
+            node.api.fetch.retire_sessions(logs)
+        }),
         timer: |node| node.api.fetch.next_wakeup(),
         on_timer: |node, cx| {
             let (conns, logs, delayed) = (&mut node.conns, &mut logs!(node), &mut node.delayed);

@@ -565,9 +565,23 @@ fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
+/// Compares topics once for each run of partitions, and then only numbers.
+fn has_duplicates(positions: &[(FetchKey, FetchPosition)]) -> bool {
+    let mut topics = BTreeMap::new();
+    let mut numbers = Vec::with_capacity(positions.len());
+    for run in positions.chunk_by(|a, b| a.0.topic == b.0.topic) {
+        let next = topics.len();
+        let topic = *topics.entry(&run[0].0.topic).or_insert(next);
+        numbers.extend(run.iter().map(|(key, _)| (topic, key.partition)));
+    }
+    // Unlike the unstable sort, this is linear for a client that rotates an ordered list.
+    numbers.sort();
+    numbers.windows(2).any(|pair| pair[0] == pair[1])
+}
+
 /// Removes duplicate partitions. Each keeps the index of its first entry, and the position of its last.
 fn deduplicate(positions: Vec<(FetchKey, FetchPosition)>) -> Vec<(FetchKey, FetchPosition)> {
-    if positions.len() < 2 {
+    if positions.len() < 2 || !has_duplicates(&positions) {
         return positions;
     }
     let mut indexes = BTreeMap::new();

@@ -296,3 +296,28 @@ fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
         assert!(bytes(fetched(&world.receive::<FetchRequest>(conn, waits))) > 0);
     }
 }
+
+#[test]
+fn one_response_has_all_partitions_of_a_sync_round() {
+    let mut world = World::ready();
+    let (conn, other) = (world.connect(), world.connect());
+    let topic = create_topic(&mut world, conn, "t", 3);
+    let unread = create_topic(&mut world, conn, "unread", 1);
+    let (id, epoch) = quiet_session(&mut world, conn, topic, 3);
+    let waits = world.send(conn, 17, &patient(id, epoch));
+    // The appends gather behind a round that is in flight.
+    world.hold_syncs = true;
+    for (topic, partition) in [(unread, 0), (topic, 0), (topic, 1), (topic, 2)] {
+        world.send(other, 13, &produce(-1, topic, partition, &["a"]));
+        world.settle();
+    }
+    world.hold_syncs = false;
+    world.settle();
+    let response = world.receive::<FetchRequest>(conn, waits);
+    let partitions = response.responses[0].partitions.iter();
+    assert!(
+        partitions
+            .map(|partition| partition.high_watermark)
+            .eq([1; 3])
+    );
+}

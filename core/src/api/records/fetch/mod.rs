@@ -45,6 +45,8 @@ pub struct Fetches {
     sessions: Sessions,
     /// The fetch that waits in each session.
     session_waits: BTreeMap<i32, RequestId>,
+    /// Long polls that end later in this step.
+    satisfied: Vec<RequestId>,
     throttling: LeaderThrottle,
     acl_cache: AclCache,
     /// Consumers are sent to followers in their rack, so followers must learn each new high watermark at once.
@@ -57,6 +59,7 @@ impl Fetches {
         Fetches {
             sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
             session_waits: BTreeMap::new(),
+            satisfied: Vec::new(),
             throttling: LeaderThrottle::new(config),
             acl_cache: AclCache::default(),
             selects_by_rack: config.selects_replicas_by_rack(),
@@ -339,7 +342,7 @@ impl Fetches {
         if results.len() < all.max(in_session) {
             cx.out.mark(Mark::IncrementalFetch);
         }
-        let response = response::build(cx, logs, &ctx, fetch.reader, session_id, &results);
+        let response = response::build(cx, logs, &ctx, fetch.reader, session_id, results);
         conns.respond(cx, &ctx, &response);
     }
 

@@ -57,6 +57,8 @@ pub(super) struct LongPoll {
     pub by_key: BTreeMap<FetchKey, usize>,
     /// The sum of [`Slot::readable`].
     pub readable: u64,
+    /// It only waits for the other events of this step.
+    pub is_satisfied: bool,
 }
 
 impl PendingFetch {

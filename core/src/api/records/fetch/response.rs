@@ -30,7 +30,7 @@ pub(super) fn build(
     ctx: &RequestContext,
     reader: Reader,
     session_id: i32,
-    results: &[FetchResult],
+    results: Vec<FetchResult>,
 ) -> FetchResponse {
     let mut response = FetchResponse {
         session_id,
@@ -41,12 +41,13 @@ pub(super) fn build(
     } else {
         Flow::Consumed
     };
-    for result in results {
+    for mut result in results {
+        let records = std::mem::take(&mut result.records);
         let topic = || match &result.key.topic {
             TopicRef::Id(id) => logs.image.topics.by_id(*id),
             TopicRef::Name(name) => logs.image.topics.by_name(name),
         };
-        let bytes = result.records.len() as u64;
+        let bytes = records.len() as u64;
         if bytes > 0
             && let Some(topic) = topic()
         {
@@ -62,7 +63,7 @@ pub(super) fn build(
             let topic = topic.name.clone();
             cx.out.event(Event::TrafficFailed { topic, flow });
         }
-        let mut partition = partition_data(ctx.version, reader, result);
+        let mut partition = partition_data(ctx.version, reader, &result, records);
         if ctx.version >= LEADER_SINCE
             && matches!(
                 result.error,
@@ -137,12 +138,15 @@ pub(super) fn unknown_isolation_level(version: i16, request: &FetchRequest) -> F
 
 /// The index of the response's last topic, after adding `topic` unless it is the last already.
 fn topic_index(response: &mut FetchResponse, topic: &TopicRef) -> usize {
-    let (name, id) = match topic {
-        TopicRef::Id(id) => (Str::EMPTY, *id),
-        TopicRef::Name(name) => (name.clone(), Uuid::ZERO),
+    let same = |last: &FetchableTopicResponse| match topic {
+        TopicRef::Id(id) => last.topic_id == *id,
+        TopicRef::Name(name) => last.topic == *name,
     };
-    let same = |last: &FetchableTopicResponse| last.topic == name && last.topic_id == id;
     if !response.responses.last().is_some_and(same) {
+        let (name, id) = match topic {
+            TopicRef::Id(id) => (Str::EMPTY, *id),
+            TopicRef::Name(name) => (name.clone(), Uuid::ZERO),
+        };
         response.responses.push(FetchableTopicResponse {
             topic: name,
             topic_id: id,
@@ -167,7 +171,12 @@ fn add_endpoint(response: &mut FetchResponse, leader: Leader) {
     }
 }
 
-fn partition_data(version: i16, reader: Reader, result: &FetchResult) -> PartitionData {
+fn partition_data(
+    version: i16,
+    reader: Reader,
+    result: &FetchResult,
+    records: Parts,
+) -> PartitionData {
     let storage_error = result.error == ErrorCode::KAFKA_STORAGE_ERROR;
     let error_code = if storage_error && version <= NO_STORAGE_ERROR_UNTIL {
         ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -205,7 +214,7 @@ fn partition_data(version: i16, reader: Reader, result: &FetchResult) -> Partiti
         diverging_epoch: diverging.unwrap_or_default(),
         aborted_transactions: aborted,
         preferred_read_replica: result.preferred_replica.map_or(-1, |id| id.0),
-        records: Some(result.records.clone()),
+        records: Some(records),
         ..Default::default()
     }
 }

@@ -1,6 +1,7 @@
 //! The long poll: a fetch with too little data waits for its partitions, its session or its timeout.
 
 use trialog_base::io::Cx;
+use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::fetch::{FetchKey, TopicRef};
 use trialog_partition::{LocalLogs, Watch};
@@ -36,11 +37,14 @@ impl Fetches {
             slot.result.records = Parts::new();
             self.throttling.refund(slot);
             long_poll.readable += slot.readable;
-            long_poll.by_log.extend(slot.log.map(|log| (log, index)));
             if session.is_some() {
                 long_poll.by_key.insert(slot.result.key.clone(), index);
             }
         }
+        let slots = fetch.slots.iter().zip(0..);
+        long_poll.by_log = slots
+            .filter_map(|(slot, index)| Some((slot.log?, index)))
+            .collect();
         fetch.long_poll = Some(long_poll);
         let deadline = fetch.deadline;
         delayed.insert(
@@ -68,7 +72,7 @@ impl Fetches {
         }
     }
 
-    /// Counts the records of `log` again for a waiting fetch. True if that satisfies it.
+    /// Counts the records of `log` again for a waiting fetch. True if it must complete now.
     pub(super) fn recount(
         &mut self,
         cx: &mut Cx,
@@ -77,7 +81,7 @@ impl Fetches {
         log: LogId,
     ) -> bool {
         let fetcher = fetch.fetcher();
-        let Some(long_poll) = &mut fetch.long_poll else {
+        let Some(long_poll) = fetch.long_poll.as_mut().filter(|poll| !poll.is_satisfied) else {
             return false;
         };
         let Some(slot) = long_poll
@@ -113,7 +117,30 @@ impl Fetches {
         if is_satisfied {
             cx.out.mark(Mark::FetchWokenByAppend);
         }
+        // One sync round advances many partitions. A response at the first would leave the others to another round trip.
+        if is_satisfied && logs.store.has_events() {
+            long_poll.is_satisfied = true;
+            self.satisfied.push(fetch.ctx.id);
+            cx.wake(Trigger::Fetches);
+            return false;
+        }
         is_satisfied
+    }
+
+    /// Completes the fetches that were satisfied while the logs had further events.
+    pub fn complete_satisfied(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
+    ) {
+        for id in std::mem::take(&mut self.satisfied) {
+            let fetch = delayed.get::<PendingFetch>(id);
+            if fetch.is_some_and(|fetch| fetch.long_poll.is_some()) {
+                self.end_wait_of(cx, conns, logs, delayed, id);
+            }
+        }
     }
 
     /// Marks a partition as changed in the sessions of its followers or of its consumers, without waking them.
