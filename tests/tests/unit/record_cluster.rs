@@ -75,6 +75,7 @@ fn payload_paths(incarnation: &Incarnation) -> BTreeSet<&'static str> {
         let (path, bytes) = match input {
             Input::Frame { conn, frame } if outgoing.contains(conn) => ("replication", &frame[..]),
             Input::Frame { frame, .. } => ("produce", &frame[..]),
+            Input::Produce { produce, .. } => ("produce", &produce.frame[..]),
             Input::Disk {
                 result: Ok(DiskDone::Read(bytes)),
                 ..
