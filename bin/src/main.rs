@@ -15,6 +15,7 @@ mod health;
 mod listeners;
 mod logging;
 mod output;
+mod perf;
 mod properties;
 mod recover;
 mod runtime;
@@ -95,6 +96,11 @@ enum Command {
     Produce(tools::produce::Args),
     /// Print the records of topics, alone or in a consumer group.
     Consume(tools::consume::Args),
+    /// Measure throughput, CPU cost and end-to-end latency, on a temporary topic. Works with Apache Kafka, too.
+    ///
+    /// Idempotent producers write with acks=all, while a consumer group reads and checks every batch. Without --rate, the load
+    /// saturates the cluster.
+    Perf(perf::Args),
     /// Print a completion script. For bash: source <(trialog completions bash)
     Completions { shell: clap_complete::Shell },
     /// Run and replay deterministic chaos simulations.
@@ -126,6 +132,7 @@ fn main() -> ExitCode {
         Command::Quota(args) => tools::quota::run(&args),
         Command::Produce(args) => tools::produce::run(&args),
         Command::Consume(args) => tools::consume::run(&args),
+        Command::Perf(args) => perf::run(&args),
         Command::Completions { shell } => print_completions(shell),
         Command::Sim(command) => sim::run(command),
     };

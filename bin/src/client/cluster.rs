@@ -160,6 +160,12 @@ impl Client {
         })
     }
 
+    /// Opens a connection that belongs to the caller.
+    pub fn open(&self, broker: &str) -> Result<Connection> {
+        Connection::open(broker, &self.connector, self.request_timeout())
+            .map_err(|error| error.of(broker))
+    }
+
     /// Whether `broker` serves `api`.
     pub fn supports(&mut self, broker: &str, api: ApiKey) -> Result<bool> {
         self.with_connection(broker, |connection| Ok(connection.version(api).is_some()))

@@ -1,5 +1,5 @@
-//! One connection to one broker, with at most one request in flight. Starts TLS, negotiates API versions (KIP-35), logs in with SASL
-//! and renews that session (KIP-368). It never retries a request.
+//! One connection to one broker. Starts TLS, negotiates API versions (KIP-35), logs in with SASL
+//! and renews that session (KIP-368). It never retries a request. Requests of one API may be pipelined.
 //!
 //! Errors are phrases that follow the broker's address, such as "cannot be reached". Drop the connection after an error.
 
@@ -9,6 +9,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use trialog_core::sasl::{Outcome, Secret, Step};
 use trialog_core::wire::frame::FrameError;
 use trialog_core::wire::{
@@ -53,6 +54,8 @@ pub struct Connection {
     api: ApiKey,
     correlation_id: i32,
     version: i16,
+    /// The number of requests whose responses have not been read.
+    in_flight: i32,
     timeout: Duration,
 }
 
@@ -125,6 +128,7 @@ impl Connection {
             api: ApiKey::ApiVersions,
             correlation_id: 0,
             version: 0,
+            in_flight: 0,
             timeout,
         };
         let opened = connection
@@ -180,9 +184,15 @@ impl Connection {
         self.receive::<R>()
     }
 
+    /// Whether the SASL session must be renewed. The next request does that, unless another is still in flight.
+    pub fn is_renewal_due(&self) -> bool {
+        self.renew_at.is_some_and(|at| at <= Instant::now())
+    }
+
     /// Sends a request without waiting.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<(), String> {
-        if self.renew_at.take_if(|at| *at <= Instant::now()).is_some() {
+        if self.in_flight == 0 && self.is_renewal_due() {
+            self.renew_at = None;
             self.log_in()?;
         }
         self.version = self
@@ -202,20 +212,41 @@ impl Connection {
             request,
         )
         .map_err(|error| format!("cannot be sent the request: {error}"))?;
+        self.in_flight += 1;
         let written = self.socket.write_all(&frame.to_bytes());
         written.map_err(|error| self.closed(Some(error)))
     }
 
-    /// Waits for the response to the last request.
+    /// Waits for the next response.
     pub fn receive<R: Request>(&mut self) -> Result<R::Response, String> {
         self.poll::<R>(self.timeout)?
             .ok_or_else(|| match self.correlation_id {
                 1 => never_responded(self.timeout),
-                _ => format!("does not respond within {} s", self.timeout.as_secs_f32()),
+                _ => timed_out(self.timeout),
             })
     }
 
-    /// The response to the last request, if it arrives within `wait`.
+    /// Waits for the response to the only request in flight, and reads it into `buffer` without a copy. The memory is reused if the
+    /// previous response has been dropped.
+    pub fn receive_into<R: Request>(&mut self, buffer: &mut Bytes) -> Result<R::Response, String> {
+        self.socket
+            .tcp()
+            .set_read_timeout(Some(self.timeout))
+            .map_err(dropped)?;
+        let mut prefix = [0; 4];
+        self.read_exact(&mut prefix)?;
+        let length = u32::from_be_bytes(prefix) as usize;
+        if length > RESPONSE_BYTES_MAX as usize {
+            return Err(format!("sent a response of {length} bytes"));
+        }
+        let mut memory = std::mem::take(buffer).try_into_mut().unwrap_or_default();
+        memory.resize(length.max(memory.len()), 0);
+        self.read_exact(&mut memory[..length])?;
+        *buffer = memory.freeze();
+        self.decode::<R>(buffer.slice(..length))
+    }
+
+    /// The next response, if it arrives within `wait`.
     pub fn poll<R: Request>(&mut self, wait: Duration) -> Result<Option<R::Response>, String> {
         let deadline = Instant::now() + wait;
         let frame = loop {
@@ -235,8 +266,14 @@ impl Connection {
             }
             self.read(remaining)?;
         };
+        self.decode::<R>(frame).map(Some)
+    }
+
+    fn decode<R: Request>(&mut self, frame: Bytes) -> Result<R::Response, String> {
+        self.in_flight -= 1;
+        let expected = self.correlation_id.wrapping_sub(self.in_flight);
         match decode_response::<R>(frame, self.version) {
-            Ok((id, response)) if id == self.correlation_id => Ok(Some(response)),
+            Ok((id, response)) if id == expected => Ok(response),
             Ok(_) => Err("sent a response with the wrong correlation id".to_owned()),
             Err(error) => Err(format!("sent a response that cannot be decoded: {error}")),
         }
@@ -353,6 +390,15 @@ impl Connection {
         Ok(())
     }
 
+    fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), String> {
+        let read = self.socket.read_exact(buffer);
+        read.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => timed_out(self.timeout),
+            ErrorKind::UnexpectedEof => self.closed(None),
+            _ => self.closed(Some(error)),
+        })
+    }
+
     /// Describes the end of the connection, which was orderly unless there is an `error`.
     fn closed(&self, error: Option<io::Error>) -> String {
         match error {
@@ -378,9 +424,12 @@ fn is_closed_while_silent(stream: &TcpStream, timeout: Duration) -> bool {
     !is_open || stream.set_read_timeout(Some(timeout)).is_err()
 }
 
+fn timed_out(timeout: Duration) -> String {
+    format!("does not respond within {} s", timeout.as_secs_f32())
+}
+
 fn never_responded(timeout: Duration) -> String {
-    let seconds = timeout.as_secs_f32();
-    format!("does not respond within {seconds} s, {SILENCE_CAUSES}")
+    format!("{}, {SILENCE_CAUSES}", timed_out(timeout))
 }
 
 fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {

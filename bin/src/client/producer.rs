@@ -65,13 +65,7 @@ impl Producer {
         if partitions.is_empty() {
             return Err(Error::omitted("the topic's partitions"));
         }
-        let response = client.retry(|client| {
-            let response = client.call_any(&InitProducerIdRequest {
-                transactional_id: None,
-                ..Default::default()
-            })?;
-            Error::check(response.error_code, None, "get a producer id").map(|()| response)
-        })?;
+        let identity = new_identity(&mut client)?;
         let queues = partitions.into_iter().map(|partition| Queue {
             acknowledged: Acknowledged {
                 partition: partition.index,
@@ -85,11 +79,7 @@ impl Producer {
         });
         Ok(Producer {
             client,
-            identity: BatchOptions {
-                producer_id: ProducerId(response.producer_id),
-                producer_epoch: response.producer_epoch,
-                ..Default::default()
-            },
+            identity,
             compression,
             sticky_position: rand::random_range(0..queues.len()) * STICKY_BYTES,
             queues: queues.collect(),
@@ -139,6 +129,22 @@ impl Producer {
             .filter(|total| total.records > 0)
             .collect()
     }
+}
+
+/// Obtains a producer id and its epoch.
+pub fn new_identity(client: &mut Client) -> Result<BatchOptions> {
+    let response = client.retry(|client| {
+        let response = client.call_any(&InitProducerIdRequest {
+            transactional_id: None,
+            ..Default::default()
+        })?;
+        Error::check(response.error_code, None, "get a producer id").map(|()| response)
+    })?;
+    Ok(BatchOptions {
+        producer_id: ProducerId(response.producer_id),
+        producer_epoch: response.producer_epoch,
+        ..Default::default()
+    })
 }
 
 /// Sends each batch in flight once. Succeeds if none remains.

@@ -1,8 +1,12 @@
-//! Byte rates as users write them.
+//! Sizes and byte rates as users write them.
 
 /// Parses a positive number of bytes a second, with an optional unit: `500kB`, `1GiB/s`.
 pub fn bytes_per_second(text: &str) -> Option<u64> {
-    let text = text.trim_end_matches("/s");
+    bytes(text.trim_end_matches("/s"))
+}
+
+/// Parses a positive number of bytes, with an optional unit: `16KiB`.
+pub fn bytes(text: &str) -> Option<u64> {
     let unit = text.trim_start_matches(|digit: char| digit.is_ascii_digit());
     let factor: u64 = match unit {
         "" | "B" => 1,

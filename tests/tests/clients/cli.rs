@@ -37,6 +37,9 @@ fn all_commands(kind: Kind) {
     group_with_kcat(&cli);
     closed_stdout(&cli);
     recreated_topic(&cli);
+    let report =
+        cli.json("perf -p 20 --batch-size 1KiB --size 107kB --warm-up 100ms --duration 1h");
+    assert_eq!(report["consumed"]["records"], 100);
 }
 
 /// Lines of the form `N:N`.

@@ -194,7 +194,15 @@ fn manage_users_and_acls(node: &Node) {
     until("the first record arrives", || {
         consumer.stdout() == "first\n"
     });
-    std::thread::sleep(std::time::Duration::from_millis(2100));
+    // So does a producer with requests in flight.
+    let prefixed =
+        "--principal alice --operation all --topic trialog-perf- --group trialog-perf- --prefixed";
+    admin.text(&format!("acl add {prefixed}"));
+    alice.pipe(
+        "perf -p 2 --producers 1 --rate 500kB --warm-up 0s --duration 2200ms",
+        "",
+    );
+    admin.text(&format!("acl remove {prefixed}"));
     node.user(&node.ssl, &certificate(Some("alice")))
         .pipe("produce orders", "second\n");
     until("the second record arrives", || {

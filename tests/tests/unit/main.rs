@@ -29,6 +29,7 @@ mod lost_quorum_files;
 mod many_partitions;
 mod metrics;
 mod moving_data;
+mod perf;
 mod readme;
 mod reassigned_logs;
 mod record;
