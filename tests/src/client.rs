@@ -154,7 +154,8 @@ impl Client {
     /// Whether the node lists itself as a broker and, with `all_open`, serves every partition that no other broker leads.
     pub fn serves(&mut self, all_open: bool) -> bool {
         self.timeout(Duration::from_secs(2));
-        let Ok(metadata) = self.metadata() else {
+        let request = MetadataRequest::default().with_topics((!all_open).then(Vec::new));
+        let Ok(metadata) = self.call(12, &request) else {
             return false;
         };
         let port = self

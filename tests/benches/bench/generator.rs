@@ -38,12 +38,6 @@ impl Workload {
         acks: Some(-1),
         ..Workload::PRODUCE
     };
-    /// Batches of 16 KiB for many partitions: 64 in flight on four connections.
-    pub const WIDE: Workload = Workload {
-        records: 16,
-        in_flight: 16,
-        ..Workload::PRODUCE_ALL
-    };
     pub const FETCH: Workload = Workload {
         acks: None,
         ..Workload::PRODUCE

@@ -10,6 +10,7 @@ mod disk;
 mod driven;
 mod generator;
 mod groups;
+mod meter;
 mod metrics;
 mod replicas;
 mod requests;
@@ -55,9 +56,8 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 15] = [
     ("traffic", traffic::measure),
-    ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
     ("startup", startup::measure),
@@ -74,7 +74,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("wire", wire::measure),
 ];
 
-/// An argument selects the part of that name, or a family of parts such as `replicas`.
+/// An argument selects the part of that name, or a family of parts such as `tls`.
 fn selects(argument: &str, name: &str) -> bool {
     name == argument || name.split('-').next() == Some(argument)
 }

@@ -1,13 +1,10 @@
-//! Three nodes beside Apache Kafka's three: produce to three replicas, and how long writes fail when a node dies.
+//! Three nodes beside Apache Kafka's three: how long writes fail when a node dies.
 
 use std::io;
-use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use kafka_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{
     CreateTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest, TopicName,
@@ -18,21 +15,7 @@ use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES, until};
 
 use crate::Line;
-use crate::generator::{GIB, Load, Route, Workload, run, warm_memory};
 
-/// Runs before the measurement, so that the JVMs have compiled their hot paths.
-const WARM_UP: Load = Load {
-    bytes: 2 * GIB,
-    time_max: Duration::from_secs(60),
-    core: None,
-};
-const ROUND: Load = Load {
-    bytes: GIB / 2,
-    time_max: Duration::from_secs(10),
-    core: None,
-};
-/// Measured rounds; the figure is the median.
-const ROUNDS: usize = 3;
 /// Deaths of each kind; the figure is the median.
 const DEATHS: usize = 3;
 /// Apache Kafka's defaults, which its own setup of the tests shortens.
@@ -40,28 +23,6 @@ pub const DEFAULTS: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "9000"),
     ("broker.heartbeat.interval.ms", "2000"),
 ];
-
-/// Produce throughput and CPU time. Nothing is pinned: the brokers and the load generator share all cores.
-pub fn measure_produce() -> Vec<Line> {
-    warm_memory(6 * GIB);
-    let ours = produce(&mut warmed(Kind::Trialog), "t");
-    let mut cluster = warmed(Kind::Kafka);
-    let kafka = produce(&mut cluster, "t");
-    create(&cluster, "synced", NODES, &[("flush.messages", "1")]);
-    load(&cluster, "synced", ROUND);
-    let kafka_synced = produce(&mut cluster, "synced");
-    let mut lines = Vec::new();
-    let beside = [
-        ("to 3 replicas, acks=all", kafka),
-        ("the same, Kafka with flush.messages=1", kafka_synced),
-    ];
-    for (what, kafka) in beside {
-        for ((unit, ours), kafka) in ["MB/s", "CPU s/GB"].iter().zip(ours).zip(kafka) {
-            lines.push(Line::beside(what, unit, ours, kafka));
-        }
-    }
-    lines
-}
 
 /// How long writes fail after `kill -9` of a node.
 pub fn measure_failover() -> Vec<Line> {
@@ -75,39 +36,6 @@ pub fn measure_failover() -> Vec<Line> {
     lines
 }
 
-/// Starts a cluster and runs the warm-up on its topic `t`.
-fn warmed(kind: Kind) -> Cluster {
-    eprintln!("Warming up {kind:?}");
-    let cluster = Cluster::start_measured(kind, &DEFAULTS);
-    create(&cluster, "t", NODES, &[]);
-    load(&cluster, "t", WARM_UP);
-    cluster
-}
-
-/// Produces to every partition, and returns the gigabytes that were acknowledged.
-fn load(cluster: &Cluster, topic: &str, load: Load) -> f64 {
-    let routes = Route::deal(&cluster.bootstraps(), NODES as i32);
-    run(&routes, Workload::PRODUCE_ALL, topic, load).0 as f64 / 1e9
-}
-
-/// The medians of MB/s, and of the CPU seconds of all brokers per gigabyte.
-fn produce(cluster: &mut Cluster, topic: &str) -> [f64; 2] {
-    // Otherwise the writeback of earlier loads would compete with the measured rounds.
-    Command::new("sync").status().expect("sync runs");
-    let cpu = |cluster: &mut Cluster| -> f64 {
-        (0..NODES).map(|at| cluster.running(at).cpu_seconds()).sum()
-    };
-    let (mut rates, mut costs) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let (cpu_before, began) = (cpu(cluster), Instant::now());
-        let gigabytes = load(cluster, topic, ROUND);
-        rates.push(gigabytes * 1e3 / began.elapsed().as_secs_f64());
-        costs.push((cpu(cluster) - cpu_before) / gigabytes);
-    }
-    eprintln!("topic {topic}: MB/s {rates:.1?}, CPU s/GB {costs:.1?}");
-    [rates, costs].map(median)
-}
-
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
@@ -116,7 +44,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 /// Seconds without writes after the death of a leader, and of the active controller.
 fn outages(kind: Kind) -> [f64; 2] {
     let mut cluster = Cluster::start_measured(kind, &DEFAULTS);
-    create(&cluster, "t", NODES, &[]);
+    create(&cluster, "t", NODES);
     [false, true].map(|of_controller| {
         let all: Vec<f64> = (0..DEATHS)
             .map(|_| outage(&mut cluster, of_controller))
@@ -186,24 +114,18 @@ fn active_controller(cluster: &Cluster) -> usize {
 }
 
 /// Creates a topic with a replica of each partition on each node. The nodes lead the partitions in turn.
-pub fn create(cluster: &Cluster, name: &str, partitions: usize, configs: &[(&str, &str)]) {
+fn create(cluster: &Cluster, name: &str, partitions: usize) {
     let assignments = (0..partitions).map(|first| {
         let replicas = (0..NODES).map(|nth| ((first + nth) % NODES + 1) as i32);
         CreatableReplicaAssignment::default()
             .with_partition_index(first as i32)
             .with_broker_ids(replicas.map(Into::into).collect())
     });
-    let configs = configs.iter().map(|(name, value)| {
-        CreatableTopicConfig::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)))
-    });
     let topic = CreatableTopic::default()
         .with_name(TopicName(text(name)))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
-        .with_assignments(assignments.collect())
-        .with_configs(configs.collect());
+        .with_assignments(assignments.collect());
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(30_000);

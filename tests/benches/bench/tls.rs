@@ -17,8 +17,8 @@ use trialog_tests::tls;
 use trialog_tls::Context;
 
 use crate::Line;
-use crate::datapath::meter;
 use crate::generator::{self, GIB, Load, Route, Workload, quantile};
+use crate::meter::Meter;
 
 const LOGIN_ROUNDS: usize = 7;
 const TRAFFIC_ROUNDS: usize = 11;
@@ -39,18 +39,18 @@ pub fn measure_traffic() -> Vec<Line> {
         ("fetch over TLS", Workload::FETCH, GIB),
     ] {
         let round = |_| {
-            brokers.each_ref().map(|(_, broker, routes)| {
-                meter::round(&[broker], routes, workload, "t", load(bytes, 3))
-            })
+            brokers
+                .each_ref()
+                .map(|(_, broker, routes)| traffic_round(broker, routes, workload, load(bytes, 3)))
         };
         // The first round warms up.
         let rounds = Vec::from_iter((0..=TRAFFIC_ROUNDS).map(round)).split_off(1);
-        for unit in ["broker CPU s/GB", "MB/s"] {
-            let value = |sample: &meter::Sample| {
-                let figure = sample.iter().find(|(name, _)| *name == unit);
-                figure.expect("a measured figure").1
-            };
-            let pairs = Vec::from_iter(rounds.iter().map(|round| round.each_ref().map(value)));
+        for (index, unit) in ["broker CPU s/GB", "MB/s"].into_iter().enumerate() {
+            let pairs = Vec::from_iter(
+                rounds
+                    .iter()
+                    .map(|round| round.map(|figures| figures[index])),
+            );
             eprintln!("        {what}, {unit}: {pairs:.2?}");
             let median =
                 |of: fn(&[f64; 2]) -> f64| quantile(&Vec::from_iter(pairs.iter().map(of)), 0.5);
@@ -68,6 +68,18 @@ pub fn measure_traffic() -> Vec<Line> {
         }
     }
     lines
+}
+
+/// The broker's CPU s/GB, and MB/s.
+fn traffic_round(broker: &Broker, routes: &[Route], workload: Workload, load: Load) -> [f64; 2] {
+    // The writeback of earlier rounds must not compete with this one.
+    rustix::fs::sync();
+    // Socket buffers and the broker take some of the warm pages.
+    generator::warm_memory(workload.acks.map_or(0, |_| load.bytes * 3 / 2));
+    let (meter, started) = (Meter::start(&[broker], &[]), Instant::now());
+    let (bytes, _) = generator::run(routes, workload, "t", load);
+    let mb_per_second = bytes as f64 / 1e6 / started.elapsed().as_secs_f64();
+    [meter.finish(bytes).broker_cpu, mb_per_second]
 }
 
 /// Takes about two minutes. The figures are medians of alternating rounds.

@@ -1,122 +1,114 @@
-//! A node with 9,000 partitions and 20 GB against one with a tenth of both: throughput, and recovery after `kill -9`.
+//! How a node's restart grows with its partitions and bytes. Kafka would take many minutes, so it does not run.
 
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-use trialog_tests::broker::Setup;
+use trialog_tests::broker::{self, Broker, Kind, Setup};
 
-use super::meter::{self, Sample};
-use super::settings::{Row, Settings, Target};
-use super::table::Table;
-use crate::generator::{self, Load, Route, Workload};
+use super::perf::{Run, TOUCH};
+use super::settings::Settings;
+use super::table::Tables;
+use super::target::format_node;
+use crate::generator::quantile;
 
-/// One repeat on one node.
-struct Round {
-    ready_seconds: f64,
-    throughput: Sample,
+/// The columns of [`Node::restart`].
+const RESTART: &str = "Ready, s | Written and read, s";
+
+struct Node<'a> {
+    settings: &'a Settings,
+    setup: Setup,
+    broker: Broker,
+    // Declared last, so that the process ends before its files are deleted.
+    _home: tempfile::TempDir,
 }
 
-pub fn measure(settings: &Settings, table: &mut Table) {
-    let targets = settings
-        .targets
-        .iter()
-        .copied()
-        .filter(|target| *target != Target::Kafka || settings.scale_kafka);
-    // Filling takes longest, so the drivers share their data.
-    for targets in targets
-        .collect::<Vec<_>>()
-        .chunk_by(|a, b| a.kind() == b.kind())
-    {
-        let [small, large] = [1, 10].map(|factor| measure_node(settings, targets, factor));
-        for ((target, small), large) in targets.iter().zip(small).zip(large) {
-            table.add(
-                Row::Scale,
-                *target,
-                small.iter().zip(&large).map(compare).collect(),
-            );
-        }
-    }
-}
-
-fn compare((small, large): (&Round, &Round)) -> Sample {
-    let [small_rate, large_rate] = [small, large].map(|round| round.throughput[0].1);
-    let mut sample = vec![
-        ("MB/s, small", small_rate),
-        ("MB/s, large", large_rate),
-        ("MB/s, large / small", large_rate / small_rate),
-        ("s until ready, small", small.ready_seconds),
-        ("s until ready, large", large.ready_seconds),
-        (
-            "s until ready, large / small",
-            large.ready_seconds / small.ready_seconds,
-        ),
-    ];
-    sample.extend(&large.throughput[1..]);
-    sample
-}
-
-/// The rounds of each target.
-fn measure_node(settings: &Settings, targets: &[Target], factor: u64) -> Vec<Vec<Round>> {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let setup = Setup::new(targets[0].kind(), home.path(), &home.path().join("data"));
-    setup.format();
-    let start = |target: Target| {
-        target
-            .configure(setup.clone())
-            .try_start(Duration::from_secs(900))
-            .expect("the broker starts")
-    };
-    let (mut broker, started) = (start(targets[0]), Instant::now());
-    let partitions = settings.scaled(900 * factor);
-    broker
-        .client()
-        .create_topic("t", partitions as i32, &[])
-        .expect("a topic");
-    let routes = Route::deal(&vec![broker.bootstrap(); 4], partitions as i32);
-    let fill = settings.fill(2_000_000_000 * factor);
-    generator::run(
-        &routes,
-        Workload {
-            records: 65,
-            ..Workload::WIDE
-        },
-        "t",
-        fill,
+/// The medians of three restarts. The first follows the saturating load that has filled the node.
+pub fn recovery(settings: &Settings, tables: &mut Tables) {
+    tables.begin(
+        "Recovery",
+        &format!("Partitions | MB | {RESTART} | Ready after the first kill, s | Peak RSS MB"),
     );
-    eprintln!(
-        "        filled {partitions} partitions in {:.0?}",
-        started.elapsed()
-    );
-    let write_everywhere = || {
-        generator::run(
-            &routes,
-            Workload::WIDE,
-            "t",
-            Load {
-                bytes: partitions << 14,
-                ..fill
-            },
-        )
-    };
-    // All recoveries come first, because the throughput rounds add much data.
-    let recoveries = targets.iter().map(|&target| {
-        settings.repeat(|| {
-            write_everywhere();
-            broker.kill();
-            broker = start(target);
-            broker.started_in().as_secs_f64()
+    let [small, large] = [1, 10].map(|factor| {
+        let [partitions, megabytes] = [900, 2_000].map(|amount| settings.scaled(amount * factor));
+        tables.row(&format!("{partitions} | {megabytes}"), || {
+            let mut node = Node::start(settings);
+            let fill = format!("--keep-topic -p {partitions} --batch-size 64KiB --fetchers 0 --warm-up 0s --duration 1h --size {megabytes}MB");
+            let topic = node.perf(&fill, 180.0).topic();
+            let restarts = [(); 3].map(|()| node.restart(&topic));
+            let [ready, served] = [0, 1].map(|column| quantile(&restarts.map(|times| times[column]), 0.5));
+            vec![ready, served, restarts[0][0], node.peak_rss_mb()]
         })
     });
-    let recoveries: Vec<Vec<f64>> = recoveries.collect();
-    let rounds = targets.iter().zip(recoveries).map(|(&target, recoveries)| {
-        broker.kill();
-        broker = start(target);
-        write_everywhere();
-        generator::run(&routes, Workload::WIDE, "t", settings.warm_up(target, 3));
-        let round = |ready_seconds| Round {
-            ready_seconds,
-            throughput: meter::round(&[&broker], &routes, Workload::WIDE, "t", settings.round()),
-        };
-        recoveries.into_iter().map(round).collect()
-    });
-    rounds.collect()
+    tables.ratio("ratio |", &[large, small]);
+}
+
+/// 100,000 partitions, of which 1,000 are active.
+pub fn idle_partitions(settings: &Settings, tables: &mut Tables) {
+    const IDLE_TOPICS: u64 = 11;
+    tables.begin("Idle partitions", &format!("Partitions | Active | {RESTART} | Peak RSS MB until then | MB/s | Peak RSS MB under load"));
+    let (active, per_topic) = (settings.scaled(1_000), settings.scaled(9_000));
+    tables.row(
+        &format!("{} | {active}", active + IDLE_TOPICS * per_topic),
+        || {
+            let mut node = Node::start(settings);
+            let flags = format!(
+                "topic create --timeout 5m -p {per_topic} -b {}",
+                node.setup.bootstrap()
+            );
+            let mut create = Command::new(broker::binary());
+            create
+                .args(flags.split(' '))
+                .args((0..IDLE_TOPICS).map(|index| format!("idle-{index}")));
+            broker::run(&mut create, settings.timeout(100.0));
+            let topic = node
+                .perf(
+                    &format!("--keep-topic -p {active} {}", settings.durations(0.0, 1.0)),
+                    45.0,
+                )
+                .topic();
+            let [ready, served] = node.restart(&topic);
+            let rss = node.peak_rss_mb();
+            let run = node.perf(
+                &format!("--existing-topic {topic} {}", settings.durations(0.5, 2.5)),
+                45.0,
+            );
+            vec![ready, served, rss, run.mb_per_second(), node.peak_rss_mb()]
+        },
+    );
+}
+
+impl Node<'_> {
+    fn start(settings: &Settings) -> Node<'_> {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let setup = format_node(Kind::Trialog, &home);
+        Node {
+            settings,
+            broker: setup.start(),
+            setup,
+            _home: home,
+        }
+    }
+
+    fn perf(&self, flags: &str, timeout_seconds: f64) -> Run {
+        Run::new(
+            &[&self.broker],
+            &[],
+            flags,
+            self.settings.timeout(timeout_seconds),
+        )
+    }
+
+    /// The seconds from a start after `kill -9` until the node serves, and until a new batch has passed through each partition of `topic`.
+    fn restart(&mut self, topic: &str) -> [f64; 2] {
+        self.broker.kill();
+        let started = self.setup.try_start(self.settings.timeout(60.0));
+        self.broker = started.unwrap_or_else(|why| panic!("{why}"));
+        let run = self.perf(&format!("--existing-topic {topic} {TOUCH}"), 45.0);
+        let ready = self.broker.started_in();
+        [ready, ready + run.setup_time].map(|time| time.as_secs_f64())
+    }
+
+    /// Since the last start.
+    fn peak_rss_mb(&self) -> f64 {
+        self.broker.peak_resident_bytes() as f64 / 1e6
+    }
 }

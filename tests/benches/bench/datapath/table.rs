@@ -1,72 +1,88 @@
-//! Collects the rounds, and prints their medians and ranges as a Markdown table.
+//! Prints a Markdown table row by row, so that an interrupted run loses nothing.
 
-use super::meter::Sample;
-use super::settings::{Row, Target};
-use crate::generator::quantile;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
-#[derive(Default)]
-pub struct Table(Vec<Figure>);
+use super::settings::Settings;
+use super::target::Target;
 
-struct Figure {
-    row: Row,
-    name: &'static str,
-    /// The value of each round, by target.
-    values: [Vec<f64>; 3],
+/// No row starts with less time left.
+const ROW_TIME_MIN: Duration = Duration::from_secs(8);
+
+/// The tables of a run.
+pub struct Tables<'a> {
+    settings: &'a Settings,
+    is_complete: bool,
 }
 
-impl Table {
-    /// Skips the figures that could not be measured. Also logs the rounds, so an interrupted run loses nothing.
-    pub fn add(&mut self, row: Row, target: Target, samples: Vec<Sample>) {
-        samples
-            .iter()
-            .for_each(|sample| eprintln!("        {target} {sample:.2?}"));
-        for (name, value) in samples
-            .into_iter()
-            .flatten()
-            .filter(|(_, value)| value.is_finite())
-        {
-            let known = self
-                .0
-                .iter()
-                .position(|figure| (figure.row, figure.name) == (row, name));
-            let index = known.unwrap_or_else(|| {
-                self.0.push(Figure {
-                    row,
-                    name,
-                    values: Default::default(),
-                });
-                self.0.len() - 1
-            });
-            self.0[index].values[target as usize].push(value);
+impl Tables<'_> {
+    pub fn new(settings: &Settings) -> Tables<'_> {
+        Tables {
+            settings,
+            is_complete: true,
         }
     }
 
-    pub fn print(mut self) {
-        println!(
-            "| Row | Figure | uring | tokio | Kafka | uring / Kafka | tokio / Kafka |\n|---|---|---|---|---|---|---|"
-        );
-        self.0.sort_by_key(|figure| figure.row);
-        for Figure { row, name, values } in &self.0 {
-            let [uring, tokio, kafka] = values;
-            let ratios = [uring, tokio].map(|ours| match ours.is_empty() || kafka.is_empty() {
-                true => String::new(),
-                false => format!("{:.2}", quantile(ours, 0.5) / quantile(kafka, 0.5)),
-            });
-            let cells = values.each_ref().map(|values| cell(values));
-            println!(
-                "| {row} | {name} | {} | {} |",
-                cells.join(" | "),
-                ratios.join(" | ")
-            );
+    /// Whether no row has failed or was skipped.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Starts a table whose `columns` are separated by `|`.
+    pub fn begin(&self, title: &str, columns: &str) {
+        let rule = "---|".repeat(columns.split('|').count());
+        println!("\n## {title}\n\n| {columns} |\n|{rule}");
+    }
+
+    /// Measures and prints one row. A panic fails only this row.
+    pub fn row(&mut self, label: &str, measure: impl FnOnce() -> Vec<f64>) -> Option<Vec<f64>> {
+        eprintln!("{:4} s: {label}", self.settings.elapsed().as_secs());
+        let figures = match self.settings.remaining() < ROW_TIME_MIN {
+            true => Err("skipped at the time limit"),
+            false => catch_unwind(AssertUnwindSafe(measure)).map_err(|_| "failed"),
+        };
+        match &figures {
+            Ok(figures) => print_row(label, figures.iter().copied()),
+            Err(cause) => println!("| {label} | {cause} |"),
         }
+        self.is_complete &= figures.is_ok();
+        figures.ok()
+    }
+
+    /// Prints the quotients of two rows, if both were measured.
+    pub fn ratio(&self, label: &str, rows: &[Option<Vec<f64>>]) {
+        if let [Some(dividends), Some(divisors)] = rows {
+            print_row(label, dividends.iter().zip(divisors).map(|(a, b)| a / b));
+        }
+    }
+
+    /// A row for each broker, and their ratio. One follows the other at once, because a virtual machine's speed drifts.
+    pub fn compare(
+        &mut self,
+        label: &str,
+        targets: &mut [Target],
+        measure: impl Fn(&mut Target) -> Vec<f64>,
+    ) {
+        let mut rows = Vec::new();
+        for index in 0..targets.len() {
+            let pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
+            let target = &mut targets[index];
+            rows.push(self.row(&format!("{label} | {:?}", target.kind()), || {
+                target.prepare(pids);
+                measure(target)
+            }));
+        }
+        self.ratio(&format!("{label} | ratio"), &rows);
     }
 }
 
-fn cell(values: &[f64]) -> String {
-    if values.is_empty() {
-        return String::new();
-    }
-    let [min, median, max] = [0.0, 0.5, 1.0].map(|share| quantile(values, share));
-    let digits = usize::from(median < 100.0) + usize::from(median < 10.0);
-    format!("{median:.digits$} ({min:.digits$}–{max:.digits$})")
+fn print_row(label: &str, figures: impl Iterator<Item = f64>) {
+    let cells = Vec::from_iter(figures.map(|figure| {
+        let digits = usize::from(figure < 100.0) + usize::from(figure < 10.0);
+        match figure.is_finite() {
+            true => format!("{figure:.digits$}"),
+            false => "-".to_owned(),
+        }
+    }));
+    println!("| {label} | {} |", cells.join(" | "));
 }
