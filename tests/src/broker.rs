@@ -5,6 +5,7 @@
 use crate::client::Client;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -63,6 +64,18 @@ pub fn binary() -> PathBuf {
     let binary = std::env::var_os("TRIALOG_BINARY")
         .map_or_else(|| root().join("target/debug/trialog"), PathBuf::from);
     assert!(binary.exists(), "no {}: cargo build", binary.display());
+    binary
+}
+
+/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else the one that `tests/run` builds from the git history.
+pub fn previous_release() -> PathBuf {
+    let binary = std::env::var_os("TRIALOG_PREVIOUS_BINARY")
+        .map_or_else(|| root().join(".cache/trialog-0.3.0"), PathBuf::from);
+    assert!(
+        binary.exists(),
+        "no {}: `tests/run clients` builds it",
+        binary.display()
+    );
     binary
 }
 
@@ -656,7 +669,13 @@ impl Broker {
 
     /// The last lines of what it wrote.
     pub fn log_tail(&self) -> String {
-        let text = String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned();
+        let mut tail = Vec::new();
+        if let Ok(mut file) = File::open(&self.log) {
+            // The seek fails in a shorter file, which is then read from its start.
+            let _ = file.seek(SeekFrom::End(-(64 << 10)));
+            let _ = file.read_to_end(&mut tail);
+        }
+        let text = String::from_utf8_lossy(&tail);
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(60)..].join("\n")
     }

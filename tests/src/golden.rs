@@ -19,6 +19,9 @@ use std::time::Duration;
 /// The fixtures: how the broker that wrote each one ended.
 pub const FIXTURES: &[&str] = &["clean", "killed"];
 
+/// The same for the releases of Trialog that `tests/run` does not build. Their group `golden` has consumed the topic `librdkafka`.
+pub const RELEASE_FIXTURES: &[&str] = &["0.2.0-clean", "0.2.0-killed"];
+
 /// The archive of a fixture.
 pub fn archive(fixture: &str) -> PathBuf {
     root()

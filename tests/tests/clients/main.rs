@@ -21,6 +21,7 @@ mod python;
 mod rdkafka;
 mod rebalance;
 mod replication;
+mod rollback;
 #[cfg(feature = "librdkafka")]
 mod scaling;
 mod secure_commands;

@@ -1,11 +1,9 @@
 //! The nodes of a cluster are replaced one by one under load, by the commands of `docs/migration.md`: Apache Kafka with Trialog and back,
-//! and an earlier release with this one.
+//! and the previous release with this one and back.
 
 mod site;
 
-use std::path::PathBuf;
-
-use trialog_tests::broker::{Kind, root};
+use trialog_tests::broker::{Kind, Setup, previous_release};
 use trialog_tests::guide;
 
 use site::{Quorum, Site};
@@ -88,29 +86,22 @@ fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
     site.finish();
 }
 
+/// The cluster starts at the `transaction.version` of one that release 0.2.0 has formatted, and raises it after the upgrade.
 #[test]
-fn the_previous_release_is_upgraded_node_by_node() {
-    let previous = previous_release();
-    let mut site = Site::start(Quorum::Static, |setup| setup.with_binary(&previous));
+fn the_previous_release_is_upgraded_and_restored_node_by_node() {
+    let previous = |setup: Setup| setup.with_binary(&previous_release());
+    let mut site = Site::start(Quorum::Static, |setup| {
+        previous(setup).with_feature("transaction.version=0")
+    });
+    site.load("transact");
     site.load("progress");
     for id in NODES {
         site.replace(id, Kind::Trialog);
     }
-    site.load("transact");
-    site.load("progress");
     guide::execute(&site.line("transactions.md", "trialog cluster features"));
     site.load("progress");
+    for id in NODES {
+        site.replace_with(id, previous);
+    }
     site.finish();
-}
-
-/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else the one that `tests/run` builds from the git history.
-fn previous_release() -> PathBuf {
-    let binary = std::env::var_os("TRIALOG_PREVIOUS_BINARY")
-        .map_or_else(|| root().join(".cache/trialog-0.2.0"), PathBuf::from);
-    assert!(
-        binary.exists(),
-        "no {}: `tests/run clients` builds it",
-        binary.display()
-    );
-    binary
 }

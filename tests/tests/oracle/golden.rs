@@ -3,6 +3,7 @@
 use kafka_protocol::records::{Compression, Record};
 use std::path::{Path, PathBuf};
 use trialog_tests::broker::{self, Broker, Kind, Setup};
+use trialog_tests::cli::Cli;
 use trialog_tests::client::{Client, Producer, batch};
 use trialog_tests::{fill, golden};
 
@@ -111,6 +112,23 @@ fn opens_what_apache_kafka_left() {
             &expected(fixture),
             &content(&setup.start()),
         );
+    }
+}
+
+#[test]
+fn opens_what_earlier_releases_left() {
+    for fixture in golden::RELEASE_FIXTURES {
+        let Opened { home: _home, setup } = opened(fixture);
+        let setup = setup.with("offsets.retention.minutes", &i32::MAX.to_string());
+        let mut running = setup.start();
+        same(fixture, &expected(fixture), &content(&running));
+        let unread =
+            Cli(running.bootstrap()).text("consume librdkafka --group golden --exit --json");
+        assert_eq!(unread, "", "{fixture}: the committed offsets are gone");
+        continues_producers(&mut running.client());
+        let continued = content(&running);
+        running.kill();
+        same(fixture, &continued, &content(&setup.start()));
     }
 }
 

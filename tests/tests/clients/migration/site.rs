@@ -128,7 +128,12 @@ impl Site {
 
     /// Stops a node, and starts `kind` with the same properties and log directory.
     pub fn replace(&mut self, id: i32, kind: Kind) {
-        let setup = self.retire(id).as_kind(kind);
+        self.replace_with(id, |setup| setup.as_kind(kind));
+    }
+
+    /// The same with the software that `choose` selects.
+    pub fn replace_with(&mut self, id: i32, choose: impl Fn(Setup) -> Setup) {
+        let setup = choose(self.retire(id));
         let broker = start(&setup);
         self.nodes.insert(id, (setup, broker));
         self.await_health();

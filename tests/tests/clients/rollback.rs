@@ -1,0 +1,88 @@
+//! A log directory passes between this release, the previous one and Apache Kafka, after a clean stop and after `kill -9` under load.
+
+use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
+use trialog_tests::cluster::until;
+use trialog_tests::load::Load;
+
+/// One log directory, and the records that were acknowledged in it.
+struct Directory {
+    setup: Setup,
+    load: Load,
+    _home: tempfile::TempDir,
+}
+
+type Software = fn(Setup) -> Setup;
+
+const CURRENT: Software = |setup| setup.as_kind(Kind::Trialog);
+const PREVIOUS: Software = |setup| setup.with_binary(&previous_release());
+const KAFKA: Software = |setup| setup.as_kind(Kind::Kafka);
+
+impl Directory {
+    fn format(software: Software) -> (Directory, Broker) {
+        let home = tempfile::tempdir().expect("a directory");
+        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+            .with("log.segment.bytes", "1048576")
+            // Kafka's controller admits the next process only after this time.
+            .with("broker.session.timeout.ms", "4000")
+            .with("broker.heartbeat.interval.ms", "500");
+        let setup = software(setup);
+        setup.format();
+        let broker = setup.start();
+        let load = Load::new(&mut broker.client(), "t", 4, &[]).expect("a topic");
+        (
+            Directory {
+                setup,
+                load,
+                _home: home,
+            },
+            broker,
+        )
+    }
+
+    /// Starts `software`, which must serve every acknowledged record exactly once.
+    fn open(&self, software: Software) -> Broker {
+        let broker = software(self.setup.clone()).start();
+        let verdict = self.load.check(&mut broker.client());
+        assert!(verdict.complaints.is_empty(), "{verdict:#?}");
+        broker
+    }
+
+    /// Calls `end` while producers write.
+    fn end_under_load(&self, mut broker: Broker, end: fn(&mut Broker)) {
+        let enough = self.load.requests() + 300;
+        self.load.run(&self.setup.bootstrap(), move || {
+            until("records are acknowledged", || {
+                self.load.requests() >= enough
+            });
+            end(&mut broker);
+        });
+    }
+}
+
+fn stop(broker: &mut Broker) {
+    let (status, _) = broker.stop();
+    // A JVM that SIGTERM has stopped exits with 143.
+    assert!(
+        matches!(status.code(), Some(0 | 143)),
+        "{status}\n{}",
+        broker.log_tail()
+    );
+}
+
+#[test]
+fn a_crash_of_the_previous_release_is_recovered() {
+    let (directory, broker) = Directory::format(PREVIOUS);
+    directory.end_under_load(broker, Broker::kill);
+    directory.end_under_load(directory.open(CURRENT), Broker::kill);
+    directory.open(CURRENT);
+}
+
+#[test]
+fn other_software_opens_the_directory_after_a_clean_stop() {
+    let (directory, mut broker) = Directory::format(CURRENT);
+    for other in [PREVIOUS, KAFKA] {
+        directory.end_under_load(broker, stop);
+        directory.end_under_load(directory.open(other), stop);
+        broker = directory.open(CURRENT);
+    }
+}
