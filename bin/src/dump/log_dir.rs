@@ -1,4 +1,4 @@
-//! Reads the files at the top of a log directory: its identity, its checkpoints and its durable frontier.
+//! Reads the files at the top of a log directory: its identity, its checkpoints and its journal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,9 +9,12 @@ use trialog_core::ids::Offset;
 use trialog_core::log::format::checkpoint::{
     CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, OffsetsReader,
 };
-use trialog_core::log::format::frontier::{self, LogKey, Mark, Prover};
+use trialog_core::log::format::journal_summary::JournaledLog;
+use trialog_core::log::format::names::parse_log_name;
+use trialog_core::log::format::{frontier, journal};
 
 use super::files::{self, Listing};
+use super::journal::Journal;
 
 pub struct LogDir {
     pub listing: Listing,
@@ -19,8 +22,7 @@ pub struct LogDir {
     pub is_clean: bool,
     /// Trialog, and not Apache Kafka, used the directory last and crashed.
     pub has_frontier: bool,
-    /// How far each log was synced before that crash.
-    pub frontier: BTreeMap<LogKey, Mark>,
+    pub journal: Journal,
     /// The entries of the intact checkpoints, by file name.
     checkpoints: BTreeMap<&'static str, BTreeMap<Key, Offset>>,
     /// The checkpoints that cannot be used: name, byte and cause.
@@ -37,11 +39,16 @@ impl LogDir {
         let is_clean = listing.names.contains(CLEAN_SHUTDOWN);
         let numbers = listing.names.iter();
         let numbers = Vec::from_iter(numbers.filter_map(|name| frontier::number(name)));
-        // As in recovery, a clean shutdown makes the frontier obsolete, and a torn file proves nothing.
-        let frontiers = numbers.iter().filter(|_| !is_clean).filter_map(|number| {
-            frontier::decode(files::read(&listing.path.join(frontier::name(*number))).ok()?)
-        });
-        let frontier = Prover::new(frontiers.collect()).next_chunk(usize::MAX);
+        let has_journal = listing
+            .names
+            .iter()
+            .any(|name| journal::number(name).is_some());
+        // As in recovery, a clean shutdown makes the journal obsolete.
+        let journal = if is_clean {
+            Journal::default()
+        } else {
+            Journal::read(&listing)
+        };
         let (mut checkpoints, mut defects) = (BTreeMap::new(), Vec::new());
         for name in CheckpointKind::ALL.map(CheckpointKind::file) {
             if !listing.names.contains(name) {
@@ -57,11 +64,31 @@ impl LogDir {
         LogDir {
             listing,
             is_clean,
-            has_frontier: !numbers.is_empty() && !numbers.contains(&frontier::AFTER_KAFKA),
-            frontier: frontier.unwrap_or_default(),
+            has_frontier: (has_journal || !numbers.is_empty())
+                && !numbers.contains(&frontier::AFTER_KAFKA),
+            journal,
             checkpoints,
             defects,
         }
+    }
+
+    /// The log directory whose files describe this partition. They say nothing about one that was deleted or set aside.
+    pub fn of_partition(partition: &Path) -> Option<LogDir> {
+        // The partition may be a link to another disk, so the path is first tried as it was given.
+        let candidates = [std::path::absolute(partition), partition.canonicalize()];
+        candidates.into_iter().flatten().find_map(|path| {
+            parse_log_name(files::name(&path))?;
+            let parent = path.parent().filter(|parent| LogDir::exists_at(parent))?;
+            Some(LogDir::read(Listing::read(parent).ok()?))
+        })
+    }
+
+    /// See [`Journal::of_log`].
+    pub fn journaled(&self, log: &Path) -> Option<JournaledLog> {
+        self.journal.of_log(
+            log,
+            self.checkpoint(CheckpointKind::RecoveryPoints, &files::partition_of(log)?),
+        )
     }
 
     pub fn checkpoint(&self, kind: CheckpointKind, partition: &Key) -> Option<Offset> {

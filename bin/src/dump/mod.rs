@@ -6,6 +6,7 @@ mod decode;
 mod fields;
 mod files;
 mod indexes;
+mod journal;
 mod log_dir;
 mod print;
 mod segment;

@@ -74,12 +74,17 @@ impl Printer<'_> {
         let decoder = self.args.decoder;
         let decoder = decoder.unwrap_or_else(|| Decoder::of_directory(path));
         let bases = listing.offsets(LOG);
+        let journaled = LogDir::of_partition(path)
+            .and_then(|dir| dir.journaled(path))
+            .unwrap_or_default();
         for (index, base) in bases.iter().enumerate() {
             let next = bases.get(index + 1);
             if base.0 <= *self.offsets.end()
                 && next.is_none_or(|next| next.0 > *self.offsets.start())
             {
-                self.segment(&listing.file(*base, LOG), decoder)?;
+                let path = listing.file(*base, LOG);
+                let segment = Segment::open(&path).map_err(|error| unreadable(&path, &error))?;
+                self.batches(&path, segment.with_journal(&journaled, *base), decoder)?;
             }
         }
         Ok(())
@@ -153,8 +158,17 @@ impl Printer<'_> {
     }
 
     fn segment(&mut self, path: &Path, decoder: Decoder) -> Result<(), Failure> {
+        let segment = Segment::open(path).map_err(|error| unreadable(path, &error))?;
+        self.batches(path, segment, decoder)
+    }
+
+    fn batches(
+        &mut self,
+        path: &Path,
+        mut segment: Segment,
+        decoder: Decoder,
+    ) -> Result<(), Failure> {
         let failure = |error: io::Error| unreadable(path, &error);
-        let mut segment = Segment::open(path).map_err(failure)?;
         self.output.line("file", fields![path: path])?;
         while let Some(item) = segment.next_item().map_err(failure)? {
             match item {

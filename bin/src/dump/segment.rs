@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
+use trialog_core::ids::Offset;
+use trialog_core::log::format::journal_summary::JournaledLog;
 use trialog_core::wire::batch::{
     BatchError, BatchHeader, BatchView, Compression, HEADER_LEN, MAGIC, PREFIX_LEN,
 };
@@ -37,6 +39,9 @@ pub struct Damage {
 
 pub struct Segment {
     file: File,
+    file_length: u64,
+    /// Batches from the journal with their positions, in order. They replace the file's bytes.
+    journaled: Vec<(u64, Bytes)>,
     pub length: u64,
     /// The position of the next item.
     pub position: u64,
@@ -59,12 +64,26 @@ impl Segment {
         let length = file.metadata()?.len();
         Ok(Segment {
             file,
+            file_length: length,
+            journaled: Vec::new(),
             length,
             position: 0,
             block: Bytes::new(),
             block_position: 0,
             failure_budget: length.saturating_mul(8),
         })
+    }
+
+    /// The segment with this `base` as it will be after the replay of the journal.
+    pub fn with_journal(mut self, log: &JournaledLog, base: Offset) -> Segment {
+        for (entry, batches) in &log.entries {
+            let position = u64::from(entry.position);
+            if entry.segment == base && position <= self.length {
+                self.length = self.length.max(position + batches.len() as u64);
+                self.journaled.push((position, batches.clone()));
+            }
+        }
+        self
     }
 
     pub fn next_item(&mut self) -> io::Result<Option<Item>> {
@@ -185,7 +204,17 @@ impl Segment {
         let block_end = self.block_position + self.block.len() as u64;
         if position < self.block_position || position + length > block_end {
             let mut block = vec![0; length.max(BLOCK_BYTES).min(remaining) as usize];
-            self.file.read_exact_at(&mut block, position)?;
+            let end = position + block.len() as u64;
+            let stored = end.min(self.file_length).saturating_sub(position);
+            self.file
+                .read_exact_at(&mut block[..stored as usize], position)?;
+            for (start, batches) in &self.journaled {
+                let (from, to) = (position.max(*start), end.min(start + batches.len() as u64));
+                if from < to {
+                    block[(from - position) as usize..(to - position) as usize]
+                        .copy_from_slice(&batches[(from - start) as usize..(to - start) as usize]);
+                }
+            }
             (self.block, self.block_position) = (block.into(), position);
         }
         let start = (position - self.block_position) as usize;

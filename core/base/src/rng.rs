@@ -27,6 +27,8 @@ pub enum Purpose {
     PeerPause = 11,
     /// The key of the hash function with which a cleaning pass compares record keys.
     KeyHash = 12,
+    /// The value that identifies one use of a journal file.
+    JournalSalt = 13,
     /// Ids of ACLs.
     AclId = 20,
 }

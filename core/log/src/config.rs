@@ -103,8 +103,10 @@ pub struct Sizes {
     pub cold_bytes: u64,
     /// [`StoreConfig::cold_files`].
     pub cold_files: usize,
-    /// [`StoreConfig::frontier_bytes`].
-    pub frontier_bytes: u64,
+    /// [`StoreConfig::journal_file_bytes`].
+    pub journal_file_bytes: u64,
+    /// [`StoreConfig::journal_bypass_bytes`].
+    pub journal_bypass_bytes: u64,
     /// [`StoreConfig::recovery_snapshot_bytes`].
     pub recovery_snapshot_bytes: u64,
     /// [`StoreConfig::fenced_logs`].
@@ -124,7 +126,8 @@ impl Default for Sizes {
             hot_bytes: deployed.hot_bytes,
             cold_bytes: deployed.cold_bytes,
             cold_files: deployed.cold_files,
-            frontier_bytes: deployed.frontier_bytes,
+            journal_file_bytes: deployed.journal_file_bytes,
+            journal_bypass_bytes: deployed.journal_bypass_bytes,
             recovery_snapshot_bytes: deployed.recovery_snapshot_bytes,
             fenced_logs: deployed.fenced_logs,
             metadata_records: trialog_base::metadata_log::DEFAULT_BATCH_RECORDS,
@@ -207,15 +210,19 @@ pub struct StoreConfig {
     pub cold_files: usize,
     /// Logs that are opened or closed at a time.
     pub concurrency: usize,
-    /// A frontier file is rotated when it has so many bytes.
-    pub frontier_bytes: u64,
+    /// A journal file is full when it has so many bytes.
+    pub journal_file_bytes: u64,
+    /// A log with so many bytes to commit syncs its segment instead, because the journal writes each byte twice. With 0, all logs do.
+    pub journal_bypass_bytes: u64,
+    /// The time after which the batches in the journal are written back, however little of it is used.
+    pub writeback_delay_ms: u64,
     /// The least growth of an active segment between two recovery snapshots.
     pub recovery_snapshot_bytes: u64,
     /// Logs of a failed directory that one step takes out of service, at least 1.
     pub fenced_logs: usize,
     /// The size limit, in bytes, of a file that is read or written whole.
     pub file_max: u64,
-    /// Bytes that each log directory reserves for when its disk is full; 0 disables the reserve.
+    /// Bytes that each log directory reserves for when its disk is full, beside the backlog of its journal; 0 disables the reserve.
     pub reserve_bytes: u64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
@@ -227,6 +234,17 @@ pub struct StoreConfig {
     pub stall_check_interval_ms: u64,
     /// The properties of log compaction.
     pub cleaner: CleanerConfig,
+}
+
+impl StoreConfig {
+    /// The alignment of writes to the journal. Only simulated files are too small for pages.
+    pub(crate) fn journal_block(&self) -> usize {
+        if self.journal_file_bytes < 1 << 20 {
+            512
+        } else {
+            4096
+        }
+    }
 }
 
 impl Default for StoreConfig {
@@ -242,7 +260,9 @@ impl Default for StoreConfig {
             cold_bytes: trialog_base::config::cache::DEFAULT_BYTES / 2,
             cold_files: 256,
             concurrency: 32,
-            frontier_bytes: 4 << 20,
+            journal_file_bytes: 4 << 20,
+            journal_bypass_bytes: 256 << 10,
+            writeback_delay_ms: 5_000,
             recovery_snapshot_bytes: 1 << 20,
             fenced_logs: 250,
             file_max: 1 << 30,

@@ -98,6 +98,18 @@ trialog_base::mutants! {
     AcceptStaleMarkerEpoch = 328,
     AcceptPlainBatchInTransaction = 329,
     SkipTransactionIndexAtLoad = 330,
+    ReuseJournalBeforeSync = 400,
+    CheckpointDurableOffset = 401,
+    TruncateBeforeDrain = 402,
+    ReplayTruncatedEntries = 403,
+    JournalPastUnsyncedBatch = 404,
+    ReplayOverCleanedSegment = 405,
+    ReplayIntoReturnedLog = 406,
+    MoveBeforeDrain = 407,
+    RollBackJournaledBatch = 408,
+    TrustReplayedPageCache = 409,
+    StopAtJournalDamage = 410,
+    JournalWithoutLock = 411,
 }
 
 trialog_base::marks! {
@@ -141,6 +153,12 @@ trialog_base::marks! {
     UncleanStart = 24,
     /// A disk was full.
     DiskFull = 25,
-    /// The frontier file was rotated.
+    /// The journal switched to its next file.
     FrontierRotated = 26,
+    /// A journal file was reused.
+    JournalFileRecycled = 110,
+    /// Recovery copied batches from the journal to a segment.
+    JournalReplayed = 111,
+    /// The journal took a batch that was already being written to its segment.
+    JournalOvertookSync = 112,
 }

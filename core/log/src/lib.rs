@@ -3,15 +3,15 @@
 //! [`LogStore`] assigns offsets, serves reads, and tracks what is durable. It never decides who may append, what is committed, or what a
 //! record means. It calls no other module: its caller drains [`LogEvent`]s.
 //!
-//! An append is *accepted* (it has its offsets), then *written* (it survives a process crash), then *durable* (it survives power loss: its
-//! data, its file's directory entry and its frontier record are synced).
+//! An append is *accepted* (it has its offsets), then *written* (it survives a process crash), then *durable* (it survives power loss: it
+//! is in the journal, or in a synced segment).
 //!
 //! Each layer imports only from those below it. A lower layer reaches a higher one through return values and `disk::Signal`s.
 //!
 //! | Layer | Contents |
 //! |---|---|
 //! | `store` | The public interface, routing of completions, scheduling across directories, moves between them, repairs |
-//! | `directory` | One of `log.dirs`: sync rounds, checkpoints, the space reserve, evidence for recovery |
+//! | `directory` | One of `log.dirs`: the journal, sync rounds, checkpoints, the space reserve, evidence for recovery |
 //! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
 //! | `cache` | The memory budgets that all logs share |

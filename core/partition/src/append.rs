@@ -56,9 +56,9 @@ pub fn append<E>(
         epoch: partition.assignment().leader_epoch,
         origin,
     };
-    let is_awaited = acks == Acks::All || partition.watchers.has_consumers();
+
     let appended = store
-        .append_with(cx, log, append, is_awaited)
+        .append(cx, log, append)
         .map_err(AppendRejection::Log)?;
     invariant!(
         cx.mutants,

@@ -449,7 +449,7 @@ impl Followers {
     }
 
     /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
-    fn await_syncs(&mut self, cx: &mut Cx, store: &mut LogStore, id: FetcherId) {
+    fn await_syncs(&mut self, cx: &mut Cx, store: &LogStore, id: FetcherId) {
         let changed = self.fetchers.get(&id).map(|fetcher| &fetcher.changed);
         let is_ready = |log: &LogId| {
             let replica = self.replicas.get(log);
@@ -462,7 +462,7 @@ impl Followers {
             if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
                 continue;
             }
-            store.await_sync(cx, log);
+
             self.set_phase(cx, log, Phase::Writing);
         }
     }

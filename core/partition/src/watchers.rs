@@ -98,14 +98,6 @@ impl Watchers {
         })
     }
 
-    /// Whether a consumer has a fetch session or a waiting fetch here.
-    #[must_use]
-    pub fn has_consumers(&self) -> bool {
-        self.0
-            .last()
-            .is_some_and(|(watch, _)| *watch == Watch::Commits)
-    }
-
     pub(super) fn has_deletions(&self) -> bool {
         let deletions = (Watch::Deleted(MIN), FIRST)..=(Watch::Deleted(MAX), LAST);
         self.0.range(deletions).next().is_some()
@@ -180,11 +172,11 @@ mod tests {
         let mut watchers = Watchers::default();
         watchers.insert(Watch::Deleted(Offset(9)), request(1));
         watchers.insert(Watch::Writes, Waiter::Session(7));
-        assert!(watchers.has_deletions() && !watchers.has_consumers());
+        assert!(watchers.has_deletions());
         watchers.insert(Watch::Commits, request(2));
         assert!(watchers.take_lost(Offset(0)).is_empty());
         assert_eq!(watchers.take_writers().len(), 1);
-        assert!(watchers.has_consumers() && !watchers.has_deletions());
+        assert!(!watchers.has_deletions());
         assert!(watchers.requests(Watch::Commits).eq([RequestId(2)]));
         assert!(watchers.sessions(Watch::Writes).eq([7]));
     }

@@ -48,7 +48,10 @@ impl Node {
             self.route_input(cx, input);
             self.run_tasks(cx);
         }
-        // If `self.batch.is_open` is false here, the batch has ended: the logs have all of its appends.
+        // All appends of the batch share a journal round.
+        if !self.batch.is_open && self.phase != super::Phase::Halted {
+            self.store.submit(cx);
+        }
     }
 
     fn may_defer(&self, input: &Input) -> bool {

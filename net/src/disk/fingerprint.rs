@@ -17,7 +17,7 @@ pub fn describe(dir: DirId, path: &Path) -> LogDirBoot {
         dir,
         path: path.display().to_string(),
         fingerprint: properties.map_or(0, |file| fingerprint(&file)),
-        copied: has_copied_frontier(path),
+        copied: has_copied_journal(path),
     }
 }
 
@@ -28,15 +28,16 @@ fn fingerprint(file: &Metadata) -> u64 {
     (created.as_secs() << 30 | u64::from(created.subsec_nanos())) ^ file.ino().reverse_bits()
 }
 
-/// rsync skips `meta.properties`, which never changes, but replaces the frontier file, which changes with every sync.
-fn has_copied_frontier(path: &Path) -> bool {
+/// rsync may skip `meta.properties`, which rarely changes, but replaces the journal, which changes with every sync. Earlier releases
+/// left frontier files instead.
+fn has_copied_journal(path: &Path) -> bool {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .filter(|entry| {
-            entry
-                .file_name()
-                .as_encoded_bytes()
-                .starts_with(b"trialog-frontier-")
+            let name = entry.file_name();
+            ["trialog-journal-", "trialog-frontier-"]
+                .iter()
+                .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
         })
         .filter_map(|entry| entry.metadata().ok())
         .filter_map(|file| file.created().ok().zip(file.modified().ok()))
@@ -63,13 +64,13 @@ mod tests {
     }
 
     #[test]
-    fn a_frontier_modified_before_its_creation_is_a_copy() -> std::io::Result<()> {
+    fn a_journal_modified_before_its_creation_is_a_copy() -> std::io::Result<()> {
         let home = tempfile::tempdir()?;
-        let frontier = fs::File::create(home.path().join("trialog-frontier-1"))?;
-        assert!(!has_copied_frontier(home.path()));
-        frontier.set_modified(UNIX_EPOCH)?;
-        let has_birth_times = frontier.metadata()?.created().is_ok();
-        assert_eq!(has_copied_frontier(home.path()), has_birth_times);
+        let journal = fs::File::create(home.path().join("trialog-journal-1"))?;
+        assert!(!has_copied_journal(home.path()));
+        journal.set_modified(UNIX_EPOCH)?;
+        let has_birth_times = journal.metadata()?.created().is_ok();
+        assert_eq!(has_copied_journal(home.path()), has_birth_times);
         Ok(())
     }
 }

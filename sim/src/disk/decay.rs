@@ -5,13 +5,24 @@ use trialog_core::io::Name;
 use super::{Disk, Inode, SECTOR};
 
 impl Disk {
-    /// Whether a file is fully synced and not empty.
+    /// Whether a file [is synced](Disk::is_synced), and has all its batches.
     #[must_use]
     pub fn is_settled(&self, root: usize, path: &[&str], name: &str) -> bool {
         let Some(inode) = self.inode(root, path, name) else {
             return false;
         };
         let file = self.file(inode);
+        file.is_some_and(|file| {
+            file.dirty.is_empty() && file.journaled.is_synced() && !file.durable.is_empty()
+        })
+    }
+
+    /// Whether a file is not empty, and all writes to it are synced. The journal may have later batches of a segment.
+    #[must_use]
+    pub fn is_synced(&self, root: usize, path: &[&str], name: &str) -> bool {
+        let file = self
+            .inode(root, path, name)
+            .and_then(|inode| self.file(inode));
         file.is_some_and(|file| file.dirty.is_empty() && !file.durable.is_empty())
     }
 

@@ -8,6 +8,7 @@
 pub mod conformance;
 mod contract;
 mod decay;
+mod journal;
 mod loss;
 mod misdirected;
 pub mod stall;
@@ -142,6 +143,7 @@ struct File {
     flipped: Option<u64>,
     /// The length of `durable` before each of its last two changes, the older first.
     former_lens: [usize; 2],
+    journaled: journal::Journaled,
 }
 
 #[derive(Clone, Debug)]
@@ -193,6 +195,9 @@ impl Change {
 
 impl File {
     fn change(&mut self, change: Change) {
+        if let Change::Truncate { len } = change {
+            self.journaled.on_truncated(index(len));
+        }
         change.apply(&mut self.cache);
         self.dirty.push_back(change);
     }
@@ -208,6 +213,7 @@ impl File {
             change.apply(&mut self.durable);
             self.settled += 1;
         }
+        self.journaled.on_synced(&self.durable);
     }
 
     fn version(&self) -> u64 {
@@ -248,6 +254,8 @@ type Coverage = Vec<(InodeId, u64)>;
 struct Flight {
     op: DiskOp,
     coverage: Coverage,
+    /// The segments for which it writes journal entries.
+    journaled: Vec<InodeId>,
     /// The directory in whose queue it is ordered, if it uses directory entries.
     ordered_in: Option<InodeId>,
     /// Set when it took effect before its completion, because a later one of its directory completed first.
@@ -394,12 +402,12 @@ impl Disk {
         )
     }
 
-    /// The content of a file as a process sees it now.
+    /// The content of a file as a process sees it now. A segment includes its batches in the journal, here and in the durable content.
     #[must_use]
     pub fn content(&self, root: usize, path: &[&str], name: &str) -> Option<&[u8]> {
         let inode = *self.walk(root, path)?.now.get(&Name::new(name)?)?;
         match self.inodes.get(&inode)? {
-            Inode::File(file) => Some(&file.cache),
+            Inode::File(file) => Some(file.journaled.complete(&file.cache)),
             Inode::Dir(_) => None,
         }
     }
@@ -413,7 +421,7 @@ impl Disk {
         let entries = entries.into_iter().flat_map(|dir| &dir.durable);
         let files = entries.filter_map(|(name, inode)| {
             let file = self.file(*inode)?;
-            Some((name.as_str(), file.durable.as_slice()))
+            Some((name.as_str(), file.journaled.complete(&file.durable)))
         });
         files.collect()
     }
@@ -424,7 +432,7 @@ impl Disk {
         let top = self.dir(*self.roots.get(root)?)?;
         let dir = self.dir(*top.durable.get(&Name::new(dir)?)?)?;
         let file = self.file(*dir.durable.get(&Name::new(name)?)?);
-        file.map(|file| file.durable.as_slice())
+        file.map(|file| file.journaled.complete(&file.durable))
     }
 
     /// The durable content of a file at the top of a log directory.
@@ -491,11 +499,13 @@ impl Disk {
             | DiskOp::Allocate { .. }
             | DiskOp::SetModified { .. } => {}
         }
+        let journaled = self.begin_journal_record(&op);
         self.flight.insert(
             id,
             Flight {
                 op,
                 coverage,
+                journaled,
                 ordered_in,
                 done: None,
             },
@@ -605,7 +615,9 @@ impl Disk {
         let flight = self.flight.remove(&id).expect("each completes once");
         match flight.done {
             Some(done) => done,
-            None => self.apply(&flight.op, &flight.coverage),
+            None => self
+                .apply(&flight.op, &flight.coverage)
+                .inspect(|_| self.commit_journal_record(&flight.journaled)),
         }
     }
 

@@ -58,6 +58,7 @@ mod controller;
 mod directories;
 mod failover;
 mod groups;
+mod journal;
 mod log;
 mod moves;
 mod quorum;
@@ -75,6 +76,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         directories::ENTRIES,
         failover::ENTRIES,
         groups::ENTRIES,
+        journal::ENTRIES,
         log::ENTRIES,
         moves::ENTRIES,
         quorum::ENTRIES,

@@ -64,12 +64,19 @@ struct SizesFormat {
     hot_bytes: u64,
     cold_bytes: u64,
     cold_files: usize,
-    frontier_bytes: u64,
+    #[serde(rename = "frontier_bytes")]
+    journal_file_bytes: u64,
+    #[serde(default = "deployed_bypass_bytes")]
+    journal_bypass_bytes: u64,
     recovery_snapshot_bytes: u64,
     fenced_logs: usize,
     metadata_records: usize,
     appends: usize,
     producer_epochs: usize,
+}
+
+fn deployed_bypass_bytes() -> u64 {
+    Sizes::default().journal_bypass_bytes
 }
 
 /// Does the property describe a node's identity, addresses, credentials or directories? Plans are shared, and hold none of those.

@@ -127,7 +127,11 @@ pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
         .into_iter()
         .flatten()
     {
-        let min = if name.ends_with("_bytes") { 1000 } else { 1 };
+        let min = match name.as_str() {
+            "journal_bypass_bytes" => 0,
+            name if name.ends_with("_bytes") => 1000,
+            _ => 1,
+        };
         field
             .get("sizes")
             .within(name, size.as_u64().unwrap_or(0), min..=1 << 40)?;

@@ -2,9 +2,10 @@
 //!
 //! This separates corruption from a torn tail, by the rules of the broker's recovery (`core/log/src/partition/recovery/evidence.rs`).
 
-use trialog_core::ids::{Offset, Uuid};
+use trialog_core::ids::Offset;
 use trialog_core::log::format::checkpoint::CheckpointKind;
-use trialog_core::log::format::names::{METADATA_TOPIC, SWAP, parse_topic_marker};
+use trialog_core::log::format::journal_summary::JournaledLog;
+use trialog_core::log::format::names::{SWAP, parse_topic_marker};
 use trialog_core::log::format::truncation::TruncationFile;
 
 use super::report::Kind;
@@ -16,7 +17,7 @@ use crate::dump::log_dir::LogDir;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Shutdown {
     Clean,
-    /// Trialog crashed, and its frontier shows how far the log was synced.
+    /// Trialog crashed, and its journal shows how far the log was synced.
     CrashWithFrontier,
     /// Apache Kafka crashed. Its recovery point may be far behind the synced data.
     Crash,
@@ -46,20 +47,13 @@ impl Evidence {
     pub fn new(
         log: &Listing,
         dir: Option<&LogDir>,
+        mark: Option<&JournaledLog>,
         gap_limit: Option<Offset>,
         truncation: TruncationFile,
     ) -> Evidence {
         let partition = files::partition_of(&log.path);
         let checkpoint = |kind| dir?.checkpoint(kind, partition.as_ref()?);
-        let mark = dir
-            .zip(partition.as_ref())
-            .and_then(|(dir, (topic, index))| {
-                let topic_id = match topic.as_str() {
-                    METADATA_TOPIC => Uuid::METADATA_TOPIC,
-                    _ => files::topic_id(&log.path)?,
-                };
-                dir.frontier.get(&(topic_id, *index))
-            });
+
         let shutdown = match dir {
             None => Shutdown::Unknown,
             Some(dir) if dir.is_clean => Shutdown::Clean,
@@ -71,7 +65,7 @@ impl Evidence {
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints).unwrap_or_default();
         let mark = mark.filter(|mark| mark.truncations >= truncation.truncations);
         let mut synced = mark
-            .map_or(recovery_point, |mark| mark.end.max(recovery_point))
+            .map_or(recovery_point, |mark| mark.durable.max(recovery_point))
             .min(limit);
         if shutdown == Shutdown::CrashWithFrontier {
             synced = synced.max(truncation.synced);

@@ -7,7 +7,7 @@ mod report;
 mod sequence;
 mod snapshot;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use trialog_core::log::format::checkpoint::{META_PROPERTIES, decode_meta_properties};
 use trialog_core::log::format::names::parse_log_name;
@@ -30,8 +30,8 @@ pub fn run(paths: &[PathBuf], output: &mut Output) -> Result<(), Failure> {
         if LogDir::exists_at(path) {
             log_directory(&LogDir::read(listing), &mut report);
         } else if listing.is_partition() {
-            let parent = parent_log_directory(path);
-            parent.iter().for_each(|dir| checkpoints(dir, &mut report));
+            let parent = LogDir::of_partition(path);
+            parent.iter().for_each(|dir| shared_files(dir, &mut report));
             partition::verify(&listing, parent.as_ref(), &mut report);
         } else {
             return Err(not_a_log(path));
@@ -47,7 +47,7 @@ fn log_directory(dir: &LogDir, report: &mut Report<'_>) {
         Ok(Err(cause)) => report.fault(Kind::Corruption, &meta, 0, &cause),
         Err(error) => report.unreadable(&meta, 0, &error),
     }
-    checkpoints(dir, report);
+    shared_files(dir, report);
     if dir.listing.names.contains(BOOTSTRAP_FILE_NAME) {
         snapshot::verify(&dir.listing.path.join(BOOTSTRAP_FILE_NAME), report);
     }
@@ -64,7 +64,10 @@ fn log_directory(dir: &LogDir, report: &mut Report<'_>) {
     }
 }
 
-fn checkpoints(dir: &LogDir, report: &mut Report<'_>) {
+fn shared_files(dir: &LogDir, report: &mut Report<'_>) {
+    for defect in &dir.journal.defects {
+        report.fault(Kind::Corruption, &dir.listing.path, 0, defect);
+    }
     for (name, position, cause) in &dir.defects {
         report.fault(
             Kind::Checkpoint,
@@ -73,15 +76,4 @@ fn checkpoints(dir: &LogDir, report: &mut Report<'_>) {
             cause,
         );
     }
-}
-
-/// The log directory whose checkpoints describe this partition. They say nothing about one that was deleted or set aside.
-fn parent_log_directory(partition: &Path) -> Option<LogDir> {
-    // The partition may be a link to another disk, so the path is first tried as it was given.
-    let candidates = [std::path::absolute(partition), partition.canonicalize()];
-    candidates.into_iter().flatten().find_map(|path| {
-        parse_log_name(files::name(&path))?;
-        let parent = path.parent().filter(|parent| LogDir::exists_at(parent))?;
-        Some(LogDir::read(Listing::read(parent).ok()?))
-    })
 }

@@ -10,6 +10,7 @@ use trialog_core::log::format::checkpoint::{
     LEADER_EPOCHS, PARTITION_METADATA, decode_epochs, decode_partition_metadata,
 };
 use trialog_core::log::format::gaps;
+use trialog_core::log::format::journal_summary::JournaledLog;
 use trialog_core::log::format::names::{LOG, PRODUCER_SNAPSHOT, parse_topic_marker};
 use trialog_core::log::format::truncation::{self, TruncationFile};
 use trialog_core::log::{Epochs, decode_producer_snapshot};
@@ -48,7 +49,14 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
         report,
         TruncationFile::decode,
     );
-    let evidence = Evidence::new(log, dir, gap_limit, truncation.unwrap_or_default());
+    let journaled = dir.and_then(|dir| dir.journaled(&log.path));
+    let evidence = Evidence::new(
+        log,
+        dir,
+        journaled.as_ref(),
+        gap_limit,
+        truncation.unwrap_or_default(),
+    );
     if evidence.is_truncating || evidence.is_swapping {
         report.note(
             &log.path,
@@ -76,6 +84,7 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
     let mut scan = Scan {
         log,
         evidence: &evidence,
+        journaled: journaled.unwrap_or_default(),
         sequence: Sequence::new(&evidence, start, epochs.unwrap_or_default()),
         open_transactions: BTreeSet::new(),
     };
@@ -88,6 +97,7 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
 struct Scan<'a> {
     log: &'a Listing,
     evidence: &'a Evidence,
+    journaled: JournaledLog,
     sequence: Sequence<'a>,
     /// The producers with transactional records after their last marker.
     open_transactions: BTreeSet<ProducerId>,
@@ -101,7 +111,7 @@ impl Scan<'_> {
             self.open_transactions.clear();
         }
         let mut segment = match Segment::open(&path) {
-            Ok(segment) => segment,
+            Ok(segment) => segment.with_journal(&self.journaled, base),
             Err(error) => {
                 self.skip_damage();
                 return report.unreadable(&path, 0, &error);

@@ -1,13 +1,12 @@
-//! Writes the offset checkpoint files of a log directory, and removes the frontier files that the recovery points supersede.
+//! Writes the offset checkpoint files of a log directory, and removes the inherited journal files that the recovery points supersede.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use trialog_base::io::Cx;
+use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::{LogId, Offset};
 
-use super::frontier_files::file_name;
 use crate::disk::{DirectoryPlan, Folder, Io, Task, files};
 use crate::format::checkpoint::{CheckpointKind, Key, OffsetsWriter};
 use crate::instrumentation::Mutant;
@@ -22,10 +21,10 @@ pub struct Checkpoints {
     files: [Checkpoint; CheckpointKind::ALL.len()],
     /// The entries of logs that are moving in or out, and have a copy here although they belong to the other directory.
     pinned: BTreeMap<Key, Checkpointed>,
-    /// Frontier files that the next checkpoint of recovery points supersedes.
-    retired: Vec<u64>,
-    /// Frontier files that the checkpoint in progress supersedes.
-    retiring: Vec<u64>,
+    /// Inherited files that the next checkpoint of recovery points supersedes.
+    retired: Vec<Name>,
+    /// Inherited files that the checkpoint in progress supersedes.
+    retiring: Vec<Name>,
 }
 
 /// One checkpoint file. Its versions count from 0, the one found at startup.
@@ -58,8 +57,8 @@ struct Draft {
     last_orphan: Option<Key>,
     /// `None` until all orphans are done.
     next_log: Option<LogId>,
-    /// Some log is synced beyond its recovery point, and only the frontier proves it.
-    needs_frontier: bool,
+    /// Some log is synced beyond its recovery point, and only a mark in the journal proves it.
+    needs_marks: bool,
 }
 
 impl Checkpoints {
@@ -178,21 +177,27 @@ impl Checkpoints {
             .all(|file| !file.is_requested && file.next_waiters.is_empty())
     }
 
-    pub(super) fn retire_frontiers(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        self.retired.extend(numbers);
+    pub(super) fn retire(&mut self, files: impl IntoIterator<Item = Name>) {
+        self.retired.extend(files);
     }
 
-    pub(super) fn take_retired_frontiers(&mut self) -> Vec<u64> {
+    pub(super) fn take_retired(&mut self) -> Vec<Name> {
         self.retired
             .drain(..)
             .chain(self.retiring.drain(..))
             .collect()
     }
 
-    pub(super) fn request(&mut self, kind: CheckpointKind, waiter: Option<LogId>) {
+    /// Returns the first version that is built from now on.
+    pub(super) fn request(&mut self, kind: CheckpointKind, waiter: Option<LogId>) -> u64 {
         let checkpoint = &mut self.files[kind as usize];
         checkpoint.next_waiters.extend(waiter);
         checkpoint.is_requested = true;
+        checkpoint.started_version + 1
+    }
+
+    pub(super) fn is_durable(&self, kind: CheckpointKind, version: u64) -> bool {
+        self.files[kind as usize].durable_version >= version
     }
 
     /// Builds the next chunk of a requested file, and writes the file when it is complete.
@@ -206,19 +211,14 @@ impl Checkpoints {
     ) {
         let (dir, checkpoint) = (self.root.dir, &mut self.files[kind as usize]);
         let has_recovery_points = kind == CheckpointKind::RecoveryPoints;
-        if has_recovery_points
-            && !self.retired.is_empty()
-            && cx.mutants.has(Mutant::RetireFrontierTooSoon)
-        {
-            self.retiring.append(&mut self.retired);
-        }
+
         let mut draft = match &mut checkpoint.activity {
             Activity::Building(draft) => std::mem::take(draft),
             Activity::Idle if checkpoint.is_requested => {
                 checkpoint.is_requested = false;
                 checkpoint.current_waiters = std::mem::take(&mut checkpoint.next_waiters);
                 checkpoint.started_version += 1;
-                // Frontier files retired after this point may cover newer syncs than this checkpoint. They wait for the next one.
+                // Files retired after this point may cover newer syncs than this checkpoint. They wait for the next one.
                 if has_recovery_points {
                     self.retiring.append(&mut self.retired);
                 }
@@ -235,7 +235,7 @@ impl Checkpoints {
         if draft.next_log.is_none() {
             draft.add_orphans(checkpoint, keep_orphans);
         }
-        if !draft.add_logs(logs, dir, kind, cx.mutants) {
+        if !draft.add_logs(io, logs, dir, kind, cx.mutants) {
             checkpoint.activity = Activity::Building(draft);
             return io.schedule.resume(Task::BuildCheckpoints(dir));
         }
@@ -243,7 +243,7 @@ impl Checkpoints {
         // A wrong recovery point loses no record, so that file needs no checksum: the log is scanned, or goes offline.
         if !has_recovery_points {
             draft.file.add_checksum();
-        } else if draft.needs_frontier {
+        } else if draft.needs_marks {
             self.retired.append(&mut self.retiring);
         }
         let mut stages = files::replace(cx, io, self.root, kind.file(), draft.file.finish());
@@ -259,8 +259,8 @@ impl Checkpoints {
         kind: CheckpointKind,
     ) -> BTreeSet<LogId> {
         if kind == CheckpointKind::RecoveryPoints {
-            for number in self.retiring.drain(..) {
-                io.ops.detach(cx, self.root.unlink(file_name(number)).op);
+            for file in self.retiring.drain(..) {
+                io.ops.detach(cx, self.root.unlink(file).op);
             }
         }
         let checkpoint = &mut self.files[kind as usize];
@@ -311,6 +311,7 @@ impl Draft {
     /// Adds a chunk of the logs. Returns whether the file is complete.
     fn add_logs(
         &mut self,
+        io: &mut Io,
         logs: &mut Logs,
         dir: usize,
         kind: CheckpointKind,
@@ -330,8 +331,11 @@ impl Draft {
             let Some(log) = logs.get_mut(id) else {
                 continue;
             };
-            let (entry, needs_frontier) = log.checkpoint(kind, mutants);
-            self.needs_frontier |= needs_frontier;
+            let (entry, needs_marks) = log.checkpoint(kind, mutants);
+            if needs_marks && kind == CheckpointKind::RecoveryPoints {
+                self.needs_marks = true;
+                log.repeat_mark(io);
+            }
             if let Some(offset) = entry {
                 self.file
                     .add(&log.identity().topic, log.identity().partition, offset);

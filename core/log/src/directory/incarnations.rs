@@ -15,7 +15,7 @@ use crate::format::incarnations::{self, List};
 /// Incarnations that crash before they register accumulate. Beyond this count the oldest are dropped.
 const LENGTH_MAX: usize = 1_000;
 
-/// A log that a checkpoint or the frontier mentions, but that is not on disk. Unless its topic was deleted, its records are lost.
+/// A log that a checkpoint or the journal mentions, but that is not on disk. Unless its topic was deleted, its records are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Missing {
     /// By topic id.

@@ -7,14 +7,16 @@ use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use super::checkpoints::Checkpoints;
-use super::frontier_files::FrontierFiles;
+use super::format_lock::FormatLock;
 use super::incarnations::{Incarnations, Missing};
 use super::index_intervals::IndexIntervals;
+use super::journal::Journal;
 use super::reserve::Reserve;
 use super::rounds::Rounds;
 use super::startup::Startup;
+use super::writeback::Writeback;
 use crate::disk::{
-    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, StartFile, Task, Waiter, files,
+    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, StartFile, Task, Waiter, files,
 };
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::format::frontier;
@@ -31,13 +33,17 @@ pub struct Directory {
     /// The broker epoch in the clean shutdown marker that startup found.
     pub clean_epoch: Option<i64>,
     pub startup: Option<Box<Startup>>,
-    pub rounds: Rounds,
-    pub frontier: FrontierFiles,
+    pub journal: Journal,
+    pub writeback: Writeback,
+    pub format_lock: FormatLock,
+    pub rounds: [Rounds; Lane::ALL.len()],
     pub checkpoints: Checkpoints,
     pub reserve: Reserve,
     pub incarnations: Incarnations,
     pub index_intervals: IndexIntervals,
-    /// A log went offline at startup. The inherited frontier files stay, as the evidence against it.
+    /// The journal and frontier files that were found at startup. They are retired once all their logs are open.
+    inherited: Vec<Name>,
+    /// A log went offline at startup. The inherited files stay, because they may have its batches and the evidence against it.
     keeps_evidence: bool,
     /// A file that a clean shutdown needs did not fit on the disk.
     needs_recovery: bool,
@@ -50,12 +56,15 @@ impl Directory {
             id: None,
             clean_epoch: None,
             startup: Some(Box::default()),
-            rounds: Rounds::default(),
-            frontier: FrontierFiles::new(root, boot.boot_id),
+            journal: Journal::new(root),
+            writeback: Writeback::default(),
+            format_lock: FormatLock::default(),
+            rounds: Default::default(),
             checkpoints: Checkpoints::new(root),
             reserve: Reserve::new(root),
             incarnations: Incarnations::new(root, boot.boot_id, &boot.log_dirs[root.dir]),
             index_intervals: IndexIntervals::default(),
+            inherited: Vec::new(),
             keeps_evidence: false,
             needs_recovery: false,
         }
@@ -65,9 +74,9 @@ impl Directory {
         io.has_failed(self.root.dir)
     }
 
-    /// Whether the directory has a frontier file, so that its logs may be opened and synced.
+    /// Whether the directory has a journal file, so that its logs may be opened and synced.
     pub fn is_ready(&self) -> bool {
-        self.frontier.current.is_some()
+        self.journal.files.current.is_some()
     }
 
     /// Lists a page of the directory. Startup begins with this.
@@ -94,11 +103,11 @@ impl Directory {
             .filter(|_| more)
             .map(|entry| entry.name.clone());
         for entry in entries {
-            startup.add_entry(cx, io, dir, &mut self.frontier, entry);
+            startup.add_entry(cx, io, dir, entry);
         }
         match after {
             Some(_) => self.list(cx, io, after),
-            None => startup.read_files(cx, io, dir, &self.frontier.inherited),
+            None => startup.read_files(cx, io, dir),
         }
     }
 
@@ -113,6 +122,12 @@ impl Directory {
         let Some(startup) = &mut self.startup else {
             return;
         };
+        if let (StartFile::Journal(_), None) = (which, &content) {
+            return io.fail_directory(
+                self.root.dir,
+                format!("reading {}: {}", which.name(), DiskError::NotFound),
+            );
+        }
         if let Some(content) = content {
             match which {
                 StartFile::MetaProperties => startup.is_formatted = true,
@@ -121,6 +136,16 @@ impl Directory {
                     return self.decode_checkpoints(cx, io);
                 }
                 StartFile::Frontier(_) => startup.frontier_files.extend(frontier::decode(content)),
+                StartFile::Journal(number) => {
+                    if let Err(defect) =
+                        startup.add_journal_file(cx, io, self.root, number, &content)
+                    {
+                        return io.fail_directory(
+                            self.root.dir,
+                            format!("acknowledged records may be lost in {defect}"),
+                        );
+                    }
+                }
                 StartFile::Incarnations => self.incarnations.load(cx, io, content),
                 StartFile::IndexIntervals => self.index_intervals.load(&content),
                 StartFile::CleanShutdown => {
@@ -154,7 +179,7 @@ impl Directory {
         }
     }
 
-    /// After the replay, durably removes the clean shutdown marker and starts a frontier file, so that a later crash is recognized.
+    /// After the replay, durably removes the clean shutdown marker and starts a journal file, so that a later crash is recognized.
     pub fn replay_frontier(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let Some(startup) = &mut self.startup else {
             return;
@@ -175,11 +200,11 @@ impl Directory {
                 .next()
                 .is_some();
         let is_foreign = !startup.had_frontier && !startup.unopened.is_empty() && !is_checkpointed;
-        let mut stages = if is_foreign {
-            self.frontier.mark_as_foreign(cx, io)
-        } else {
-            Vec::new()
-        };
+        let mut stages = startup.remove_obsolete_journal(cx, self.root);
+        if is_foreign {
+            stages.extend(startup.mark_as_foreign(cx, io, self.root));
+        }
+        self.inherited = startup.inherited_files();
         // A crash leaves the reserve behind, and a full disk needs its space to start.
         let mut unlink = vec![
             self.root.unlink(name(CLEAN_SHUTDOWN)),
@@ -188,13 +213,18 @@ impl Directory {
         if startup.was_clean && cx.mutants.has(Mutant::KeepCleanMarker) {
             unlink.remove(0);
         }
-        stages.extend(self.frontier.create_next(cx, io, unlink));
+        stages.push(unlink);
+        stages.extend(
+            self.journal
+                .files
+                .create_first(cx, io, startup.last_journal_number()),
+        );
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::DirectoryReady);
     }
 
     /// Returns the directories of deleted logs, which can be removed now.
     pub fn on_ready(&mut self) -> Vec<Name> {
-        self.frontier.use_first();
+        self.journal.files.use_first();
         self.startup
             .as_mut()
             .map(|startup| std::mem::take(&mut startup.deleted))
@@ -271,6 +301,9 @@ impl Directory {
         } else {
             0
         };
+        let truncations = cx
+            .mutants
+            .instead(Mutant::ReplayIntoReturnedLog, truncations, || 0);
         let mut log = Log::empty(cx, io, identity, config, truncations);
         let mut stale = Vec::new();
         if let Some(message) = obstacle {
@@ -300,9 +333,9 @@ impl Directory {
             return;
         };
         let mut missing = Vec::new();
-        for (key, mark) in &startup.proven {
-            logs.note_departed(*key, mark.truncations);
-            missing.extend((mark.end > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
+        for (key, log) in startup.journal.remaining() {
+            logs.note_departed(key, log.truncations);
+            missing.extend((log.durable > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
         }
         let checkpointed = self
             .checkpoints
@@ -318,14 +351,13 @@ impl Directory {
             .assess(is_intact, startup.was_clean, missing);
         self.keeps_evidence = startup.has_offline_log;
         if !self.incarnations.is_doubted() {
-            self.retire_inherited_frontiers(cx, io, logs);
+            self.retire_inherited(cx, io, logs);
         }
     }
 
-    fn retire_inherited_frontiers(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+    fn retire_inherited(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
         if !self.keeps_evidence {
-            self.checkpoints
-                .retire_frontiers(self.frontier.inherited.drain(..));
+            self.checkpoints.retire(self.inherited.drain(..));
             self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
         }
     }
@@ -333,7 +365,7 @@ impl Directory {
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
         cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
-            self.retire_inherited_frontiers(cx, io, logs);
+            self.retire_inherited(cx, io, logs);
         }
         self.incarnations.write(cx, io);
     }
@@ -375,21 +407,44 @@ impl Directory {
         }
     }
 
-    /// Starts a sync round, unless one is in flight, the rounds pause, or there is nothing to sync.
-    pub fn start_round(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        while io.volumes[self.root.dir].needs_round() {
-            if let Some(previous) = self.frontier.rotate(cx, io) {
-                self.checkpoints.retire_frontiers([previous]);
-                self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
+    /// Starts the rounds that logs wait for, and advances the writeback.
+    pub fn submit(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let dir = self.root.dir;
+        if !self.is_ready() || self.has_failed(io) {
+            return;
+        }
+        let has_disk_space = !self.reserve.has_shortage();
+        let is_locked = self.format_lock.is_held()
+            || (!io.volumes[dir].journal_queue.is_empty()
+                && cx.mutants.has(Mutant::JournalWithoutLock));
+        loop {
+            if self.startup.is_none() && !io.stopping {
+                self.writeback
+                    .advance(cx, io, logs, dir, &mut self.journal, &mut self.checkpoints);
             }
-            let Some(file) = &mut self.frontier.current else {
+            for lane in Lane::ALL {
+                while io.volumes[dir].needs_round(lane) {
+                    self.rounds[lane as usize].start(cx, io, logs, dir, lane, &mut self.journal);
+                }
+            }
+            // A log that bypasses the round needs a sync round, and a full file needs the writeback.
+            if !self
+                .journal
+                .start_round(cx, io, logs, is_locked, has_disk_space)
+            {
                 return;
-            };
-            self.rounds.start(cx, io, logs, self.root.dir, file);
+            }
         }
     }
 
-    pub fn on_frontier_written(
+    /// A partition has got a batch.
+    pub fn on_append(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if !self.format_lock.is_held() && !cx.mutants.has(Mutant::JournalWithoutLock) {
+            self.format_lock.acquire(cx, io, self.root);
+        }
+    }
+
+    pub fn on_journal_round(
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
@@ -398,33 +453,20 @@ impl Directory {
     ) {
         match result {
             Ok(_) => {}
-            // The round's data is just as durable without its record. Only corruption in it would look like a torn tail.
             Err(DiskError::Full) => {
                 self.reserve.on_shortage(cx, io, logs, DiskError::Full);
-                if let Some(file) = &mut self.frontier.current {
-                    file.len = self.rounds.record_position;
-                }
             }
-            Err(error) => {
-                return io.fail_directory(
-                    self.root.dir,
-                    format!("writing the durable frontier: {error}"),
-                );
+            Err(error) => return io.fail_directory(self.root.dir, format!("fsync: {error}")),
+        }
+        let entries = self.journal.end_round(result.is_ok());
+        for (id, entry) in &entries {
+            match logs.get_mut(*id) {
+                Some(log) if result.is_ok() => log.on_journaled(cx, io, entry.log),
+                Some(log) => log.write_through(cx, io),
+                None => {}
             }
         }
-        Rounds::sync(cx, io, self.root.dir);
-    }
-
-    /// Call after all logs of the round were notified. If the next round started earlier, it could name a file that one of them closes.
-    pub fn end_round(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        let volume = &mut io.volumes[self.root.dir];
-        volume.syncing = None;
-        for file in volume.close_after_sync.drain(..) {
-            io.ops.close(cx, file);
-        }
-        self.frontier.prepare_rotation_if_full(cx, io);
-        Rounds::pause_unless_awaited(cx, io, self.root.dir);
-        self.start_round(cx, io, logs);
+        self.writeback.on_round(cx, io, logs, &entries);
     }
 
     /// Takes the directory out of service. It is never written again, because a failed sync may have dropped data.
@@ -441,9 +483,7 @@ impl Directory {
         let message = format!(
             "log directory {path} failed ({cause}): its partitions are offline. {remedy} and restart the node"
         );
-        volume.failure = Some(message.clone());
-        volume.syncing = None;
-        volume.sync_queue.clear();
+        volume.fail(message.clone());
         cx.out.mark(Mark::DirectoryFenced);
         cx.out.event(Event::DirectoryFailed { path, message });
         self.take_logs_offline(cx, io, logs, LogId(0));
@@ -482,12 +522,15 @@ impl Directory {
         }
     }
 
-    /// Whether one of the directory's own small files is being written.
+    /// Whether one of the directory's own files is being written, or a sync round is in flight.
     pub fn is_writing(&self, io: &Io) -> bool {
         !self.has_failed(io)
             && (self.checkpoints.is_busy()
                 || self.incarnations.is_busy()
-                || self.index_intervals.is_writing)
+                || self.index_intervals.is_writing
+                || self.journal.is_busy()
+                || self.format_lock.is_writing()
+                || io.volumes[self.root.dir].syncing().next().is_some())
     }
 
     /// Writes the clean shutdown marker. Returns false if the next startup must recover the directory instead.
@@ -508,13 +551,19 @@ impl Directory {
         is_clean
     }
 
-    /// Removes the frontier files and the reserve. One directory sync covers that and the marker's entry.
+    /// Removes the journal and the reserve. One directory sync covers that and the marker's entry.
     pub fn on_marked_clean(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let [close, mut unlink] = self
-            .frontier
-            .remove_all(self.checkpoints.take_retired_frontiers());
+        let [close, mut unlink] = self.journal.files.remove_all();
+        unlink.extend(
+            self.root.unlink_all(
+                self.inherited
+                    .drain(..)
+                    .chain(self.checkpoints.take_retired()),
+            ),
+        );
         unlink.push(self.reserve.unlink());
-        let stages = [close, unlink, self.root.sync(cx.mutants)];
+        let mut stages = vec![close, unlink, self.root.sync(cx.mutants)];
+        stages.extend(self.format_lock.release(io, self.root));
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Stopped);
     }
 }

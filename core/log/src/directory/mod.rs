@@ -1,16 +1,20 @@
 //! The durability and recovery of one of `log.dirs`.
 
 mod checkpoints;
-mod frontier_files;
+mod format_lock;
 mod incarnations;
 mod index_intervals;
+mod journal;
+mod journal_files;
 mod log_directory;
 mod removals;
 mod reserve;
 mod rounds;
 mod startup;
+mod writeback;
 
 pub use checkpoints::{Checkpoints, Versions};
+pub use format_lock::FormatLock;
 pub use incarnations::Missing;
 pub use log_directory::Directory;
 pub use removals::Removals;

@@ -1,7 +1,7 @@
 //! A full disk: producers' batches are rejected, and everything else continues out of a reserve.
 //!
 //! Each log directory holds an empty file that reserves space on its device. The first operation that finds the disk full deletes it. Writes
-//! that keep the node alive (the metadata log, indexes, checkpoints, the frontier) are retried in that space, and offset commits get a share
+//! that keep the node alive (the metadata log, indexes, checkpoints, journaled batches) are retried in that space, and offset commits get a share
 //! of it. Other batches are rejected until the device has space for the reserve and some headroom. A clean stop removes the file.
 
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ const RETRY_INTERVAL_MS: u64 = 1000;
 const RETRIES_MAX: u8 = 2;
 /// The batches of these topics and all transaction markers may use a quarter of the reserve.
 const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
-/// Bytes charged to such a batch for its index entries and its frontier record.
+/// Bytes charged to such a batch for its index entries and its mark in the journal.
 const BATCH_OVERHEAD: u64 = 256;
 
 #[derive(Clone, Debug)]
@@ -77,6 +77,11 @@ impl Reserve {
     /// Whether batches are rejected for lack of disk space.
     pub fn is_full(&self) -> bool {
         self.rejection.is_some() && self.shortage == DiskError::Full
+    }
+
+    /// Whether batches are rejected, for lack of disk space or of file descriptors.
+    pub(super) fn has_shortage(&self) -> bool {
+        self.rejection.is_some()
     }
 
     pub fn is_exhausted(&self) -> bool {
@@ -138,7 +143,7 @@ impl Reserve {
         if let State::Allocating(file) = self.state {
             // Without headroom the reserve would fit into the space that it has just released, and the next batch would fail again.
             let reserve = io.config.reserve_bytes;
-            let len = reserve + if self.is_full() { reserve / 4 } else { 0 };
+            let len = reserve + io.backlog_bytes() + if self.is_full() { reserve / 4 } else { 0 };
             let allocate = Step::new(DiskOp::Allocate { file, len });
             io.run_for_directory(
                 cx,
@@ -273,10 +278,10 @@ impl Reserve {
         !io.has_failed(self.root.dir) && (!io.stopping || self.state == State::Releasing)
     }
 
-    /// The write of a batch found the disk full. Returns true if it will be retried, as those of the metadata log are.
-    pub fn defer_write(&mut self, io: &Io, log: &Log, last: Offset) -> bool {
+    /// The write of a batch found the disk full. Returns true if it will be retried, as journaled batches and those of the metadata log are.
+    pub fn defer_write(&mut self, io: &Io, log: &Log, last: Offset, is_journaled: bool) -> bool {
         self.write_failed |= self.state == State::Absent;
-        let defers = log.identity().is_metadata() && self.may_defer(io);
+        let defers = (is_journaled || log.identity().is_metadata()) && self.may_defer(io);
         self.deferred_writes
             .extend(defers.then_some((log.identity().id, last)));
         defers
@@ -352,5 +357,5 @@ impl Reserve {
 
 /// Whether the plan works on the files of a deleted log.
 fn is_obsolete(purpose: Purpose, logs: &Logs) -> bool {
-    matches!(purpose, Purpose::Log(id, plan) if plan != LogPlan::Renamed && logs.get(id).is_some_and(Log::is_deleted))
+    matches!(purpose, Purpose::Log(id, plan) if !matches!(plan, LogPlan::Renamed | LogPlan::JournaledSaved) && logs.get(id).is_some_and(Log::is_deleted))
 }

@@ -1,56 +1,45 @@
-//! Sync rounds: the group commit of a log directory.
+//! Sync rounds: one operation syncs the changed segments of all logs that wait in a [`Lane`].
 //!
-//! A round covers what was written when it started; later writes join the next one. It writes a frontier record, and then syncs that and
-//! all changed segments with one operation.
+//! A round covers what was written when it started; later writes join the next one. Beside it, the journal records the marks of the earlier
+//! rounds, and the round ends when both are done. So after a crash, only corruption in the last round can look like a torn tail.
 
 use std::collections::BTreeSet;
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
-use trialog_wire::ids::{LogId, Lsn};
+use trialog_wire::ids::LogId;
 
-use super::frontier_files::FrontierFile;
-use crate::disk::{DirectoryOp, Io, Step, Timer, Waiter};
+use super::journal::{Journal, Ticket};
+use crate::disk::{DirectoryOp, Io, Lane, Waiter};
 use crate::format::frontier;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::Logs;
 
 const LOGS_PER_ROUND: usize = 500;
-/// The pause after a round, if writes have arrived during it and nothing waits for them. Rounds that run back to back take a quarter of
-/// the node's CPU time. With this pause they take about 7 %.
-const PAUSE_MS: u64 = 25;
 
+/// The rounds of one lane.
 #[derive(Clone, Debug, Default)]
 pub struct Rounds {
-    /// The number of the last completed round.
-    pub completed: Lsn,
     /// The logs of the round in flight, and how far it syncs each.
     logs: Vec<(LogId, frontier::Mark)>,
-    /// The position of that round's record in the frontier file.
-    pub(super) record_position: u64,
+    /// The journal round with the marks of the earlier rounds.
+    marks: Ticket,
+    is_synced: bool,
     /// When more logs wait than a round takes, the next round starts with this one.
     cursor: u32,
 }
 
 impl Rounds {
-    /// Starts a round by writing its record, unless no queued log has anything to sync.
+    /// Starts a round, unless no queued log has anything to sync.
     pub(super) fn start(
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         logs: &Logs,
         dir: usize,
-        frontier: &mut FrontierFile,
+        lane: Lane,
+        journal: &mut Journal,
     ) {
-        let lsn = Lsn(self.completed.0 + 1);
-        let durable = cx
-            .mutants
-            .instead(Mutant::ClaimRoundUnderWay, self.completed, || lsn);
-        let mut record = frontier::Record {
-            lsn,
-            durable,
-            logs: Vec::new(),
-        };
         let volume = &mut io.volumes[dir];
         invariant!(
             cx.mutants,
@@ -60,60 +49,47 @@ impl Rounds {
         );
         invariant!(
             cx.mutants,
-            volume.syncing.is_none() && self.logs.is_empty(),
-            "{}: starting sync round {} before the previous one has ended",
-            volume.path,
-            lsn.0
+            self.logs.is_empty(),
+            "{}: starting a sync round before the previous one has ended",
+            volume.path
         );
-        if let Some(deadline) = volume.paused_until.take() {
-            (io.schedule.timers).remove(&(deadline, Timer::RoundPause(dir)));
-        }
-        volume.appended_bytes = 0;
-        let queued = self.dequeue(&mut volume.sync_queue);
-        volume.is_sync_awaited &= !volume.sync_queue.is_empty();
+        let queued = self.dequeue(&mut volume.lane(lane).queue);
         let mut files = Vec::new();
         for log in queued.into_iter().filter_map(|id| logs.get(id)) {
             let Some((mark, mut segments)) = log.sync_target() else {
                 continue;
             };
-            let offsets = log.offsets();
+            let (id, filled) = (log.identity().id, log.offsets().filled);
             invariant!(
                 cx.mutants,
-                mark.end <= offsets.written,
-                "{}: the frontier claims offset {}, but the log is written to {}",
+                mark.end <= filled,
+                "{}: syncing to offset {}, but the segments are written to {filled}",
                 log.identity().name(),
-                mark.end,
-                offsets.written
+                mark.end
             );
             if segments.len() > 1 && cx.mutants.has(Mutant::SyncNewestSegmentAlone) {
                 segments.drain(..segments.len() - 1);
             }
+            if cx.mutants.has(Mutant::ClaimRoundUnderWay) {
+                volume.marks.insert(id, log.end_at(mark.end));
+            }
             files.extend(segments);
-            self.logs.push((log.identity().id, mark));
-            record.logs.push((log.identity().key(), mark));
+            self.logs.push((id, mark));
         }
-        if record.logs.is_empty() {
+        if self.logs.is_empty() {
             return;
         }
-        files.push(frontier.file);
-        io.volumes[dir].syncing = Some(files);
-        let record = frontier::encode(&record);
-        self.record_position = frontier.len;
-        frontier.len += record.len() as u64;
-        let write = Step::write(frontier.file, self.record_position, record);
+        if self.logs.len() > 1 {
+            cx.out.mark(Mark::GroupCommit);
+        }
+        volume.lane(lane).syncing = Some(files.clone());
+        let sync = volume.root.sync_files(files);
         io.ops.issue(
             cx,
-            Waiter::Directory(dir, DirectoryOp::WriteFrontier),
-            write.op,
+            Waiter::Directory(dir, DirectoryOp::SyncRound(lane)),
+            sync.op,
         );
-    }
-
-    /// Call when a round has ended.
-    pub(super) fn pause_unless_awaited(cx: &Cx<'_>, io: &mut Io, dir: usize) {
-        let volume = &mut io.volumes[dir];
-        if !volume.sync_queue.is_empty() && !volume.is_sync_awaited {
-            volume.paused_until = Some(io.schedule.after(cx, PAUSE_MS, Timer::RoundPause(dir)));
-        }
+        self.marks = journal.flush_marks(io);
     }
 
     /// Takes the logs of the next round, round-robin.
@@ -135,29 +111,13 @@ impl Rounds {
         taken
     }
 
-    pub(super) fn sync(cx: &mut Cx<'_>, io: &mut Io, dir: usize) {
-        let volume = &io.volumes[dir];
-        if let Some(files) = volume.syncing.clone() {
-            io.ops.issue(
-                cx,
-                Waiter::Directory(dir, DirectoryOp::SyncRound),
-                volume.root.sync_files(files).op,
-            );
-        }
+    pub fn on_synced(&mut self) {
+        self.is_synced = true;
     }
 
-    /// The sync has succeeded. Returns the logs to notify before the round ends.
-    pub fn complete(&mut self, cx: &mut Cx<'_>) -> Vec<(LogId, frontier::Mark)> {
-        self.completed.0 += 1;
-        invariant!(
-            cx.mutants,
-            !self.logs.is_empty(),
-            "sync round {} completes, but has not started",
-            self.completed.0
-        );
-        if self.logs.len() > 1 {
-            cx.out.mark(Mark::GroupCommit);
-        }
-        std::mem::take(&mut self.logs)
+    /// Ends the round if it is complete, and returns the logs to notify.
+    pub fn try_end(&mut self, journal: &Journal) -> Option<Vec<(LogId, frontier::Mark)>> {
+        (journal.has_ended(self.marks) && std::mem::take(&mut self.is_synced))
+            .then(|| std::mem::take(&mut self.logs))
     }
 }

@@ -1,19 +1,21 @@
-//! The state that startup reads from a log directory: its logs, its checkpoints, and the offsets that its frontier files prove.
+//! The state that startup reads from a log directory: its logs, its checkpoints, and its journal.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Entry, Name};
 
 use super::checkpoints::Checkpoints;
-use super::frontier_files::FrontierFiles;
-use crate::disk::{FileUse, Io, StartFile, Task};
+use super::journal_files::file_name;
+use crate::disk::{FileUse, Folder, Io, Stage, StartFile, Step, Task};
 use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
-use crate::format::frontier::{self, LogKey, Prover};
+use crate::format::frontier::{self, Prover};
 use crate::format::index_intervals;
+use crate::format::journal;
+use crate::format::journal_summary::JournalSummary;
 use crate::format::names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, parse_log_name, parse_set_aside_name, parse_tagged_name,
+    DELETE_SUFFIX, FUTURE_SUFFIX, name, parse_log_name, parse_set_aside_name, parse_tagged_name,
 };
 use crate::instrumentation::Mutant;
 use crate::partition::Logs;
@@ -23,8 +25,8 @@ use crate::partition::Logs;
 pub struct Startup {
     /// The directories of the logs that have not been opened yet.
     pub unopened: BTreeSet<String>,
-    /// The last durable frontier entry of each log that recovery has not identified yet.
-    pub proven: BTreeMap<LogKey, frontier::Mark>,
+    /// The marks and entries of the logs that recovery has not identified yet.
+    pub journal: JournalSummary,
     pub has_offline_log: bool,
     /// The directories of interrupted moves.
     pub futures: Vec<Name>,
@@ -40,27 +42,22 @@ pub struct Startup {
     pub(super) pending_files: usize,
     pub(super) frontier_files: Vec<frontier::File>,
     has_index_intervals: bool,
+    /// The numbers of the frontier files and of the journal files, in ascending order.
+    frontier_numbers: Vec<u64>,
+    journal_numbers: Vec<u64>,
     /// Checkpoint files that are being decoded. `None` stands for a corrupt one, whose entries are being dropped again.
     decoding: VecDeque<(CheckpointKind, Option<OffsetsReader>)>,
     prover: Option<Prover>,
 }
 
 impl Startup {
-    pub(super) fn add_entry(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &Io,
-        dir: usize,
-        frontier: &mut FrontierFiles,
-        entry: Entry,
-    ) {
+    pub(super) fn add_entry(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize, entry: Entry) {
         let text = entry.name.as_str();
         if !entry.dir {
             self.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
             self.has_index_intervals |= text == index_intervals::FILE;
-            if let Some(number) = frontier::number(text) {
-                frontier.inherit(number);
-            }
+            self.frontier_numbers.extend(frontier::number(text));
+            self.journal_numbers.extend(journal::number(text));
         } else if text.ends_with(DELETE_SUFFIX) {
             self.deleted.push(entry.name);
         } else if parse_tagged_name(text, FUTURE_SUFFIX).is_some() {
@@ -81,13 +78,8 @@ impl Startup {
         }
     }
 
-    pub(super) fn read_files(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &mut Io,
-        dir: usize,
-        frontiers: &[u64],
-    ) {
+    pub(super) fn read_files(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize) {
+        let frontiers = &self.frontier_numbers;
         let mut files = vec![StartFile::MetaProperties];
         files.extend(CheckpointKind::ALL.map(StartFile::Checkpoint));
         files.push(StartFile::Incarnations);
@@ -97,8 +89,17 @@ impl Startup {
             self.has_index_intervals
                 .then_some(StartFile::IndexIntervals),
         );
+        // A clean shutdown makes the journal obsolete.
+        files.extend(
+            self.journal_numbers
+                .first()
+                .filter(|_| !self.was_clean)
+                .copied()
+                .map(StartFile::Journal),
+        );
         self.pending_files = files.len();
-        self.had_frontier = !frontiers.is_empty() && !frontiers.contains(&frontier::AFTER_KAFKA);
+        let has_files = !frontiers.is_empty() || !self.journal_numbers.is_empty();
+        self.had_frontier = has_files && !frontiers.contains(&frontier::AFTER_KAFKA);
         for file in files {
             io.read_file(
                 cx,
@@ -107,6 +108,75 @@ impl Startup {
                 FileUse::Startup(file),
             );
         }
+    }
+
+    /// Adds a journal file and reads the next, so that only batches that may need a replay stay in memory. The error describes damage.
+    pub(super) fn add_journal_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        root: Folder,
+        number: u64,
+        content: &Bytes,
+    ) -> Result<(), String> {
+        self.journal.add_file(number, content)?;
+        let Some(next) = self.journal_numbers.iter().find(|next| **next > number) else {
+            return self.journal.check_continuity();
+        };
+        self.pending_files += 1;
+        io.read_file(
+            cx,
+            root,
+            file_name(*next),
+            FileUse::Startup(StartFile::Journal(*next)),
+        );
+        Ok(())
+    }
+
+    pub(super) fn last_journal_number(&self) -> u64 {
+        self.journal_numbers.last().copied().unwrap_or(0)
+    }
+
+    /// The journal and frontier files of earlier incarnations.
+    pub(super) fn inherited_files(&self) -> Vec<Name> {
+        let frontiers = self
+            .frontier_numbers
+            .iter()
+            .map(|number| name(frontier::name(*number)));
+        frontiers
+            .chain(self.journal_numbers.iter().copied().map(file_name))
+            .collect()
+    }
+
+    /// The stages that remove journal files beside a clean shutdown marker. Once the marker is gone, they would be replayed.
+    pub(super) fn remove_obsolete_journal(&self, cx: &mut Cx<'_>, root: Folder) -> Vec<Stage> {
+        if !self.was_clean || self.journal_numbers.is_empty() {
+            return Vec::new();
+        }
+        vec![
+            root.unlink_all(self.journal_numbers.iter().copied().map(file_name)),
+            root.sync(cx.mutants),
+        ]
+    }
+
+    /// The stages that create [`frontier::AFTER_KAFKA`].
+    pub(super) fn mark_as_foreign(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        root: Folder,
+    ) -> Vec<Stage> {
+        let (file, number) = (io.ops.new_file(), frontier::AFTER_KAFKA);
+        let mut stages = Vec::new();
+        if !self.frontier_numbers.contains(&number) {
+            self.frontier_numbers.insert(0, number);
+            stages = vec![
+                vec![root.create(name(frontier::name(number)), file)],
+                vec![Step::close(file)],
+            ];
+        }
+        stages.push(root.sync(cx.mutants));
+        stages
     }
 
     pub(super) fn add_checkpoint(
@@ -158,7 +228,7 @@ impl Startup {
         !has_more
     }
 
-    /// Replays a chunk of the frontier files. Returns true when `proven` is complete. A clean shutdown makes them obsolete.
+    /// Replays a chunk of the frontier files. Returns true when `journal` has their marks. A clean shutdown makes them obsolete.
     pub(super) fn replay_chunk(&mut self) -> bool {
         let files = std::mem::take(&mut self.frontier_files);
         let prover = self
@@ -167,7 +237,8 @@ impl Startup {
         let Some(proven) = prover.next_chunk(Logs::CHUNK) else {
             return false;
         };
-        (self.proven, self.prover) = (proven, None);
+        self.journal.add_frontier(proven);
+        self.prover = None;
         true
     }
 }

@@ -14,10 +14,15 @@ use super::schedule::Schedule;
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
-use super::waiter::{DirectoryPlan, DiskResult, FileUse, LogOp, PlanId, Purpose, Signal};
+use super::waiter::{
+    DirectoryPlan, DiskResult, FileUse, Lane, LogOp, LogPlan, PlanId, Purpose, Signal,
+};
 use crate::cache::{BlockCache, TailBudget};
 use crate::config::StoreConfig;
 use crate::types::LogEvent;
+
+/// A larger share of the cache does not enlarge the journal of a directory.
+const TAIL_SHARE_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Io {
@@ -110,17 +115,38 @@ impl Io {
         }
     }
 
-    /// Closes a segment's file, after the sync round if that uses it.
+    /// Closes a segment's file, after the sync rounds that use it.
     pub fn close_segment(&mut self, cx: &mut Cx<'_>, dir: usize, file: FileId) {
         let volume = &mut self.volumes[dir];
-        match volume
-            .syncing
-            .as_ref()
-            .is_some_and(|files| files.contains(&file))
-        {
-            true => volume.close_after_sync.push(file),
-            false => self.ops.close(cx, file),
+        if volume.syncing().any(|syncing| syncing == file) {
+            volume.close_after_sync.push(file);
+        } else {
+            self.ops.close(cx, file);
         }
+    }
+
+    pub fn end_sync_round(&mut self, cx: &mut Cx<'_>, dir: usize, lane: Lane) {
+        self.volumes[dir].lane(lane).syncing = None;
+        for file in std::mem::take(&mut self.volumes[dir].close_after_sync) {
+            self.close_segment(cx, dir, file);
+        }
+    }
+
+    /// The capacity of each directory's journal. A segment is synced once for each half of it, and recovery reads all of it into memory.
+    pub fn journal_bytes(&self) -> u64 {
+        (8 * self.tail_share()).max(self.config.journal_file_bytes.saturating_mul(4))
+    }
+
+    /// The bytes of each directory's batches that may be in its journal but not in their segments.
+    pub fn backlog_bytes(&self) -> u64 {
+        match self.config.journal_bypass_bytes {
+            0 => 0,
+            _ => self.tail_share() / 8 * 7,
+        }
+    }
+
+    fn tail_share(&self) -> u64 {
+        (self.config.hot_bytes / self.volumes.len() as u64).min(TAIL_SHARE_MAX)
     }
 
     pub fn read_file(&mut self, cx: &mut Cx<'_>, folder: Folder, name: Name, purpose: FileUse) {
@@ -147,7 +173,9 @@ impl Io {
         stages: impl Into<VecDeque<Stage>>,
         purpose: Purpose,
     ) {
-        if let Some(held) = purpose.log().and_then(|id| self.held.get_mut(&id)) {
+        if let Some(held) = purpose.log().and_then(|id| self.held.get_mut(&id))
+            && !matches!(purpose, Purpose::Log(_, LogPlan::JournaledSaved))
+        {
             return held.plans.push((stages.into(), purpose));
         }
         let id = PlanId(self.ops.new_id());

@@ -20,6 +20,6 @@ pub use schedule::{Task, Timer};
 pub use step::{Folder, Stage, Step};
 pub use throttle::Throttle;
 pub use waiter::{
-    DirectoryOp, DirectoryPlan, DiskResult, FileUse, LogOp, LogPlan, PlanId, Purpose, Signal,
+    DirectoryOp, DirectoryPlan, DiskResult, FileUse, Lane, LogOp, LogPlan, PlanId, Purpose, Signal,
     StartFile, Waiter,
 };

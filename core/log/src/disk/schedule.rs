@@ -25,8 +25,8 @@ pub enum Timer {
     DiskSpace(usize),
     /// The move with this number may continue.
     Move(u64),
-    /// The pause between two sync rounds of this directory has passed.
-    RoundPause(usize),
+    /// The batches in this directory's journal are due for their segments.
+    Writeback(usize),
 }
 
 /// Work that is done in chunks, in order of priority. A `usize` is an index in `log.dirs`.
@@ -76,7 +76,7 @@ impl Schedule {
         }
         let (deadline, timer) = self.timers.first()?;
         let wake = match timer {
-            Timer::Flush(_) | Timer::RoundPause(_) => Wake::SyncRound,
+            Timer::Flush(_) | Timer::Writeback(_) => Wake::SyncRound,
             Timer::Checkpoint => Wake::Checkpoint,
             Timer::Retention
             | Timer::Cleaner

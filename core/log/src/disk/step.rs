@@ -28,6 +28,11 @@ impl Step {
         Step::new(DiskOp::Write { file, at, data })
     }
 
+    pub fn write_synced(file: FileId, at: u64, data: impl Into<Parts>) -> Step {
+        let data = data.into();
+        Step::new(DiskOp::WriteSynced { file, at, data })
+    }
+
     pub fn close(file: FileId) -> Step {
         Step::new(DiskOp::Close { file })
     }

@@ -1,11 +1,12 @@
 //! The part of a log directory's state that file operations depend on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use trialog_base::time::Instant;
 use trialog_wire::ids::{FileId, LogId};
 
 use super::step::Folder;
+use super::waiter::Lane;
+use crate::format::journal::LogEnd;
 use crate::types::DiskUsage;
 
 #[derive(Clone, Debug)]
@@ -17,18 +18,21 @@ pub struct Volume {
     pub failure: Option<String>,
     /// As the driver last reported it.
     pub usage: Option<DiskUsage>,
+    /// Logs whose new batches wait for the next journal round.
+    pub journal_queue: VecDeque<LogId>,
+    /// Synced offsets that the next journal round records.
+    pub marks: BTreeMap<LogId, LogEnd>,
+    lanes: [LaneState; Lane::ALL.len()],
+    /// Files that are closed when no sync round uses them.
+    pub(super) close_after_sync: Vec<FileId>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct LaneState {
     /// Logs that wait for the next sync round.
-    pub sync_queue: BTreeSet<LogId>,
+    pub queue: BTreeSet<LogId>,
     /// The files of the sync round in flight.
     pub syncing: Option<Vec<FileId>>,
-    /// Those of them that are closed when the round ends.
-    pub close_after_sync: Vec<FileId>,
-    /// Something waits for the sync of a log in `sync_queue`, or for the memory of the unsynced batches.
-    pub is_sync_awaited: bool,
-    /// A round that nothing waits for does not start before this time.
-    pub paused_until: Option<Instant>,
-    /// The size of the batches that were appended since the last round started.
-    pub appended_bytes: u64,
 }
 
 impl Volume {
@@ -38,24 +42,42 @@ impl Volume {
             path,
             failure: None,
             usage: None,
-            sync_queue: BTreeSet::new(),
-            syncing: None,
+            journal_queue: VecDeque::new(),
+            marks: BTreeMap::new(),
+            lanes: Default::default(),
             close_after_sync: Vec::new(),
-            is_sync_awaited: false,
-            paused_until: None,
-            appended_bytes: 0,
         }
     }
 
-    pub fn queue_sync(&mut self, log: LogId, is_awaited: bool) {
-        self.sync_queue.insert(log);
-        self.is_sync_awaited |= is_awaited;
+    pub fn lane(&mut self, lane: Lane) -> &mut LaneState {
+        &mut self.lanes[lane as usize]
     }
 
-    pub fn needs_round(&self) -> bool {
-        self.failure.is_none()
-            && self.syncing.is_none()
-            && !self.sync_queue.is_empty()
-            && (self.is_sync_awaited || self.paused_until.is_none())
+    pub fn queue_sync(&mut self, log: LogId, lane: Lane) {
+        self.lane(lane).queue.insert(log);
+    }
+
+    /// Withdraws a log from the next sync rounds.
+    pub fn cancel_sync(&mut self, log: LogId) {
+        for lane in &mut self.lanes {
+            lane.queue.remove(&log);
+        }
+    }
+
+    pub fn needs_round(&self, lane: Lane) -> bool {
+        let lane = &self.lanes[lane as usize];
+        lane.syncing.is_none() && !lane.queue.is_empty()
+    }
+
+    /// The files of the sync rounds in flight.
+    pub fn syncing(&self) -> impl Iterator<Item = FileId> {
+        self.lanes
+            .iter()
+            .flat_map(|lane| lane.syncing.iter().flatten().copied())
+    }
+
+    pub fn fail(&mut self, message: String) {
+        self.failure = Some(message);
+        self.lanes = Default::default();
     }
 }

@@ -7,7 +7,7 @@ use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
 
 use crate::format::checkpoint::{self, CheckpointKind};
 use crate::format::names::name;
-use crate::format::{frontier, incarnations, index_intervals};
+use crate::format::{frontier, incarnations, index_intervals, journal};
 use crate::types::ReadId;
 
 pub type DiskResult = Result<DiskDone, DiskError>;
@@ -34,7 +34,7 @@ pub enum Waiter {
 
 #[derive(Clone, Copy, Debug)]
 pub enum LogOp {
-    /// The write of the batch with this last offset.
+    /// The write of batches, with their last offset.
     Append(Offset),
     Recovery,
     OpenSegment(ReadId, FileId),
@@ -45,9 +45,22 @@ pub enum LogOp {
 #[derive(Clone, Copy, Debug)]
 pub enum DirectoryOp {
     List,
-    WriteFrontier,
-    SyncRound,
+    JournalRound,
+    SyncRound(Lane),
     ReleaseReserve,
+}
+
+/// Each lane has its own sync rounds, so that no commit waits for the sync of a thousand segments.
+#[derive(Clone, Copy, Debug)]
+pub enum Lane {
+    /// A commit, a truncation, a move or a shutdown waits for the sync.
+    Urgent,
+    /// The journal has the batches.
+    Writeback,
+}
+
+impl Lane {
+    pub const ALL: [Lane; 2] = [Lane::Urgent, Lane::Writeback];
 }
 
 /// The purpose of a plan.
@@ -80,7 +93,9 @@ impl fmt::Display for Purpose {
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
             Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
-            Log(_, LeftoversRemoved | SwapRecovered) => "recovering a log",
+            Log(_, LeftoversRemoved | SwapRecovered | Replayed) => "recovering a log",
+            Log(_, JournaledSaved) => "writing a segment",
+            Directory(DirectoryPlan::FormatLocked) => "writing meta.properties",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
             Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
             Log(_, Closed) => "closing a log",
@@ -89,8 +104,8 @@ impl fmt::Display for Purpose {
             Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
                 "reserving disk space"
             }
-            Directory(DirectoryPlan::DirectoryReady | DirectoryPlan::FrontierReady) => {
-                "creating a frontier file"
+            Directory(DirectoryPlan::DirectoryReady | DirectoryPlan::JournalFileReady(_)) => {
+                "preparing a journal file"
             }
             Directory(
                 DirectoryPlan::Checkpointed(_)
@@ -125,6 +140,10 @@ pub enum LogPlan {
     LeftoversRemoved,
     /// Recovery has completed or undone an interrupted swap.
     SwapRecovered,
+    /// Recovery has copied a block of batches from the journal.
+    Replayed,
+    /// The segments of a log that is out of service have all its journaled batches, durably.
+    JournaledSaved,
     /// A temporary file of a cleaning pass is created, written or synced.
     Cleaned,
     /// The new segment of a cleaning pass is synced, while it is still being written.
@@ -156,9 +175,11 @@ pub enum LogPlan {
 pub enum DirectoryPlan {
     ReserveCreated,
     ReserveAllocated,
-    /// The clean shutdown marker is gone, and the first frontier file exists.
+    /// The clean shutdown marker is gone, and the first journal file exists.
     DirectoryReady,
-    FrontierReady,
+    /// The journal file with this number is spare.
+    JournalFileReady(u64),
+    FormatLocked,
     Checkpointed(CheckpointKind),
     IncarnationsWritten,
     IndexIntervalsWritten,
@@ -167,7 +188,7 @@ pub enum DirectoryPlan {
     /// The directory that the log has left is renamed to `-delete`.
     OriginalRetired(u64),
     MarkedClean,
-    /// The frontier files are removed, after the marker was written.
+    /// The journal is removed, after the marker was written.
     Stopped,
 }
 
@@ -202,6 +223,7 @@ pub enum StartFile {
     IndexIntervals,
     CleanShutdown,
     Frontier(u64),
+    Journal(u64),
 }
 
 impl StartFile {
@@ -213,6 +235,7 @@ impl StartFile {
             StartFile::IndexIntervals => index_intervals::FILE,
             StartFile::CleanShutdown => checkpoint::CLEAN_SHUTDOWN,
             StartFile::Frontier(number) => return name(frontier::name(number)),
+            StartFile::Journal(number) => return name(journal::name(number)),
         })
     }
 }
@@ -221,15 +244,14 @@ impl StartFile {
 #[derive(Clone, Debug)]
 pub enum Signal {
     PlanEnded(usize, Purpose, Result<(), DiskError>),
-    /// The sync queue has logs, and no round is in flight.
-    StartRound(usize),
+
     /// The log waits until the checkpoint file shows its current offset.
     WriteCheckpoint(usize, CheckpointKind, LogId),
     /// An operation failed in a way that puts the whole directory in doubt. Holds the cause.
     DirectoryFailed(usize, String),
     /// A log in the directory went offline.
     LogFailed(usize),
-    /// Recovery has read the log's topic id, and waits for its frontier.
+    /// Recovery has read the log's topic id, and waits for its part of the journal.
     Identified(LogId, Uuid),
     /// Recovery found a log whose creation was interrupted.
     NeverCreated(LogId),

@@ -249,14 +249,31 @@ pub struct MetaProperties {
     pub cluster_id: Option<String>,
     pub node_id: Option<i32>,
     pub directory_id: Option<Uuid>,
+    pub version: VersionDigit,
+}
+
+/// The `version` in `meta.properties` while the journal may hold records that the segments lack.
+pub const JOURNAL_VERSION: u8 = b'2';
+
+/// The value of `version` in `meta.properties`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VersionDigit {
+    /// Its position in the file.
+    pub position: u64,
+    /// It is [`JOURNAL_VERSION`].
+    pub has_journal: bool,
+    /// Its value without a journal.
+    pub original: u8,
 }
 
 /// Parses `meta.properties`. The error is a message for the operator.
 pub fn decode_meta_properties(file: &[u8]) -> Result<MetaProperties, String> {
     let text = std::str::from_utf8(file).map_err(|_| "it is not text".to_owned())?;
     let mut meta = MetaProperties::default();
-    let mut version = None;
-    for line in text.lines() {
+    let (mut version, mut has_node_id, mut line_start) = (None, false, 0);
+    for line in text.split_inclusive('\n') {
+        let last_digit = line_start + line.rfind(|c: char| c.is_ascii_digit()).unwrap_or(0);
+        line_start += line.len();
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
@@ -266,8 +283,9 @@ pub fn decode_meta_properties(file: &[u8]) -> Result<MetaProperties, String> {
         };
         // Java's properties escape what could be a separator.
         let value = value.trim().replace('\\', "");
+        has_node_id |= key.trim() == "node.id";
         match key.trim() {
-            "version" => version = Some(value),
+            "version" => (version, meta.version.position) = (Some(value), last_digit as u64),
             "cluster.id" => meta.cluster_id = Some(value),
             "node.id" | "broker.id" => {
                 meta.node_id = Some(
@@ -286,11 +304,15 @@ pub fn decode_meta_properties(file: &[u8]) -> Result<MetaProperties, String> {
             _ => {}
         }
     }
-    match version.as_deref() {
-        Some("0" | "1") => Ok(meta),
-        Some(other) => Err(format!("its version '{other}' is unknown")),
-        None => Err("it has no version".to_owned()),
-    }
+    (meta.version.has_journal, meta.version.original) = match version.as_deref() {
+        Some("0") => (false, b'0'),
+        Some("1") => (false, b'1'),
+        // Version 0 has `broker.id` instead.
+        Some("2") => (true, if has_node_id { b'1' } else { b'0' }),
+        Some(other) => return Err(format!("its version '{other}' is unknown")),
+        None => return Err("it has no version".to_owned()),
+    };
+    Ok(meta)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The durable frontier: Trialog's record of how far each log of a directory was synced.
+//! The durable frontier: how far each log of a directory was synced. Releases up to 0.3.0 wrote these files in place of the journal.
 //!
 //! Each sync round appends a record, and syncs it with the data. The record has the round's number, the number of the last completed
 //! round, and each log's end offset, epoch and last CRC. After a crash, a round counts as durable if a later record says that it
@@ -65,6 +65,7 @@ pub fn number(name: &str) -> Option<u64> {
 }
 
 /// The header of file `number` of a node's `incarnation`.
+#[cfg(test)]
 pub fn encode_header(incarnation: u64, number: u64, boot_id: [u8; 16]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_LEN);
     out.extend_from_slice(&MAGIC);
@@ -77,6 +78,7 @@ pub fn encode_header(incarnation: u64, number: u64, boot_id: [u8; 16]) -> Vec<u8
 }
 
 /// One record.
+#[cfg(test)]
 pub fn encode(record: &Record) -> Vec<u8> {
     let body_len = RECORD_BODY + record.logs.len() * ENTRY;
     let mut out = Vec::with_capacity(RECORD_HEAD + body_len);

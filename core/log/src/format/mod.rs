@@ -6,6 +6,8 @@ pub mod gaps;
 pub mod incarnations;
 pub mod index;
 pub mod index_intervals;
+pub mod journal;
+pub mod journal_summary;
 pub mod names;
 pub mod recovery_snapshot;
 pub mod transaction_index;

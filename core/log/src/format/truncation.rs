@@ -1,6 +1,7 @@
 //! `trialog-truncation`: a log's pending truncation, and its truncation count.
 //!
-//! The count voids the frontier entries from before the latest truncation, so the file also says how much of the remaining log was synced.
+//! The count voids the marks and entries that the journal has from before the latest truncation, so the file also says how much of the
+//! remaining log was synced. Compaction raises that offset, because no entry below it is replayed.
 
 use bytes::{Buf, Bytes};
 use trialog_wire::batch::crc32c;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_wire::batch::BatchHeader;
-use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
+use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 
 use super::checkpointed::Checkpointed;
 use super::epoch_cache::EpochCache;
@@ -23,6 +23,7 @@ use crate::format::frontier::LogKey;
 use crate::format::gaps;
 use crate::format::names::METADATA_TOPIC;
 use crate::format::transaction_index::AbortedTransactions;
+use crate::format::truncation::{self, Target, TruncationFile};
 use crate::instrumentation::Mutant;
 use crate::types::{Read, ReadError};
 
@@ -132,6 +133,22 @@ impl Contents {
         }
     }
 
+    /// The stages that replace `trialog-truncation`. Recovery replays no journal entry below `synced`.
+    pub fn write_truncation_file(
+        &self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        pending: Option<Target>,
+        synced: Offset,
+    ) -> Vec<Stage> {
+        let file = TruncationFile {
+            truncations: self.offsets.truncations,
+            pending,
+            synced,
+        };
+        files::replace(cx, io, self.folder(), truncation::FILE, file.encode())
+    }
+
     pub fn active(&mut self) -> &mut Segment {
         self.segments
             .last_mut()
@@ -219,10 +236,23 @@ impl Contents {
 
     /// The end of what a sync could make durable now: the written records in files with durable directory entries.
     pub fn syncable_end(&self) -> Offset {
-        let unsynced = self.segments.iter().find(|segment| !segment.entry_synced);
-        unsynced.map_or(self.offsets.written, |segment| {
-            self.offsets.written.min(segment.base)
-        })
+        let filled = self.offsets.filled;
+        let unsynced = self
+            .unsynced_segments()
+            .find(|segment| !segment.entry_synced);
+        unsynced.map_or(filled, |segment| filled.min(segment.base))
+    }
+
+    /// The files that a sync up to `end` must cover.
+    pub fn unsynced_files(&self, end: Offset) -> Vec<FileId> {
+        let segments = self
+            .unsynced_segments()
+            .filter(|segment| segment.base < end);
+        segments.filter_map(|segment| segment.file).collect()
+    }
+
+    fn unsynced_segments(&self) -> impl Iterator<Item = &Segment> {
+        self.segments[self.segment_at(self.offsets.synced).unwrap_or(0)..].iter()
     }
 
     /// Where recovery may begin. Records and epochs below are synced, and so are the indexes and snapshots of all segments before
@@ -263,7 +293,7 @@ impl Contents {
 
     pub fn allow_eviction(&self, io: &mut Io) {
         self.tail
-            .allow_eviction(&mut io.tails, self.id(), self.offsets.acknowledged);
+            .allow_eviction(&mut io.tails, self.id(), self.offsets.evictable_end());
     }
 
     /// Drops the oldest batch from memory.
@@ -272,11 +302,11 @@ impl Contents {
             && let Some(index) = self.segment_at(batch.base)
         {
             assert!(
-                batch.last < self.offsets.acknowledged,
-                "{}: evicting offset {} from memory, but the log is durable only to {}",
+                batch.last < self.offsets.evictable_end(),
+                "{}: evicting offset {} from memory, but the log is durable and written only to {}",
                 self.identity.name(),
                 batch.last,
-                self.offsets.acknowledged
+                self.offsets.evictable_end()
             );
             self.segments[index].note_evicted(batch.max_timestamp, batch.last);
         }

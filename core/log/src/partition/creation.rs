@@ -39,7 +39,7 @@ pub fn create_files(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, segment: File
     // The empty segment is synced by the round that covers its first batch.
     let sync = folder.sync_files(vec![metadata]);
     let mut stages = vec![vec![Step::new(make_directory)], create, write, vec![sync]];
-    // Once `partition.metadata` exists, recovery compares the log with the frontier. So the count that voids old entries comes first.
+    // Once `partition.metadata` exists, recovery compares the log with the journal. So the count that voids old entries comes first.
     if data.offsets.truncations > 0 {
         let file = TruncationFile {
             truncations: data.offsets.truncations,

@@ -6,7 +6,8 @@ use trialog_wire::ids::Offset;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
 
-/// `first_base <= durable_start <= start <= end`, and `synced <= acknowledged <= written <= end`.
+/// `first_base <= durable_start <= start <= end`, `synced <= durable <= acknowledged <= written <= end`, and
+/// `synced <= filled <= written`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offsets {
     /// No power loss brings back a segment below this offset.
@@ -15,9 +16,15 @@ pub struct Offsets {
     pub durable_start: Offset,
     /// The log start offset.
     pub start: Offset,
-    /// Records below survive power loss.
+    /// Records below are in synced segments.
     pub synced: Offset,
-    /// Records below were reported as durable: they are synced or, with relaxed flushing, written.
+    /// Records below are written to their segments. Later ones stay in memory.
+    pub filled: Offset,
+    /// The end of the last journal entry, which may be in flight. A replay would restore the records below, so none is rolled back.
+    pub journaled: Offset,
+    /// Records below survive power loss: they are synced, or in the journal.
+    pub durable: Offset,
+    /// Records below were reported as durable: with relaxed flushing, they may only be written.
     pub acknowledged: Offset,
     /// Records below survive a process crash.
     pub written: Offset,
@@ -29,9 +36,9 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// The start that a checkpoint may record. A start above `synced` could exceed the log end after a power loss.
+    /// The start that a checkpoint may record. A start above `durable` could exceed the log end after a power loss.
     pub fn checkpointable_start(&self) -> Offset {
-        self.start.min(self.synced).max(self.durable_start)
+        self.start.min(self.durable).max(self.durable_start)
     }
 
     /// Whether the log must be synced before its start can be checkpointed.
@@ -42,22 +49,38 @@ impl Offsets {
     /// Applies a completed sync. Returns false if it predates a truncation.
     pub fn apply_sync(&mut self, mark: frontier::Mark, mutants: &mut Mutants) -> bool {
         // The counter saturates, and a file can set it to its maximum. It then no longer identifies an outdated sync.
-        if self.truncations == u32::MAX && mark.end > self.written {
+        if self.truncations == u32::MAX && mark.end > self.filled {
             return false;
         }
         if mark.truncations != self.truncations && !mutants.has(Mutant::VouchForLaterAppends) {
             return false;
         }
         self.synced = self.synced.max(mark.end);
-        self.acknowledged = self.acknowledged.max(self.synced);
+        self.advance_durable(mark.end);
         true
+    }
+
+    pub fn advance_durable(&mut self, end: Offset) {
+        self.durable = self.durable.max(end);
+        self.acknowledged = self.acknowledged.max(end);
+        self.written = self.written.max(end);
+    }
+
+    /// Whether the synced segments have every batch that the journal has.
+    pub fn is_drained(&self) -> bool {
+        self.journaled <= self.synced
+    }
+
+    /// Batches below may leave memory.
+    pub fn evictable_end(&self) -> Offset {
+        self.acknowledged.min(self.filled)
     }
 
     /// Sets the end that recovery has found, and how much is known to be synced.
     pub fn reset_end(&mut self, end: Offset, synced: Offset) {
-        (self.end, self.written) = (end, end);
+        (self.end, self.written, self.filled) = (end, end, end);
         self.synced = synced.min(end);
-        self.acknowledged = self.synced;
+        (self.journaled, self.durable, self.acknowledged) = (self.synced, self.synced, self.synced);
     }
 
     pub fn limit_start(&mut self, limit: Offset) {

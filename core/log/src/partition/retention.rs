@@ -42,7 +42,13 @@ pub fn decide(
         // The next segment's name preserves the log's offsets.
         Some(next) => oldest.sealed && next.entry_synced,
     };
-    if end > offsets.high_watermark.min(offsets.synced) || !is_on_disk {
+    // The roll of an active segment syncs it.
+    let synced = if is_active {
+        offsets.durable
+    } else {
+        offsets.synced
+    };
+    if end > offsets.high_watermark.min(synced) || !is_on_disk {
         return Decision::Wait;
     }
     if !is_active && end <= offsets.start {

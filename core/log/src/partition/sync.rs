@@ -8,7 +8,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::contents::Contents;
-use crate::disk::{Io, Signal, Timer};
+use crate::disk::{Io, Lane, Timer};
 use crate::format::frontier::Mark;
 use crate::instrumentation::Mutant;
 
@@ -20,13 +20,19 @@ pub struct SyncState {
     target: Option<Mark>,
     /// The deadline of the `flush.ms` timer, while it is set.
     flush_at: Option<Instant>,
-    /// The end of the last batch whose sync something waits for.
+    /// The end of the last batch that bypasses the journal.
     awaited_end: Offset,
+    /// The journal can be freed when the log is synced up to this offset.
+    writeback_end: Offset,
 }
 
 impl SyncState {
     pub fn note_awaited(&mut self, end: Offset) {
         self.awaited_end = end;
+    }
+
+    pub fn note_writeback(&mut self, end: Offset) {
+        self.writeback_end = end;
     }
 
     pub fn note_written(&mut self, mark: Mark) {
@@ -41,7 +47,7 @@ impl SyncState {
     pub fn reset(&mut self) {
         self.blocked.clear();
         self.target = None;
-        self.awaited_end = Offset(0);
+        (self.awaited_end, self.writeback_end) = (Offset(0), Offset(0));
     }
 
     /// Queues the log for a round, or sets its flush timer. `urgent` overrides relaxed flushing.
@@ -50,18 +56,22 @@ impl SyncState {
         while let Some(mark) = self.blocked.pop_front_if(|mark| mark.end <= end) {
             self.target = Some(mark);
         }
-        let dir = data.folder().dir;
-        if end > data.offsets.synced {
-            if !urgent && !data.config.has_relaxed_flush() {
-                io.volumes[dir].queue_sync(data.id(), self.awaited_end > data.offsets.synced);
-            } else if urgent || is_flush_due(data, end) {
-                io.volumes[dir].queue_sync(data.id(), true);
-            } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
-                self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
-            }
+        let (dir, offsets) = (data.folder().dir, &data.offsets);
+        if end <= offsets.synced {
+            return;
         }
-        if io.volumes[dir].needs_round() {
-            io.signal(Signal::StartRound(dir));
+        let is_due = match data.config.has_relaxed_flush() {
+            true => is_flush_due(data, end),
+            false => self.awaited_end.min(end) > offsets.durable,
+        };
+        if urgent || is_due {
+            io.volumes[dir].queue_sync(data.id(), Lane::Urgent);
+        } else if has_rolled(data, end)
+            || (offsets.synced < self.writeback_end && self.writeback_end <= end)
+        {
+            io.volumes[dir].queue_sync(data.id(), Lane::Writeback);
+        } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
+            self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
         }
     }
 
@@ -81,11 +91,8 @@ impl SyncState {
 
     /// How far a round that starts now syncs the log, and which files that takes.
     pub fn target(&self, data: &Contents) -> Option<(Mark, Vec<FileId>)> {
-        let (mark, synced) = (self.target?, data.offsets.synced);
-        let segments = data.segments[data.segment_at(synced).unwrap_or(0)..].iter();
-        let unsynced = segments
-            .filter(|segment| segment.base < mark.end && data.end_of(segment.base) > synced);
-        Some((mark, unsynced.filter_map(|segment| segment.file).collect()))
+        self.target
+            .map(|mark| (mark, data.unsynced_files(mark.end)))
     }
 }
 
@@ -96,12 +103,14 @@ fn is_flush_due(data: &Contents, end: Offset) -> bool {
         .config
         .flush_messages
         .is_some_and(|limit| end.0 - offsets.synced.0 >= limit);
-    // As in Kafka, a roll flushes the rolled segment. Retention, the recovery point and open files wait for that.
-    let next = data
-        .segment_at(offsets.synced)
-        .and_then(|index| data.segments.get(index + 1));
-    let has_rolled = next.is_some_and(|next| next.base <= end);
+
     // These records were written before flushing was relaxed, so a producer waits for their sync.
     let is_awaited = offsets.acknowledged < end;
-    has_enough || has_rolled || is_awaited || offsets.start_awaits_sync()
+    has_enough || has_rolled(data, end) || is_awaited || offsets.start_awaits_sync()
+}
+
+/// As in Kafka, a roll flushes the rolled segment. Retention, the recovery point and open files wait for that.
+fn has_rolled(data: &Contents, end: Offset) -> bool {
+    data.next_base(data.offsets.synced)
+        .is_some_and(|next| next <= end)
 }

@@ -126,13 +126,13 @@ impl Logs {
         }
     }
 
-    /// A log is gone, but frontier files may still have entries for it.
+    /// A log is gone, but the journal may still have entries for it.
     pub fn note_departed(&mut self, key: LogKey, truncations: u32) {
         let known = self.departed.entry(key).or_default();
         *known = truncations.max(*known);
     }
 
-    /// The truncation count for a new log, which voids the frontier entries of a departed one.
+    /// The truncation count for a new log, which voids the journal entries of a departed one.
     pub fn take_initial_truncations(&mut self, key: LogKey) -> u32 {
         self.departed
             .remove(&key)

@@ -13,14 +13,25 @@ use crate::types::{Read, Records};
 pub struct CachedBatch {
     /// See [`TailBudget::appended`].
     sequence: u64,
+    /// The log end before the batch. A replicated batch may start above it.
+    pub start: Offset,
     pub base: Offset,
     pub last: Offset,
     pub max_timestamp: i64,
     pub epoch: LeaderEpoch,
+    pub crc: u32,
     pub parts: Parts,
 }
 
-/// Every batch from some offset to the log end. A batch stays at least until it is durable.
+impl CachedBatch {
+    pub fn add_to(&self, parts: &mut Parts) {
+        for slice in self.parts.slices() {
+            parts.push(slice.clone());
+        }
+    }
+}
+
+/// Every batch from some offset to the log end. A batch stays at least until it is durable and in its segment.
 #[derive(Clone, Debug, Default)]
 pub struct Tail(VecDeque<CachedBatch>);
 
@@ -36,7 +47,7 @@ impl Tail {
     }
 
     pub fn covers(&self, offset: Offset) -> bool {
-        self.0.front().is_some_and(|oldest| oldest.base <= offset)
+        self.0.front().is_some_and(|oldest| oldest.start <= offset)
     }
 
     /// Returns `None` if the tail does not reach back far enough.
@@ -52,28 +63,36 @@ impl Tail {
             if records.parts.is_empty() {
                 records.first = batch.base;
             }
-            records.parts.append(batch.parts.clone());
+            batch.add_to(&mut records.parts);
             records.next = batch.last.next();
         }
         Some(records)
     }
 
-    pub fn push(&mut self, budget: &mut TailBudget, header: &BatchHeader, parts: Parts) {
+    pub fn push(
+        &mut self,
+        budget: &mut TailBudget,
+        start: Offset,
+        header: &BatchHeader,
+        parts: Parts,
+    ) {
         budget.appended += 1;
         budget.bytes += parts.len() as u64;
         self.0.push_back(CachedBatch {
             sequence: budget.appended,
+            start,
             base: header.base_offset,
             last: header.last_offset(),
             max_timestamp: header.max_timestamp,
             epoch: header.leader_epoch,
+            crc: header.crc,
             parts,
         });
     }
 
-    /// Offers the oldest batch for eviction if it is below `durable`.
-    pub fn allow_eviction(&self, budget: &mut TailBudget, id: LogId, durable: Offset) {
-        if let Some(oldest) = self.0.front().filter(|batch| batch.last < durable) {
+    /// Offers the oldest batch for eviction if it is below `end`.
+    pub fn allow_eviction(&self, budget: &mut TailBudget, id: LogId, end: Offset) {
+        if let Some(oldest) = self.0.front().filter(|batch| batch.last < end) {
             budget.evictable.insert((oldest.sequence, id));
         }
     }

@@ -1,6 +1,7 @@
-//! Appends batches and tracks their writes. When the disk is full, it rolls back the appends that did not fit.
+//! Appends batches, and writes them to their segments on request. When the disk is full, it rolls back the appends that did not fit.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::invariant;
@@ -29,8 +30,10 @@ const COPY_BELOW: usize = 2048;
 
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
-    /// The batches between the written offset and the log end.
+    /// The batches between the filled offset and the log end.
     in_flight: VecDeque<InFlight>,
+    /// The number of batches at the end of `in_flight` whose write has not been issued, and their size.
+    buffered: (usize, u64),
     rejected: Rejected,
     /// Set from the write that finds the disk full until the rollback is complete. Holds the error message.
     disk_full: Option<String>,
@@ -43,6 +46,8 @@ struct InFlight {
     segment: Offset,
     position: u32,
     state: WriteState,
+    /// The last offset of the write that has the batch. While the batch is buffered, its own.
+    write: Offset,
     /// The end of the batch.
     mark: frontier::Mark,
     undo: Option<Undo>,
@@ -50,6 +55,7 @@ struct InFlight {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteState {
+    Buffered,
     Pending,
     Done,
     Failed,
@@ -76,6 +82,19 @@ impl Writer {
     pub fn first_in_flight(&self) -> Option<(Offset, u32)> {
         let first = self.in_flight.front()?;
         Some((first.segment, first.position))
+    }
+
+    /// The log end before the first batch whose write has not been issued.
+    pub fn first_buffered(&self) -> Option<Offset> {
+        Some(
+            self.in_flight
+                .get(self.in_flight.len() - self.buffered.0)?
+                .base,
+        )
+    }
+
+    pub fn buffered_bytes(&self) -> u64 {
+        self.buffered.1
     }
 
     /// See [`Rejected`].
@@ -176,7 +195,7 @@ impl Writer {
             data.identity.name()
         );
         let previous_end =
-            (self.in_flight.back()).map_or(data.offsets.written, |batch| batch.mark.end);
+            (self.in_flight.back()).map_or(data.offsets.filled, |batch| batch.mark.end);
         invariant!(
             cx.mutants,
             previous_end == end,
@@ -229,7 +248,8 @@ impl Writer {
         } else {
             batch.body
         });
-        data.tail.push(&mut io.tails, &header, parts.clone());
+        self.buffered = (self.buffered.0 + 1, self.buffered.1 + parts.len() as u64);
+        data.tail.push(&mut io.tails, end, &header, parts);
         invariant!(
             cx.mutants,
             last >= end,
@@ -250,20 +270,11 @@ impl Writer {
             base: end,
             segment: segment.base,
             position,
-            state: WriteState::Pending,
+            state: WriteState::Buffered,
+            write: last,
             mark,
             undo,
         });
-        let write = QueuedWrite {
-            last,
-            position,
-            data: parts,
-        };
-        if let Some(queue) = &mut segment.creating {
-            queue.push(write);
-        } else if let Some(file) = segment.file {
-            issue_write(cx, io, id, file, write);
-        }
         let appended = Appended {
             base,
             last,
@@ -274,25 +285,94 @@ impl Writer {
     }
 
     /// Rolls the active segment, unless a rollback is pending.
-    pub fn roll(&self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+    pub fn roll(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         let file = io.ops.new_file();
         if self.disk_full.is_none() {
+            self.fill(cx, io, data);
             rolling::roll(cx, io, data, file);
         }
     }
 
-    fn index_of(&self, last: Offset) -> Option<usize> {
+    /// Writes the buffered batches, which are all in the active segment. The journaled ones get a write of their own, because a full disk
+    /// delays them and rolls the others back.
+    pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+        if self.disk_full.is_some() {
+            return;
+        }
+        let (id, end) = (data.id(), self.in_flight.len());
+        let start = end - std::mem::take(&mut self.buffered).0;
+        let middle = self.journaled_count(data).max(start);
+        for batches in [start..middle, middle..end] {
+            let Some(write) = self.gather(data, batches.clone()) else {
+                continue;
+            };
+            for batch in self.in_flight.range_mut(batches) {
+                (batch.state, batch.write) = (WriteState::Pending, write.last);
+            }
+            let segment = data.active();
+            if let Some(queue) = &mut segment.creating {
+                queue.push(write);
+            } else if let Some(file) = segment.file {
+                issue_write(cx, io, id, file, write);
+            }
+        }
+    }
+
+    /// The writes of all journaled batches that are not known to be in their segment. Only one segment at a time has any.
+    pub fn journaled_writes(&self, data: &Contents) -> Stage {
+        let write = self
+            .gather(data, 0..self.journaled_count(data))
+            .zip(self.file_of(data, 0));
+        Vec::from_iter(
+            write.map(|(write, file)| Step::write(file, write.position.into(), write.data)),
+        )
+    }
+
+    fn journaled_count(&self, data: &Contents) -> usize {
         self.in_flight
-            .binary_search_by_key(&last.next(), |batch| batch.mark.end)
-            .ok()
+            .partition_point(|batch| batch.base < data.offsets.journaled)
+    }
+
+    /// One write for these `batches` of `in_flight`.
+    fn gather(&self, data: &Contents, batches: Range<usize>) -> Option<QueuedWrite> {
+        let first = self.in_flight.range(batches.clone()).next()?;
+        let mut write = QueuedWrite {
+            last: first.base,
+            position: first.position,
+            data: Parts::new(),
+        };
+        for batch in data.tail.iter_from(first.base).take(batches.len()) {
+            write.last = batch.last;
+            batch.add_to(&mut write.data);
+        }
+        Some(write)
+    }
+
+    fn file_of(&self, data: &Contents, index: usize) -> Option<FileId> {
+        data.segment(self.in_flight.get(index)?.segment)?.file
+    }
+
+    /// The batches of the pending write that ends with `last`, as a range of `in_flight`.
+    fn batches_of(&self, last: Offset) -> Range<usize> {
+        let start = self.in_flight.partition_point(|batch| batch.write < last);
+        let batches = self
+            .in_flight
+            .range(start..)
+            .take_while(|batch| batch.write == last && batch.state == WriteState::Pending);
+        start..start + batches.count()
     }
 
     pub fn is_in_flight(&self, last: Offset) -> bool {
-        self.index_of(last).is_some()
+        !self.batches_of(last).is_empty()
+    }
+
+    /// Whether the write that ends with `last` has a journaled batch.
+    pub fn is_journaled(&self, data: &Contents, last: Offset) -> bool {
+        self.batches_of(last).start < self.journaled_count(data)
     }
 
     pub fn complete(&mut self, last: Offset, state: WriteState) {
-        if let Some(index) = self.index_of(last) {
+        for index in self.batches_of(last) {
             self.in_flight[index].state = state;
         }
     }
@@ -323,16 +403,11 @@ impl Writer {
 
     /// Repeats a write that waited for disk space.
     pub fn retry(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, last: Offset) {
-        if let Some(batch) = self.index_of(last).map(|index| &self.in_flight[index])
-            && batch.state == WriteState::Pending
-            && let Some(file) = data.segment(batch.segment).and_then(|segment| segment.file)
-            && let Some(cached) = data.tail.iter().find(|cached| cached.last == last)
+        let batches = self.batches_of(last);
+        if let Some((file, write)) = self
+            .file_of(data, batches.start)
+            .zip(self.gather(data, batches))
         {
-            let write = QueuedWrite {
-                last,
-                position: batch.position,
-                data: cached.parts.clone(),
-            };
             issue_write(cx, io, data.id(), file, write);
         }
     }
@@ -371,7 +446,7 @@ impl Writer {
         };
         invariant!(
             cx.mutants,
-            end >= data.offsets.written,
+            end >= data.offsets.written.max(data.offsets.journaled),
             "{}: rolling back to offset {end}, below the written offset {}",
             data.identity.name(),
             data.offsets.written
@@ -389,7 +464,11 @@ impl Writer {
             }
         }
         data.tail.truncate(&mut io.tails, end);
+        self.buffered = (0, 0);
         data.offsets.end = end;
+        if data.offsets.journaled > end && cx.mutants.has(Mutant::RollBackJournaledBatch) {
+            data.offsets.reset_end(end, data.offsets.synced);
+        }
         data.aborted.truncate_end(end);
         data.epochs.truncate_end(end);
         let stages = roll_back_segments(cx, io, data, base, position);

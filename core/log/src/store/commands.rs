@@ -231,7 +231,7 @@ impl LogStore {
         }
     }
 
-    /// Assigns offsets to a batch and writes it. [`LogEvent::Written`] and [`LogEvent::Durable`] follow.
+    /// Assigns offsets to a batch and writes it. [`LogEvent::Durable`] follows, after [`LogEvent::Written`] if it bypasses the journal.
     ///
     /// # Errors
     /// See [`AppendError`]. The log is unchanged.
@@ -240,20 +240,6 @@ impl LogStore {
         cx: &mut Cx<'_>,
         id: LogId,
         append: Append,
-    ) -> Result<Appended, AppendError> {
-        self.append_with(cx, id, append, true)
-    }
-
-    /// The same, but unless `is_awaited`, a busy directory may sync the batch after a pause.
-    ///
-    /// # Errors
-    /// See [`AppendError`]. The log is unchanged.
-    pub fn append_with(
-        &mut self,
-        cx: &mut Cx<'_>,
-        id: LogId,
-        append: Append,
-        is_awaited: bool,
     ) -> Result<Appended, AppendError> {
         let log = self
             .logs
@@ -266,16 +252,22 @@ impl LogStore {
             append.batch.body.len(),
         );
         admitted.inspect_err(|_| log.note_rejected(&append.batch.header))?;
-        let appended = log.append(cx, &mut self.io, append, is_awaited)?;
+        let appended = log.append(cx, &mut self.io, append)?;
+        if !log.identity().is_metadata() {
+            self.dirs[log.dir()].on_append(cx, &mut self.io);
+        }
         if !appended.duplicate {
             self.logs.evict_batches(&mut self.io);
         }
         Ok(appended)
     }
 
-    /// A request needs the log's batches, so their sync is not delayed. See [`LogStore::append_with`].
-    pub fn await_sync(&mut self, cx: &mut Cx<'_>, id: LogId) {
-        self.with_log(cx, id, |log, cx, io| log.await_sync(cx, io));
+    /// Starts the journal and sync rounds that earlier calls have requested. Call it at the end of each step, so that all its appends share
+    /// a round. It reports no event.
+    pub fn submit(&mut self, cx: &mut Cx<'_>) {
+        for directory in &mut self.dirs {
+            directory.submit(cx, &mut self.io, &mut self.logs);
+        }
     }
 
     /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later

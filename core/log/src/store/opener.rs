@@ -3,7 +3,7 @@
 use trialog_base::io::Cx;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 
-use crate::directory::Directory;
+use crate::directory::{Directory, FormatLock};
 use crate::disk::{Io, Task, Timer};
 use crate::format::checkpoint::decode_meta_properties;
 use crate::format::names::{METADATA_LOG, METADATA_TOPIC};
@@ -167,5 +167,6 @@ pub fn adopt_meta_properties(
         ));
     }
     dirs[dir].id = id;
+    dirs[dir].format_lock = FormatLock::new(meta.version);
     Ok(())
 }

@@ -112,6 +112,8 @@ impl LogStore {
             LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
             LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
             LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
+            LogPlan::Replayed => log.recover(cx, io, RecoveryInput::Replayed),
+            LogPlan::JournaledSaved => log.on_journaled_saved(io),
             LogPlan::SwapRecovered => log.recover(cx, io, RecoveryInput::SwapRecovered),
             LogPlan::GapsRecorded(limit) => log.on_gaps_recorded(cx, io, Some(limit)),
             LogPlan::TailRemoved => log.recover(cx, io, RecoveryInput::TailRemoved),
@@ -173,7 +175,7 @@ impl LogStore {
             }
             (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
             (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
-            (LogPlan::RolledBack, DiskError::Full) => log.on_rollback_failed(),
+            (LogPlan::RolledBack, DiskError::Full) => log.close_uncleanly(),
             (LogPlan::EpochsSynced(_), DiskError::Full) => log.on_epochs_not_written(),
             (LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base), DiskError::Full) => {
                 let path = log.identity().path(io);
@@ -187,12 +189,18 @@ impl LogStore {
                 LogPlan::TailRemoved
                 | LogPlan::TruncationEnded
                 | LogPlan::SwapRecovered
+                | LogPlan::Replayed
+                | LogPlan::JournaledSaved
                 | LogPlan::Closed,
                 DiskError::Full,
             ) => {}
             // A later rebuild of the same segment has taken over the temporary files.
             (LogPlan::IndexRebuilt(_), DiskError::NotFound) => {}
-            (_, DiskError::Denied) if log.is_self_contained() => log.on_access_denied(cx, io),
+            (_, DiskError::Denied)
+                if log.is_self_contained() && plan != LogPlan::JournaledSaved =>
+            {
+                log.on_access_denied(cx, io)
+            }
             _ => self.fail_with_plan(cx, dir, Purpose::Log(id, plan), error),
         }
     }
@@ -219,7 +227,10 @@ impl LogStore {
                     self.repairs.add(dir, name);
                 }
             }
-            DirectoryPlan::FrontierReady => directory.frontier.on_next_created(true),
+            DirectoryPlan::JournalFileReady(number) => {
+                directory.journal.files.on_prepared(number, true)
+            }
+            DirectoryPlan::FormatLocked => directory.format_lock.on_write_ended(true),
             DirectoryPlan::Checkpointed(kind) => {
                 for id in directory.checkpoints.on_written(cx, io, kind) {
                     self.with_log(cx, id, |log, cx, io| log.on_checkpointed(cx, io, kind));
@@ -253,7 +264,10 @@ impl LogStore {
             DirectoryPlan::DirectoryReady => {
                 self.fail_with_plan(cx, dir, Purpose::Directory(plan), DiskError::Full)
             }
-            DirectoryPlan::FrontierReady => directory.frontier.on_next_created(false),
+            DirectoryPlan::JournalFileReady(number) => {
+                directory.journal.files.on_prepared(number, false)
+            }
+            DirectoryPlan::FormatLocked => directory.format_lock.on_write_ended(false),
             DirectoryPlan::Checkpointed(kind) => {
                 let message = format!(
                     "{}: {} could not be written",

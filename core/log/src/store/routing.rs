@@ -7,10 +7,11 @@ use trialog_wire::ids::{LogId, Offset};
 use super::opener::adopt_meta_properties;
 use super::state::LogStore;
 use crate::disk::{
-    DirectoryOp, DiskResult, FileError, FileResult, FileUse, InFlight, Io, LogOp, Signal,
+    DirectoryOp, DiskResult, FileError, FileResult, FileUse, InFlight, Io, Lane, LogOp, Signal,
     StartFile, Task, Timer, Waiter,
 };
 use crate::format::checkpoint::CheckpointKind;
+use crate::instrumentation::Mutant;
 use crate::partition::{CleaningInput, Disposal, Log, ReadInput, RecoveryInput};
 use crate::types::{LogEvent, ReadId};
 
@@ -106,7 +107,7 @@ impl LogStore {
         let LogStore { io, logs, dirs, .. } = self;
         match signal {
             Signal::PlanEnded(dir, purpose, result) => self.on_plan_ended(cx, dir, purpose, result),
-            Signal::StartRound(dir) => dirs[dir].start_round(cx, io, logs),
+
             Signal::WriteCheckpoint(_, kind, id) if let Some(held) = io.held.get_mut(&id) => {
                 held.checkpoints.push(kind)
             }
@@ -126,11 +127,15 @@ impl LogStore {
                 let Some((key, log)) = logs.identify(id, topic_id).zip(logs.get_mut(id)) else {
                     return;
                 };
-                let mark = dirs[log.dir()]
+                let journaled = dirs[log.dir()]
                     .startup
                     .as_mut()
-                    .and_then(|startup| startup.proven.remove(&key));
-                log.recover(cx, io, RecoveryInput::Frontier(mark));
+                    .and_then(|startup| startup.journal.take(key));
+                log.recover(
+                    cx,
+                    io,
+                    RecoveryInput::Journal(journaled.unwrap_or_default()),
+                );
             }
             Signal::NeverCreated(id) => {
                 let Some(log) = logs.get(id) else { return };
@@ -185,10 +190,7 @@ impl LogStore {
             Timer::Flush(id) => {
                 self.with_log(cx, id, Log::on_flush_timer);
             }
-            Timer::RoundPause(dir) => {
-                io.volumes[dir].paused_until = None;
-                dirs[dir].start_round(cx, io, logs);
-            }
+            Timer::Writeback(dir) => dirs[dir].writeback.on_timer(),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
@@ -249,21 +251,32 @@ impl LogStore {
             (DirectoryOp::List, result) => directory.on_listed(cx, io, result),
             (DirectoryOp::ReleaseReserve, _) => directory.reserve.on_released(cx, io, logs),
             _ if io.has_failed(dir) => {}
-            (DirectoryOp::WriteFrontier, result) => {
-                directory.on_frontier_written(cx, io, logs, &result)
+            (DirectoryOp::JournalRound, result) => {
+                directory.on_journal_round(cx, io, logs, &result);
+                self.end_sync_rounds(cx, dir);
             }
-            (DirectoryOp::SyncRound, Err(error)) => {
+            (DirectoryOp::SyncRound(_), Err(error)) => {
                 io.fail_directory(dir, format!("fsync: {error}"))
             }
-            (DirectoryOp::SyncRound, Ok(_)) => {
-                for (id, mark) in directory.rounds.complete(cx) {
-                    if self.with_log(cx, id, |log, cx, io| log.on_synced(cx, io, mark))
-                        == Some(true)
-                    {
-                        self.with_log(cx, id, Log::after_sync);
-                    }
+            (DirectoryOp::SyncRound(lane), Ok(_)) => {
+                directory.rounds[lane as usize].on_synced();
+                self.end_sync_rounds(cx, dir);
+            }
+        }
+    }
+
+    fn end_sync_rounds(&mut self, cx: &mut Cx<'_>, dir: usize) {
+        for lane in Lane::ALL {
+            let directory = &mut self.dirs[dir];
+            let Some(synced) = directory.rounds[lane as usize].try_end(&directory.journal) else {
+                continue;
+            };
+            self.io.end_sync_round(cx, dir, lane);
+            for (id, mark) in synced {
+                if self.with_log(cx, id, |log, cx, io| log.on_synced(cx, io, mark)) == Some(true) {
+                    self.with_log(cx, id, Log::after_sync);
+                    self.advance_maintenance(cx, id);
                 }
-                self.dirs[dir].end_round(cx, &mut self.io, &mut self.logs);
             }
         }
     }
@@ -298,10 +311,17 @@ impl LogStore {
         let result = match result {
             Ok(_) => Ok(()),
             Err(DiskError::Full) => {
-                let reserve = &mut dirs[log.dir()].reserve;
-                let is_deferred = reserve.defer_write(io, log, last);
-                let message = reserve.on_shortage(cx, io, logs, DiskError::Full);
+                let directory = &mut dirs[log.dir()];
+                let is_journaled =
+                    log.is_write_journaled(last) && !cx.mutants.has(Mutant::RollBackJournaledBatch);
+                let is_deferred = directory.reserve.defer_write(io, log, last, is_journaled);
+                let message = directory.reserve.on_shortage(cx, io, logs, DiskError::Full);
                 if is_deferred {
+                    return;
+                }
+                if is_journaled {
+                    directory.require_recovery(cx, io);
+                    self.with_log(cx, id, |log, _, _| log.close_uncleanly());
                     return;
                 }
                 Err(message)
@@ -333,6 +353,7 @@ impl LogStore {
         });
         self.dispatch_signals(cx);
         self.with_log(cx, id, Log::roll_back_if_drained);
+        self.logs.evict_batches(&mut self.io);
     }
 
     fn recover(&mut self, cx: &mut Cx<'_>, id: LogId, input: RecoveryInput) {

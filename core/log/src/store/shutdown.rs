@@ -1,5 +1,5 @@
 //! A clean shutdown. Each log is synced and closed. Then each directory writes its checkpoints and the clean shutdown marker, and removes
-//! its frontier files. A directory with a log that could not be closed gets no marker.
+//! its journal. A directory with a log that could not be closed gets no marker.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -88,7 +88,7 @@ impl Shutdown {
         logs: &mut Logs,
         dirs: &mut [Directory],
     ) {
-        if self.phase == Phase::ClosingLogs && self.close_logs(cx, io, logs, dirs) {
+        if self.phase == Phase::ClosingLogs && self.close_logs(cx, io, logs) {
             self.phase = Phase::Checkpointing;
             for directory in dirs
                 .iter_mut()
@@ -114,13 +114,7 @@ impl Shutdown {
     }
 
     /// Visits the next logs. Returns true when all are closed.
-    fn close_logs(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &mut Io,
-        logs: &mut Logs,
-        dirs: &mut [Directory],
-    ) -> bool {
+    fn close_logs(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) -> bool {
         let mut found_busy = 0;
         for _ in 0..LOGS_PER_STEP {
             if self.closing >= io.config.concurrency.max(1) {
@@ -147,7 +141,6 @@ impl Shutdown {
                 Closing::Busy => {
                     found_busy += 1;
                     self.busy.push_back(id);
-                    dirs[dir].start_round(cx, io, logs);
                 }
                 Closing::Impossible => self.note_unclosable_log(dir),
                 Closing::Unnecessary => {}

@@ -66,7 +66,8 @@ impl LogStore {
         config.hot_bytes = sizes.hot_bytes;
         config.cold_bytes = sizes.cold_bytes;
         config.cold_files = sizes.cold_files;
-        config.frontier_bytes = sizes.frontier_bytes;
+        config.journal_file_bytes = sizes.journal_file_bytes;
+        config.journal_bypass_bytes = sizes.journal_bypass_bytes;
         config.recovery_snapshot_bytes = sizes.recovery_snapshot_bytes;
         config.fenced_logs = sizes.fenced_logs;
     }

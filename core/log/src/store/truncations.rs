@@ -27,7 +27,7 @@ impl Truncations {
     ) {
         let id = log.identity().id;
         while let Some(target) = log
-            .next_truncation(io)
+            .next_truncation(cx, io)
             .filter(|_| !checkpoints.is_awaited_by(id))
         {
             if !log.is_changed_by(target) {

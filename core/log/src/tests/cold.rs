@@ -72,6 +72,7 @@ fn a_gap_that_compaction_left_is_read_over() {
 fn what_is_written_counts_as_such_only_while_memory_allows() {
     let mut world = world_with(3, 2);
     let id = world.find("t");
+    world.bypass_journal();
     let written_end = |world: &World| {
         let ends = world.reported.iter().filter_map(|event| match event {
             LogEvent::Written(of, end) if *of == id => Some(end.0),

@@ -511,6 +511,7 @@ fn a_pass_ends_when_a_producer_finds_the_disk_full() {
     );
     log.write(80);
     log.clean();
+    log.world.bypass_journal();
     log.world.disk.free_bytes = Some(0);
     log.put(None, &[("a".to_owned(), false)]);
     log.world.settle();
@@ -524,6 +525,7 @@ fn a_pass_ends_when_a_producer_finds_the_disk_full() {
 fn a_replica_keeps_gaps_of_any_size_through_a_full_disk_and_a_power_loss() {
     for gap in [400, 5 << 31] {
         let mut log = Fixture::new(0, Mutants::NONE);
+        log.world.bypass_journal();
         log.roll();
         let (id, end) = (log.id, log.end());
         let base = Offset(end.0 + gap);

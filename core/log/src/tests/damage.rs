@@ -2,7 +2,7 @@
 
 use trialog_base::mutant::Mutants;
 use trialog_base::work::TimestampTarget;
-use trialog_wire::ids::{LogId, Lsn};
+use trialog_wire::ids::LogId;
 
 use super::world::World;
 use super::{batch, small_log, values};
@@ -246,7 +246,7 @@ fn a_stop_or_a_deletion_cancels_a_rebuild() {
     }
 }
 
-/// The synced offset of an offline log is still known after the frontier files that proved it are deleted.
+/// The synced offset of an offline log is still known after the journal files that proved it are reused.
 #[test]
 fn damage_that_is_found_while_it_serves_is_no_torn_tail_later() {
     goes_offline_and_rotates(Mutants::NONE);
@@ -286,7 +286,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
         assert!(world.read(id, before.0 - 2).is_err());
         let offline = |world: &World, id| world.store.view(id).expect("there").offline.is_some();
         assert!(offline(&world, id));
-        // Frontier files come and go.
+        // Journal files come and go.
         let other = world.create("u", small_log());
         for n in 0..40 {
             world.put(other, &batch(&values(n, 1), 1000, None));
@@ -306,21 +306,23 @@ fn goes_offline_and_rotates(mutants: Mutants) {
     }
 }
 
-/// A frontier file that is retired during a checkpoint may prove more than that checkpoint, so it is deleted only after the next one.
+/// The marks in a journal file may be the only proof that records were synced.
 #[test]
-fn a_frontier_file_stays_until_a_checkpoint_says_as_much() {
-    corrupts_while_frontier_files_rotate(Mutants::NONE);
+fn a_journal_file_stays_until_a_checkpoint_says_as_much() {
+    corrupts_while_journal_files_rotate(Mutants::NONE);
     assert!(super::fails_with(
         Mutant::RetireFrontierTooSoon,
-        corrupts_while_frontier_files_rotate
+        corrupts_while_journal_files_rotate
     ));
 }
 
-fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
+fn corrupts_while_journal_files_rotate(mutants: Mutants) {
     let mut corrupted = 0;
     for seed in 0..400 {
         let config = StoreConfig {
-            frontier_bytes: 100,
+            journal_file_bytes: 100,
+            journal_bypass_bytes: 0,
+            hot_bytes: 100,
             ..super::small()
         };
         let mut world = World::new(seed, config);
@@ -333,7 +335,7 @@ fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
         let one = |n: usize| batch(&values(n, 1), 1000, None);
         // Where each batch of the quiet log begins, and how much of it was durable after which round.
         let (mut begins, mut size) = (Vec::new(), 0);
-        let mut rounds: Vec<(Lsn, i64)> = Vec::new();
+        let mut rounds: Vec<(i64, i64)> = Vec::new();
         for n in 0..100 + world.draws.below(100) {
             if world.draws.one_in(3) {
                 world.put(busy, &one(n));
@@ -351,7 +353,7 @@ fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
                 });
             }
             world.step();
-            let round = world.store.dirs[0].rounds.completed;
+            let round = world.durable(busy) + world.durable(quiet);
             if rounds.last().is_none_or(|(last, _)| *last != round) {
                 rounds.push((round, world.durable(quiet)));
             }

@@ -357,6 +357,7 @@ fn takes_a_segment_back(mutants: Mutants) {
         let id = world.create("t", config);
         append_one(&mut world, id, 0).expect("appended");
         world.settle();
+        world.bypass_journal();
         world.disk.free_bytes = Some(40);
         append_one(&mut world, id, 1).expect("taken, and lost");
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
@@ -565,6 +566,7 @@ fn a_late_sync_vouches_for_no_later_segment() {
         };
         world.store.configure(id, config);
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
+        world.bypass_journal();
         let handle = world.contents(id).folder().handle;
         append_one(&mut world, id, 1).expect("taken, and lost");
         world.append(id, &rolls).expect("taken, and lost");

@@ -9,6 +9,7 @@ mod disk;
 mod full;
 mod held;
 mod incarnations;
+mod journal;
 mod limits;
 mod moved;
 mod old_formats;
@@ -36,7 +37,8 @@ fn small() -> StoreConfig {
         cold_bytes: 20_000,
         cold_files: 2,
         concurrency: 2,
-        frontier_bytes: 800,
+        journal_file_bytes: 8000,
+        journal_bypass_bytes: 1000,
         ..StoreConfig::default()
     }
 }
@@ -118,7 +120,7 @@ fn a_clean_stop_is_trusted_and_leaves_kafkas_files() {
             b"{\"version\":0,\"brokerEpoch\":5}"
         );
         assert!(
-            !tree.keys().any(|name| name.contains("frontier")),
+            !tree.keys().any(|name| name.contains("journal")),
             "{:?}",
             tree.keys()
         );
@@ -307,6 +309,7 @@ fn broken_rules_are_found() {
 #[test]
 fn corruption_below_the_frontier_takes_the_partition_offline_and_names_the_position() {
     let mut world = world_with(3, 60);
+    world.write_back();
     world.crash(true);
     world
         .disk

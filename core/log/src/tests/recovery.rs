@@ -662,6 +662,9 @@ fn restarts_after_a_failed_sync(mutants: Mutants) {
     for seed in 0..40 {
         let (mut world, id) = with_log(seed);
         world.mutants = mutants;
+        if seed % 4 > 0 {
+            world.bypass_journal();
+        }
         let mut sent = 0;
         for (many, fails) in [(1 + seed % 3, false), (1 + seed % 7, true)] {
             world.disk.fail_sync = fails;
@@ -699,7 +702,7 @@ fn gaps_of_compaction_survive_an_interrupted_first_start() {
             _ => world.crash(true),
         }
         for file in world.disk.tree().into_keys() {
-            if file.contains("frontier") || file.starts_with("recovery-point") {
+            if file.contains("journal") || file.starts_with("recovery-point") {
                 world.disk.remove("", &file);
             }
         }

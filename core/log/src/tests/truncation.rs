@@ -413,6 +413,7 @@ fn a_sync_from_before_proves_nothing() {
 
 fn vouches(mutants: Mutants) {
     let (mut world, id) = with_log(1);
+    world.bypass_journal();
     world.mutants = mutants;
     world.put(id, &batch(&values(0, 2), 5, None));
     world.settle();
@@ -433,8 +434,8 @@ fn vouches(mutants: Mutants) {
 fn frontier_files_of_version_1_still_prove() {
     let mut world = world_with(3, 60);
     let tree = world.disk.tree();
-    let is_frontier = |name: &&String| name.starts_with("trialog-frontier-");
-    let names: Vec<String> = tree.keys().filter(is_frontier).cloned().collect();
+    let is_journal = |name: &&String| name.starts_with("trialog-journal-");
+    let names: Vec<String> = tree.keys().filter(is_journal).cloned().collect();
     assert!(!names.is_empty());
     world.crash(false);
     for name in names {
@@ -462,7 +463,7 @@ fn frontier_files_of_version_1_still_prove() {
     let tree = world.disk.tree();
     let last = tree.keys().rfind(is_log).expect("a segment").clone();
     world.disk.corrupt(&last, |bytes| bytes[100] ^= 1);
-    let names: Vec<String> = tree.keys().filter(is_frontier).cloned().collect();
+    let names: Vec<String> = tree.keys().filter(is_journal).cloned().collect();
     for name in names {
         world.disk.remove("", &name);
     }
@@ -518,8 +519,12 @@ fn a_loosely_flushed_log_is_durable_after_a_truncation() {
 #[test]
 fn corruption_in_the_remaining_records_takes_the_log_offline() {
     for steps in [0, 20, 40, 60, 80, 1000] {
-        let mut world = world_with(2, 60);
-        let id = world.find("t");
+        let (mut world, id) = with_log(2);
+        world.bypass_journal();
+        for n in (0..60).step_by(2) {
+            world.put(id, &batch(&values(n, 2), 1000, None));
+            world.settle();
+        }
         start_truncation(&mut world, id, Truncation::To(41));
         for _ in 0..steps {
             world.step();
@@ -681,6 +686,7 @@ fn a_truncation_that_a_killed_process_recorded_survives_a_power_cut() {
         let mut world = world_with(seed, 10);
         let id = world.find("t");
         let segment = |world: &World| world.disk.tree()[FIRST_SEGMENT].len();
+        world.write_back();
         let full_len = segment(&world);
         start_truncation(&mut world, id, Truncation::To(4));
         while !world.disk.tree().contains_key("t-0/trialog-truncation") {

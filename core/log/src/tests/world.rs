@@ -77,6 +77,7 @@ impl World {
         let rng = Rng::new([9; 32]);
         let mut cx = Cx::new(self.now, &mut self.out, &rng, &mut self.mutants);
         let result = call(&mut self.store, &mut cx);
+        self.store.submit(&mut cx);
         for effect in std::mem::take(&mut self.out.effects) {
             match effect {
                 Effect::Disk { token, op } => self.disk.issue(token, op),
@@ -125,6 +126,18 @@ impl World {
             }
         }
         panic!("the store does not come to rest");
+    }
+
+    /// From now on, every batch is written to its segment at once, as a large one is.
+    pub(super) fn bypass_journal(&mut self) {
+        self.config.journal_bypass_bytes = 0;
+        self.store.io.config.journal_bypass_bytes = 0;
+    }
+
+    /// Waits until the segments have all batches, and the recovery points say so. The journal then repairs no damage.
+    pub(super) fn write_back(&mut self) {
+        self.sleep(self.config.writeback_delay_ms);
+        self.sleep(self.config.checkpoint_interval_ms);
     }
 
     /// Time passes.

@@ -61,7 +61,6 @@ impl<R: AfterSync> Deferred<R> {
                 && !cx.mutants.has(mutant)
             {
                 self.unsynced.insert(log, view.end);
-                env.logs.store.await_sync(cx, log);
             }
         }
         let (id, deadline) = (self.ctx.id, Some(self.deadline));

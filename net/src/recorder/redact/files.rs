@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskOp, Parts, Token};
+use trialog_core::log::format::journal;
 use trialog_core::wire::batch::HEADER_LEN;
 
 use super::mask::{Mask, zeros};
@@ -43,7 +44,7 @@ enum Kind {
 }
 
 impl Files {
-    pub(super) fn submitted(&mut self, token: Token, op: &DiskOp) {
+    pub(super) fn submitted(&mut self, token: Token, op: &DiskOp, keep_payloads: bool) {
         match op {
             DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } => {
                 if name.as_str() == "__cluster_metadata-0" {
@@ -51,7 +52,7 @@ impl Files {
                 }
             }
             DiskOp::Create { dir, name, file } | DiskOp::Open { dir, name, file } => {
-                let kind = self.kind(*dir, name.as_str(), *file);
+                let kind = self.kind(*dir, name.as_str(), *file, keep_payloads);
                 self.open.insert(*file, File { kind, len: 0 });
                 self.in_flight.insert(token, Operation::Open(*file));
             }
@@ -102,7 +103,7 @@ impl Files {
     }
 
     /// Suffixes such as `.swap` and `.tmp` may follow the extension.
-    fn kind(&self, dir: DirId, name: &str, file: FileId) -> Kind {
+    fn kind(&self, dir: DirId, name: &str, file: FileId, keep_payloads: bool) -> Kind {
         if name.contains(".log") && self.metadata_dirs.contains(&dir) {
             Kind::MetadataSegment
         } else if name.contains(".log") {
@@ -111,6 +112,11 @@ impl Files {
             Kind::ReadFully(Source::Snapshot(file))
         } else if name.starts_with("trialog-frontier-") {
             Kind::ReadFully(Source::Frontier(file))
+        } else if name.starts_with(journal::NAME_PREFIX) {
+            Kind::ReadFully(Source::Journal {
+                file,
+                keep_payloads,
+            })
         } else {
             Kind::Public
         }

@@ -17,6 +17,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
 use trialog_core::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
+use trialog_core::log::format::journal;
 use trialog_core::log::frontier_without_batch_checksums;
 use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
@@ -57,6 +58,10 @@ pub(super) enum Source {
     /// The metadata snapshot that the node fetches from the quorum leader.
     FetchedSnapshot,
     Frontier(FileId),
+    Journal {
+        file: FileId,
+        keep_payloads: bool,
+    },
 }
 
 impl Source {
@@ -64,6 +69,7 @@ impl Source {
         match self {
             Source::Snapshot(_) | Source::FetchedSnapshot => metadata::redact(file),
             Source::Frontier(_) => frontier_without_batch_checksums(file),
+            Source::Journal { keep_payloads, .. } => journal::redact(file, keep_payloads),
         }
     }
 }
@@ -144,7 +150,7 @@ impl Redactor {
 
     /// Must see every disk operation, in order.
     pub(super) fn submitted(&mut self, token: Token, op: &DiskOp) {
-        self.files.submitted(token, op);
+        self.files.submitted(token, op, self.keep_payloads);
     }
 
     /// The bytes of an outgoing frame that its digest may cover. Must see every frame, in order.

@@ -211,12 +211,13 @@ fn sizes(mut draws: Draws) -> Sizes {
         hot_bytes: draws.pick(&[deployed.hot_bytes, 20_000, 1000]),
         cold_bytes: draws.pick(&[deployed.cold_bytes, 50_000, 1000]),
         cold_files: draws.pick(&[deployed.cold_files, 2]),
-        frontier_bytes: draws.pick(&[deployed.frontier_bytes, 30_000, 2000]),
+        journal_file_bytes: draws.pick(&[500_000, 60_000, 15_000]),
         fenced_logs: draws.pick(&[deployed.fenced_logs, 1, 3]),
         metadata_records: draws.pick(&[deployed.metadata_records, 1, 3]),
         appends: draws.pick(&[deployed.appends, 1, 2]),
         recovery_snapshot_bytes: draws.pick(&[deployed.recovery_snapshot_bytes, 4000, 1000]),
         producer_epochs: draws.pick(&[deployed.producer_epochs, 2, 5, 20]),
+        journal_bypass_bytes: draws.pick(&[deployed.journal_bypass_bytes, 2000, 400, 0]),
     }
 }
 

@@ -6,7 +6,7 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::state::{Log, Maintenance, State};
-use crate::disk::{Io, LogPlan, Signal};
+use crate::disk::{Io, Lane, LogPlan, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
@@ -25,7 +25,6 @@ impl Log {
         cx: &mut Cx<'_>,
         io: &mut Io,
         append: Append,
-        is_awaited: bool,
     ) -> Result<Appended, AppendError> {
         let failure = io.volumes[self.dir()]
             .failure
@@ -46,15 +45,9 @@ impl Log {
         if let Some(duplicate) = self.writer.check(cx, &self.data, &append)? {
             return Ok(duplicate);
         }
-        // Batches stay in memory until they are synced, and those of the next round arrive while this one runs.
-        let round_bytes = io.config.hot_bytes / 2 / io.volumes.len() as u64;
-        let volume = &mut io.volumes[self.dir()];
-        volume.appended_bytes += append.batch.header.size() as u64;
-        volume.is_sync_awaited |= volume.appended_bytes > round_bytes;
+        let bytes = append.batch.header.size();
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
-        if is_awaited {
-            self.sync.note_awaited(self.data.offsets.end);
-        }
+        self.request_commit(cx, io, bytes);
         if starts_epoch {
             self.write_epochs(cx, io);
         }
@@ -76,6 +69,11 @@ impl Log {
     /// Whether the result of the write of the batch that ends with `last` still matters.
     pub fn awaits_write(&self, io: &Io, last: Offset) -> bool {
         !io.has_failed(self.dir()) && !self.is_out_of_service() && self.writer.is_in_flight(last)
+    }
+
+    /// Whether the write that ends with `last` must not be rolled back.
+    pub fn is_write_journaled(&self, last: Offset) -> bool {
+        self.writer.is_journaled(&self.data, last)
     }
 
     /// Records the result of a write. The error is the message about the full disk.
@@ -112,24 +110,27 @@ impl Log {
             self.sync.note_written(mark);
         }
         let Some(written) = written else { return };
-        let (previous, end) = (self.data.offsets.written, self.data.offsets.end);
+        let (previous, end) = (self.data.offsets.filled, self.data.offsets.end);
         invariant!(
             cx.mutants,
             previous < written && written <= end,
-            "{}: the written offset moves from {previous} to {written}, and the log ends at {end}",
+            "{}: the filled offset moves from {previous} to {written}, and the log ends at {end}",
             self.data.identity.name()
         );
-        self.data.offsets.written = written;
-        if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
-            io.notify(LogEvent::Written(self.data.id(), written));
+        self.data.offsets.filled = written;
+        if written > self.data.offsets.written {
+            self.data.offsets.written = written;
+            if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
+                io.notify(LogEvent::Written(self.data.id(), written));
+            }
+            if (self.data.config.has_relaxed_flush() && may_relax(cx, io))
+                || cx.mutants.has(Mutant::AckBeforeSync)
+            {
+                self.data.offsets.acknowledged = written;
+                io.notify(LogEvent::Durable(self.data.id(), written));
+            }
         }
-        if (self.data.config.has_relaxed_flush() && may_relax(cx, io))
-            || cx.mutants.has(Mutant::AckBeforeSync)
-        {
-            self.data.offsets.acknowledged = written;
-            io.notify(LogEvent::Durable(self.data.id(), written));
-            self.data.allow_eviction(io);
-        }
+        self.data.allow_eviction(io);
         self.schedule_sync(cx, io);
     }
 
@@ -139,23 +140,16 @@ impl Log {
 
     pub fn schedule_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         // A recovered log is synced at once, so that its recovery point shows that its gaps are not a torn tail.
-        let urgent = !self.is_serving() || io.stopping;
+        let urgent = !self.is_serving()
+            || io.stopping
+            || !(self.truncations.is_empty() || self.data.offsets.is_drained());
         self.sync.schedule(cx, io, &self.data, urgent);
-    }
-
-    /// Something now waits for the sync of the batches so far.
-    pub fn await_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.is_serving() && self.data.offsets.end > self.data.offsets.synced {
-            self.sync.note_awaited(self.data.offsets.end);
-            self.schedule_sync(cx, io);
-        }
     }
 
     /// Requests a sync round, whatever the flush policy.
     pub(super) fn flush(&self, io: &mut Io) {
         if self.data.syncable_end() > self.data.offsets.synced {
-            io.volumes[self.dir()].queue_sync(self.data.id(), true);
-            io.signal(Signal::StartRound(self.dir()));
+            io.volumes[self.dir()].queue_sync(self.data.id(), Lane::Urgent);
         }
     }
 
@@ -192,22 +186,34 @@ impl Log {
             self.data.identity.name()
         );
         self.sync.note_synced(mark.end);
-        if before.acknowledged < self.data.offsets.acknowledged && !self.is_recovering() {
-            io.notify(LogEvent::Durable(self.data.id(), mark.end));
+        self.mark_synced(io);
+        self.report_durable(io, &before);
+        true
+    }
+
+    /// Acts on the records that have become durable since the offsets were `before`.
+    pub(super) fn report_durable(&self, io: &mut Io, before: &Offsets) {
+        let offsets = &self.data.offsets;
+        if before.acknowledged < offsets.acknowledged && !self.is_recovering() {
+            io.notify(LogEvent::Durable(self.data.id(), offsets.acknowledged));
         }
-        if before.start_awaits_sync() && !self.data.offsets.start_awaits_sync() {
+        if before.start_awaits_sync() && !offsets.start_awaits_sync() {
             io.signal(Signal::WriteCheckpoint(
                 self.dir(),
                 CheckpointKind::StartOffsets,
                 self.data.id(),
             ));
         }
-        true
+        if before.evictable_end() < offsets.evictable_end() {
+            self.data.allow_eviction(io);
+        }
     }
 
     pub fn after_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        self.data.allow_eviction(io);
         self.release_durable_segments(cx, io);
+        if self.data.segments.len() > 1 {
+            self.apply_retention(cx, io);
+        }
         self.schedule_sync(cx, io);
         self.poll_recovery(cx, io);
         if self.is_serving()
@@ -310,8 +316,8 @@ impl Log {
         true
     }
 
-    /// The rollback found no space, and shutdown cannot wait for any.
-    pub fn on_rollback_failed(&mut self) {
+    /// A rollback or a journaled batch found no space, and shutdown cannot wait for any.
+    pub fn close_uncleanly(&mut self) {
         if let Some(active) = self
             .data
             .segments

@@ -33,7 +33,7 @@ pub enum Closing {
 }
 
 impl Log {
-    /// An empty log without files. Frontier entries with fewer `truncations` belong to an earlier log of the partition.
+    /// An empty log without files. Journal entries with fewer `truncations` belong to an earlier log of the partition.
     pub fn empty(
         cx: &Cx<'_>,
         io: &mut Io,
@@ -140,7 +140,7 @@ impl Log {
     }
 
     /// The log's entry in a checkpoint file that is being built. Also returns whether the log is synced beyond its recovery point, so
-    /// that the frontier files are still needed.
+    /// that its mark in the journal is still needed.
     pub fn checkpoint(
         &mut self,
         kind: CheckpointKind,
@@ -150,7 +150,7 @@ impl Log {
         let (previous, offsets) = (data.checkpointed.get(kind), &data.offsets);
         let entry = match (&self.state, kind) {
             _ if self.is_deleted() => return (None, false),
-            // The frontier files that prove how far the log was synced may be retired with this checkpoint.
+            // The journal files that prove how far the log was synced may be retired with this checkpoint.
             (State::Offline { .. }, CheckpointKind::RecoveryPoints)
                 if !mutants.has(Mutant::ForgetSyncedWhenOffline) =>
             {
@@ -173,7 +173,9 @@ impl Log {
                 );
                 let point = mutants.instead(Mutant::LowerRecoveryPoint, point, || current);
                 lags = point < offsets.synced;
-                Some(point)
+                Some(mutants.instead(Mutant::CheckpointDurableOffset, point, || {
+                    if lags { point } else { offsets.durable }
+                }))
             }
             (_, CheckpointKind::StartOffsets) => {
                 // The first segment's name gives the start, once no earlier segment can come back.
@@ -240,6 +242,7 @@ impl Log {
             return;
         }
         io.signal(Signal::LogFailed(self.dir()));
+        self.save_journaled(cx, io);
         self.abandon_work(io, &message);
         self.state = State::Offline {
             message: message.clone(),
@@ -287,7 +290,7 @@ impl Log {
     /// Drops the log's batches from memory, and withdraws it from the next sync round.
     pub(super) fn drop_cached(&mut self, io: &mut Io) {
         let id = self.data.id();
-        io.volumes[self.dir()].sync_queue.remove(&id);
+        io.volumes[self.dir()].cancel_sync(id);
         self.data.tail.clear(&mut io.tails, id);
         io.blocks.invalidate(id, ..);
     }
@@ -314,6 +317,7 @@ impl Log {
                 .iter()
                 .all(|segment| segment.creating.is_none() && segment.entry_synced);
         if !is_quiet {
+            self.fill(cx, io);
             self.flush(io);
             return Closing::Busy;
         }
@@ -339,6 +343,9 @@ impl Log {
     pub fn delete(&mut self, cx: &mut Cx<'_>, io: &mut Io, disposal: Disposal) -> bool {
         if self.is_deleted() || self.state == State::Closed {
             return false;
+        }
+        if disposal != Disposal::Remove {
+            self.save_journaled(cx, io);
         }
         self.abandon_work(io, DELETED);
         self.state = State::Deleting {

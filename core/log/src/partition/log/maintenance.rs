@@ -98,12 +98,14 @@ impl Log {
     pub fn request_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Target) {
         if self.state == State::Online {
             self.truncations.push_back(target);
+            self.write_through(cx, io);
             self.advance_cleaning(cx, io, CleaningInput::Cancel);
         }
     }
 
-    /// The next truncation, if nothing but a sync round uses the log's files. The result of that round is ignored.
-    pub fn next_truncation(&self, io: &Io) -> Option<Target> {
+    /// The next truncation, if nothing but a sync round uses the log's files. The result of that round is ignored. A truncation
+    /// voids all of the log's journal entries, so the segments must have those batches first.
+    pub fn next_truncation(&self, cx: &mut Cx<'_>, io: &Io) -> Option<Target> {
         let target = match *self.truncations.front()? {
             Target::To(offset) if offset < self.data.offsets.start => {
                 Target::All(offset.max(Offset(0)))
@@ -114,7 +116,8 @@ impl Log {
             && !self.is_cleaning()
             && !matches!(self.maintenance, Maintenance::Held)
             && !io.ops.is_busy(self.data.id())
-            && self.reads.are_all_parked();
+            && self.reads.are_all_parked()
+            && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::TruncateBeforeDrain));
         (self.is_serving() && is_idle && !io.stopping).then_some(target)
     }
 

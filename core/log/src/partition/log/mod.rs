@@ -2,6 +2,7 @@
 
 mod appending;
 mod cleaning;
+mod journaling;
 mod lifecycle;
 mod maintenance;
 mod moving;

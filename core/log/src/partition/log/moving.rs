@@ -10,6 +10,7 @@ use trialog_wire::ids::{FileId, Offset};
 use super::state::{Log, Maintenance};
 use crate::disk::{Folder, Held, Io};
 use crate::format::checkpoint::CheckpointKind;
+use crate::instrumentation::Mutant;
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
 
@@ -18,6 +19,9 @@ impl Log {
     pub fn set_moving(&mut self, cx: &mut Cx<'_>, io: &mut Io, is_moving: bool) {
         self.is_moving = is_moving;
         if is_moving {
+            if !cx.mutants.has(Mutant::MoveBeforeDrain) {
+                self.write_through(cx, io);
+            }
             self.advance_cleaning(cx, io, CleaningInput::Cancel);
         }
     }
@@ -75,11 +79,12 @@ impl Log {
     }
 
     /// Whether the files of a held log stand still and are synced. If not, requests the sync.
-    pub fn drain(&self, io: &mut Io) -> bool {
+    pub fn drain(&self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
         self.flush(io);
         !io.ops.is_busy(self.data.id())
             && self.reads.are_all_parked()
             && self.data.syncable_end() <= self.data.offsets.synced
+            && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::MoveBeforeDrain))
     }
 
     /// The entries that checkpoint files would get now.
@@ -121,7 +126,7 @@ impl Log {
             }
         }
         io.ops.detach(cx, old.close());
-        io.volumes[old.dir].sync_queue.remove(&id);
+        io.volumes[old.dir].cancel_sync(id);
         if let Some(held) = io.held.get_mut(&id) {
             held.redirect(folder, &replaced);
         }

@@ -7,6 +7,7 @@ use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
 use crate::config::LogConfig;
+use crate::format::journal::LogEnd;
 use crate::format::truncation::Target;
 use crate::partition::cleaning::Pass;
 use crate::partition::contents::{Contents, Identity};
@@ -28,6 +29,10 @@ pub struct Log {
     pub(super) data: Contents,
     pub(super) writer: Writer,
     pub(super) sync: SyncState,
+    /// The log is in the queue of a journal.
+    pub(super) awaits_journal: bool,
+    /// The latest synced offset that the journal was given.
+    pub(super) last_mark: Option<LogEnd>,
     pub(super) snapshotter: Snapshotter,
     pub(super) reads: Reads,
     /// Requested truncations. The first is in progress, or starts when nothing uses the files.
@@ -117,6 +122,8 @@ impl Log {
             data,
             writer: Writer::default(),
             sync: SyncState::default(),
+            awaits_journal: false,
+            last_mark: None,
             snapshotter: Snapshotter::default(),
             reads: Reads::default(),
             truncations: VecDeque::new(),
@@ -239,7 +246,7 @@ impl Log {
             end: offsets.end,
             written: offsets.written,
             durable: offsets.acknowledged,
-            synced: offsets.synced,
+            synced: offsets.durable,
             high_watermark: offsets.high_watermark,
             last_epoch: self.data.epochs.latest().unwrap_or(LeaderEpoch::NONE),
             all_segments: segments,
@@ -271,6 +278,9 @@ impl Log {
             durable_start,
             start,
             synced,
+            filled,
+            journaled,
+            durable,
             acknowledged,
             written,
             end,
@@ -282,7 +292,11 @@ impl Log {
             start <= end
         );
         require!(
-            synced <= acknowledged,
+            synced <= filled,
+            filled <= written,
+            journaled <= end,
+            synced <= durable,
+            durable <= acknowledged,
             acknowledged <= written,
             written <= end
         );
@@ -296,8 +310,8 @@ impl Log {
             require!(previous.base < active.base);
         }
         match self.writer.in_flight_range() {
-            Some((first, in_flight_end)) => require!(written <= first, in_flight_end == end),
-            None => require!(written == end),
+            Some((first, in_flight_end)) => require!(filled == first, in_flight_end == end),
+            None => require!(filled == end),
         }
         if let Some(cached) = self.data.tail.iter().next_back() {
             require!(cached.last.next() == end);

@@ -3,7 +3,7 @@
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::Offset;
 
-use crate::format::frontier;
+use crate::format::journal_summary::JournaledLog;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
 
@@ -17,6 +17,8 @@ pub struct Evidence {
     pub(super) recovery_point: Offset,
     /// Records below are known to have been synced.
     pub(super) synced: Offset,
+    /// Records below are known to have been synced or in the journal.
+    pub(super) durable: Offset,
     /// The synced offset in the truncation file.
     pub(super) synced_at_truncation: Offset,
     pub(super) truncation: Option<Truncation>,
@@ -37,6 +39,7 @@ impl Evidence {
             has_frontier,
             recovery_point,
             synced: recovery_point,
+            durable: Offset(0),
             synced_at_truncation: Offset(0),
             truncation: None,
         }
@@ -60,21 +63,23 @@ impl Evidence {
         evidence
     }
 
-    /// Adds the log's last durable frontier entry, unless that predates the log's latest truncation.
-    pub(super) fn add_frontier(
+    /// Adds the offsets that the journal proves, unless they predate the log's latest truncation.
+    pub(super) fn add_journal(
         &mut self,
-        mark: Option<frontier::Mark>,
+        log: &JournaledLog,
         truncations: u32,
         mutants: &mut Mutants,
     ) {
         // The first sync round of a log covers everything that Apache Kafka left in it.
-        self.has_frontier |= mark.is_some();
-        let mark = mark.filter(|mark| {
-            mark.truncations >= truncations || mutants.has(Mutant::BelieveProofOfCut)
-        });
-        self.synced = self
-            .recovery_point
-            .max(mark.map_or(Offset(0), |mark| mark.end));
+        self.has_frontier |= log.synced.is_some();
+        if log.durable > Offset(0)
+            && (log.truncations >= truncations || mutants.has(Mutant::BelieveProofOfCut))
+        {
+            self.synced = self.recovery_point.max(log.synced.unwrap_or_default());
+            if !log.entries.is_empty() && !mutants.has(Mutant::StopAtJournalDamage) {
+                self.durable = log.durable;
+            }
+        }
         self.limit_to_truncation();
         // Without a frontier, Apache Kafka used the directory last, and may have truncated the log further.
         if !self.clean && self.has_frontier {

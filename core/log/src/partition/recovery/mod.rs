@@ -10,6 +10,7 @@ mod evidence;
 mod listing;
 mod loader;
 mod process;
+mod replay;
 mod scanner;
 mod snapshot;
 mod swap;

@@ -1,4 +1,4 @@
-//! Sequences a recovery: load, scan, remove the tail, and make the result durable before the log serves.
+//! Sequences a recovery: load, replay the journal, scan, remove the tail, and make the result durable before the log serves.
 //!
 //! A truncation is recorded in the truncation file before any segment changes, so every later startup completes it. It ends when the
 //! remaining records are durable and no checkpoint names an offset beyond them.
@@ -14,16 +14,16 @@ use trialog_wire::message_set;
 
 use super::evidence::{Evidence, Truncation};
 use super::loader::Loader;
+use super::replay::Replay;
 use super::scanner::{REMEDY, ScanStatus, Scanner};
-use crate::disk::{
-    DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
-};
+use crate::disk::{DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step};
 use crate::format::checkpoint::CheckpointKind;
+use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
     PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name, parse_file_name,
 };
 use crate::format::transaction_index::AbortedTransactions;
-use crate::format::truncation::{self, Target, TruncationFile};
+use crate::format::truncation::Target;
 use crate::format::{frontier, recovery_snapshot};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
@@ -35,6 +35,7 @@ pub struct Recovery {
     phase: Phase,
     evidence: Evidence,
     loader: Loader,
+    replay: Replay,
     scanner: Scanner,
     removed_bytes: u64,
     /// Checkpoint files that name an offset beyond the truncated log.
@@ -44,6 +45,7 @@ pub struct Recovery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Loading,
+    Replaying,
     Scanning,
     /// Reads the timestamp of the active segment's first batch, for `segment.ms`.
     ReadingFirstBatch,
@@ -61,8 +63,9 @@ pub enum RecoveryInput {
     Scanned(Scanned),
     SwapRecovered,
     LeftoversRemoved,
-    /// The log's last durable frontier entry.
-    Frontier(Option<frontier::Mark>),
+    /// The log's part of the journal.
+    Journal(JournaledLog),
+    Replayed,
     StartTruncation,
     TailRemoved,
     CheckpointWritten(CheckpointKind),
@@ -89,6 +92,7 @@ impl Recovery {
             phase: Phase::Loading,
             evidence,
             loader: Loader::default(),
+            replay: Replay::default(),
             scanner: Scanner::default(),
             removed_bytes: 0,
             stale_checkpoints: Vec::new(),
@@ -154,6 +158,16 @@ impl Recovery {
             RecoveryInput::File(file, result) => {
                 self.on_file(cx, io, data, file.as_str(), result)?
             }
+            RecoveryInput::Scanned(scanned) if self.phase == Phase::Replaying => {
+                if let Some(end) = self.replay.on_scanned(cx, io, data, &scanned) {
+                    // A later recovery may replay these batches again, so no others may take their place.
+                    self.evidence.durable = self.evidence.durable.max(end);
+                    if cx.mutants.has(Mutant::TrustReplayedPageCache) {
+                        self.evidence.synced = end;
+                    }
+                }
+                ScanStatus::Waiting
+            }
             RecoveryInput::Scanned(scanned) => {
                 self.scanner
                     .on_scanned(cx, io, data, &self.evidence, &scanned)
@@ -162,11 +176,13 @@ impl Recovery {
                 self.loader.read_small_files(cx, io, data);
                 ScanStatus::Waiting
             }
-            RecoveryInput::Frontier(mark) => {
+            RecoveryInput::Journal(log) => {
                 self.evidence
-                    .add_frontier(mark, data.offsets.truncations, cx.mutants);
-                self.load(cx, io, data)
+                    .add_journal(&log, data.offsets.truncations, cx.mutants);
+                self.replay = Replay::new(cx, data, &self.evidence, log);
+                self.replay(cx, io, data)
             }
+            RecoveryInput::Replayed => self.replay(cx, io, data),
             RecoveryInput::StartTruncation => self.load(cx, io, data),
             RecoveryInput::TailRemoved => ScanStatus::Complete,
             RecoveryInput::CheckpointWritten(kind) => {
@@ -195,6 +211,10 @@ impl Recovery {
                 return self.on_status(cx, io, data, status);
             }
             ScanStatus::Complete => return self.on_scan_complete(cx, io, data),
+            ScanStatus::Truncate(end, _) if end < self.evidence.durable => {
+                cx.out.mark(Mark::RotDetected);
+                return Err(self.journaled_records_missing(io, data, end));
+            }
             ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
             ScanStatus::Corrupt(message) => {
                 cx.out.mark(Mark::RotDetected);
@@ -234,7 +254,7 @@ impl Recovery {
                 }
                 self.adopt_findings(cx, io, data)?;
             }
-            Phase::Syncing { .. } | Phase::CorrectingCheckpoints => {}
+            Phase::Replaying | Phase::Syncing { .. } | Phase::CorrectingCheckpoints => {}
         }
         Ok(ScanStatus::Waiting)
     }
@@ -289,6 +309,15 @@ impl Recovery {
         })
     }
 
+    fn replay(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> ScanStatus {
+        if self.replay.next_block(cx, io, data) {
+            self.phase = Phase::Replaying;
+            return ScanStatus::Waiting;
+        }
+        self.phase = Phase::Loading;
+        self.load(cx, io, data)
+    }
+
     fn load(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> ScanStatus {
         if let Some(Target::All(start)) = self.evidence.target() {
             self.remove_all(cx, io, data, start);
@@ -322,6 +351,13 @@ impl Recovery {
         let (path, synced) = (data.identity.path(io), self.evidence.synced);
         format!(
             "{path} ends at offset {end}, although everything below offset {synced} had been synced: files were lost or replaced. {REMEDY}"
+        )
+    }
+
+    fn journaled_records_missing(&self, io: &Io, data: &Contents, end: Offset) -> String {
+        let (path, durable) = (data.identity.path(io), self.evidence.durable);
+        format!(
+            "{path} is damaged at offset {end}, although everything below offset {durable} had been synced to it or to the journal: records were lost on the disk. {REMEDY}"
         )
     }
 
@@ -396,8 +432,7 @@ impl Recovery {
                 is_recorded: true, ..
             }) => [vec![data.folder().sync(cx.mutants)], removal].concat(),
             Some(_) => {
-                let record =
-                    write_truncation_file(cx, io, data, Some(target), self.evidence.synced);
+                let record = data.write_truncation_file(cx, io, Some(target), self.evidence.synced);
                 match cx.mutants.has(Mutant::CutBeforeNoted) {
                     false => [record, removal].concat(),
                     true => [removal, record].concat(),
@@ -413,8 +448,12 @@ impl Recovery {
         io: &mut Io,
         data: &mut Contents,
     ) -> Result<(), String> {
+        let end = self.scanner.found.end.unwrap_or(data.offsets.start);
+        if (self.evidence.synced..self.evidence.durable).contains(&end) {
+            cx.out.mark(Mark::RotDetected);
+            return Err(self.journaled_records_missing(io, data, end));
+        }
         if let Some(active) = data.segments.last() {
-            let end = self.scanner.found.end.unwrap_or(data.offsets.start);
             // This also holds after a clean shutdown: the recovery point may lag behind the end, but never exceeds it.
             if end < self.evidence.synced
                 && !(self.evidence.clean && cx.mutants.has(Mutant::TrustMarkerOfShorterLog))
@@ -632,23 +671,8 @@ fn corrupt_swap(cx: &mut Cx<'_>, io: &Io, data: &Contents, defect: &str) -> Stri
     format!("{}/{defect}. {REMEDY}", data.identity.path(io))
 }
 
-fn write_truncation_file(
-    cx: &mut Cx<'_>,
-    io: &mut Io,
-    data: &Contents,
-    pending: Option<Target>,
-    synced: Offset,
-) -> Vec<Stage> {
-    let file = TruncationFile {
-        truncations: data.offsets.truncations,
-        pending,
-        synced,
-    };
-    files::replace(cx, io, data.folder(), truncation::FILE, file.encode())
-}
-
 fn end_truncation(cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
-    let stages = write_truncation_file(cx, io, data, None, data.offsets.synced);
+    let stages = data.write_truncation_file(cx, io, None, data.offsets.synced);
     data.run(cx, io, stages, LogPlan::TruncationEnded);
 }
 

@@ -77,7 +77,7 @@ impl LogStore {
         }
         match hold {
             Hold::Draining => {
-                if log.drain(io) && !dirs[source].checkpoints.is_awaited_by(id) {
+                if log.drain(cx, io) && !dirs[source].checkpoints.is_awaited_by(id) {
                     current.phase = Phase::Holding(deadline, Hold::Copying);
                     current.copier.start_pass(true);
                     self.issue_copy(cx, number);

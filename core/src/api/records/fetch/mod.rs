@@ -208,12 +208,7 @@ impl Fetches {
         if fetch.has_regressed && !cx.mutants.has(Mutant::KeepProgressOfLateFetch) {
             self.sessions.make_all_due();
         }
-        // Consumers see only synced records, also when they read from a follower.
-        if !fetch.reader.is_follower() || self.selects_by_rack {
-            for log in fetch.slots.iter().filter_map(|slot| slot.log) {
-                logs.store.await_sync(cx, log);
-            }
-        }
+
         if fetch.may_wait
             && fetch.reads.is_empty()
             && !fetch.is_satisfied()

@@ -236,7 +236,7 @@ fn sealed(env: &Env, machine: MachineId) -> Vec<LogFile> {
         let mut logs = disk.list(root, &[&dir]).unwrap_or_default();
         logs.retain(|name| name.ends_with(".log"));
         let active = logs.pop();
-        if active.is_some_and(|active| disk.is_settled(root, &[&dir], &active)) {
+        if active.is_some_and(|active| disk.is_synced(root, &[&dir], &active)) {
             logs.retain(|name| disk.is_settled(root, &[&dir], name));
             let logs = logs.into_iter();
             sealed.extend(logs.map(|name| (root, dir.clone(), name, tp)));

@@ -1,0 +1,181 @@
+//! Brings the journal's batches into their segments, and frees the journal.
+//!
+//! A batch is written to its segment shortly before the cache needs its memory, together with all later batches of its log. A *cycle* then
+//! syncs the segments, a group of logs at a time, checkpoints the recovery points, and recycles the files that were full when it began.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::{LogId, Offset};
+
+use super::checkpoints::Checkpoints;
+use super::journal::{Journal, Ticket};
+use crate::disk::{Io, Task, Timer};
+use crate::format::checkpoint::CheckpointKind;
+use crate::format::journal::{Entry, LogEnd};
+use crate::instrumentation::Mutant;
+use crate::partition::Logs;
+
+/// The logs that a cycle syncs at a time. A round shares the disk with no more than their writes.
+const GROUP_LOGS: usize = 256;
+/// An estimate of the memory that an entry's batches need beside their bytes.
+const ENTRY_OVERHEAD_BYTES: u64 = 256;
+
+#[derive(Clone, Debug, Default)]
+pub struct Writeback {
+    /// The recent entries, the oldest first: log, end offset and size. Older ones are in their segments, or being written.
+    recent: VecDeque<(LogId, Offset, u64)>,
+    recent_bytes: u64,
+    /// The logs that have had an entry since the last cycle began.
+    dirty: BTreeSet<LogId>,
+    timer: TimerState,
+    phase: Phase,
+    /// The number of journal files that the cycle frees.
+    files: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum TimerState {
+    #[default]
+    Unset,
+    Set,
+    Expired,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Phase {
+    #[default]
+    Idle,
+    Syncing {
+        group: Vec<(LogId, LogEnd)>,
+        remaining: BTreeSet<LogId>,
+    },
+    /// Waits for this version of the recovery points, which replace the marks in the files.
+    Checkpointing(u64),
+    /// Waits until the journal has repeated the marks that are above their recovery points.
+    Marking(Ticket),
+}
+
+impl Writeback {
+    /// Notes the entries of a round, and writes the batches that they push out of the backlog.
+    pub(super) fn on_round(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        entries: &[(LogId, Entry)],
+    ) {
+        for (id, entry) in entries {
+            let bytes = u64::from(entry.len) + ENTRY_OVERHEAD_BYTES;
+            self.recent.push_back((*id, entry.log.end, bytes));
+            self.recent_bytes += bytes;
+            self.dirty.insert(*id);
+        }
+        while self.recent_bytes > io.backlog_bytes()
+            && let Some((id, end, bytes)) = self.recent.pop_front()
+        {
+            self.recent_bytes -= bytes;
+            if let Some(log) = logs.get_mut(id) {
+                log.fill_below(cx, io, end);
+            }
+        }
+    }
+
+    pub fn on_timer(&mut self) {
+        self.timer = TimerState::Expired;
+    }
+
+    /// Takes every step of a cycle that is possible now.
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dir: usize,
+        journal: &mut Journal,
+        checkpoints: &mut Checkpoints,
+    ) {
+        const KIND: CheckpointKind = CheckpointKind::RecoveryPoints;
+        loop {
+            self.phase = match &mut self.phase {
+                Phase::Idle => {
+                    if !self.is_due(cx, io, dir, journal) {
+                        return;
+                    }
+                    self.files = journal.files.full().0;
+                    Phase::Syncing {
+                        group: Vec::new(),
+                        remaining: std::mem::take(&mut self.dirty),
+                    }
+                }
+                Phase::Syncing { group, remaining } => {
+                    if !sync_logs(cx, io, logs, group, remaining) {
+                        return;
+                    }
+                    if self.files == 0 {
+                        Phase::Idle
+                    } else {
+                        io.schedule.resume(Task::BuildCheckpoints(dir));
+                        Phase::Checkpointing(checkpoints.request(KIND, None))
+                    }
+                }
+                Phase::Checkpointing(version)
+                    if checkpoints.is_durable(KIND, *version)
+                        || cx.mutants.has(Mutant::RetireFrontierTooSoon) =>
+                {
+                    Phase::Marking(journal.flush_marks(io))
+                }
+                Phase::Marking(ticket) if journal.has_ended(*ticket) => {
+                    journal.files.recycle(cx, io, self.files);
+                    Phase::Idle
+                }
+                Phase::Checkpointing(_) | Phase::Marking(_) => return,
+            };
+        }
+    }
+
+    /// A cycle begins when half of the journal is used, or after a delay.
+    fn is_due(&mut self, cx: &Cx<'_>, io: &mut Io, dir: usize, journal: &Journal) -> bool {
+        let (files, bytes) = journal.files.full();
+        match self.timer {
+            TimerState::Expired => {
+                self.timer = TimerState::Unset;
+                return true;
+            }
+            TimerState::Unset if files > 0 || !self.dirty.is_empty() => {
+                self.timer = TimerState::Set;
+                io.schedule
+                    .after(cx, io.config.writeback_delay_ms, Timer::Writeback(dir));
+            }
+            TimerState::Unset | TimerState::Set => {}
+        }
+        files > 0 && bytes >= io.journal_bytes() / 2
+    }
+}
+
+/// Starts the next group when the previous one is synced. Returns true after the last.
+fn sync_logs(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    logs: &mut Logs,
+    group: &mut Vec<(LogId, LogEnd)>,
+    remaining: &mut BTreeSet<LogId>,
+) -> bool {
+    loop {
+        while let Some((id, end)) = group.last() {
+            if logs
+                .get(*id)
+                .is_some_and(|log| log.needs_journal(*end, cx.mutants))
+            {
+                return false;
+            }
+            group.pop();
+        }
+        if remaining.is_empty() {
+            return true;
+        }
+        for id in std::iter::from_fn(|| remaining.pop_first()).take(GROUP_LOGS) {
+            group.extend(logs.get_mut(id).map(|log| (id, log.write_back(cx, io))));
+        }
+    }
+}

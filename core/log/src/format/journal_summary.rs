@@ -1,0 +1,187 @@
+//! Merges the [journal files](super::journal) of a log directory, in any order, into the state of each log.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_wire::ids::{Lsn, Offset};
+
+use super::frontier::{LogKey, Mark};
+use super::journal::{self, Entry, LogEnd};
+
+/// The files that have been read so far.
+#[derive(Clone, Debug, Default)]
+pub struct JournalSummary {
+    logs: BTreeMap<LogKey, LogState>,
+    /// By salt.
+    files: BTreeMap<u64, FileRounds>,
+    /// By incarnation. Only this round can be torn.
+    last_rounds: BTreeMap<u64, Lsn>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct FileRounds {
+    number: u64,
+    previous_salt: u64,
+    first: Lsn,
+    last: Lsn,
+}
+
+/// The marks and entries of a log's latest incarnation and truncation count.
+#[derive(Clone, Debug, Default)]
+struct LogState {
+    incarnation: u64,
+    truncations: u32,
+    synced: Option<Offset>,
+    /// By end offset, which is above `synced`.
+    entries: BTreeMap<Offset, (Lsn, Entry, Bytes)>,
+}
+
+/// The state of one log according to the journal.
+#[derive(Clone, Debug, Default)]
+pub struct JournaledLog {
+    /// A log with a higher count has been truncated since, which voids the other fields.
+    pub truncations: u32,
+    /// The segments were synced up to this offset.
+    pub synced: Option<Offset>,
+    /// The records below this offset were durable, so a log that ends earlier has lost some.
+    pub durable: Offset,
+    /// The entries above `synced` with their unverified batches, in order.
+    pub entries: Vec<(Entry, Bytes)>,
+}
+
+impl JournalSummary {
+    /// Adds the journal file with this number. The error describes its damage.
+    pub fn add_file(&mut self, number: u64, content: &Bytes) -> Result<(), String> {
+        let file = journal::decode(content)
+            .map_err(|defect| format!("{}: {defect}", journal::name(number)))?;
+        let Some((first, last)) = file.records.first().zip(file.records.last()) else {
+            return Ok(());
+        };
+        let rounds = FileRounds {
+            number,
+            previous_salt: first.table.previous_salt,
+            first: first.table.round,
+            last: last.table.round,
+        };
+        self.files.insert(file.salt, rounds);
+        let last_round = self.last_rounds.entry(file.incarnation).or_default();
+        *last_round = rounds.last.max(*last_round);
+        for record in &file.records {
+            for mark in &record.table.marks {
+                self.add_mark(file.incarnation, *mark);
+            }
+            for (entry, range) in record.entries() {
+                let log = self.update(file.incarnation, entry.log);
+                if (log.incarnation, log.truncations) == (file.incarnation, entry.log.truncations)
+                    && log.synced < Some(entry.log.end)
+                {
+                    let batches = content
+                        .get(range)
+                        .map_or_else(Bytes::new, |batches| content.slice_ref(batches));
+                    log.entries
+                        .insert(entry.log.end, (record.table.round, *entry, batches));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the marks of the frontier files, which precede all incarnations of the journal.
+    pub fn add_frontier(&mut self, marks: BTreeMap<LogKey, Mark>) {
+        for (
+            key,
+            Mark {
+                truncations, end, ..
+            },
+        ) in marks
+        {
+            self.add_mark(
+                0,
+                LogEnd {
+                    key,
+                    truncations,
+                    end,
+                },
+            );
+        }
+    }
+
+    fn add_mark(&mut self, incarnation: u64, mark: LogEnd) {
+        let log = self.update(incarnation, mark);
+        if log.truncations == mark.truncations {
+            log.synced = log.synced.max(Some(mark.end));
+            while let Some(entry) = log
+                .entries
+                .first_entry()
+                .filter(|entry| *entry.key() <= mark.end)
+            {
+                entry.remove();
+            }
+        }
+    }
+
+    /// Both a recovery and a truncation sync the log, so a later incarnation or count makes the earlier entries obsolete.
+    fn update(&mut self, incarnation: u64, end: LogEnd) -> &mut LogState {
+        let log = self.logs.entry(end.key).or_default();
+        if (incarnation, end.truncations) > (log.incarnation, log.truncations) {
+            *log = LogState {
+                incarnation,
+                truncations: end.truncations,
+                synced: log.synced.filter(|_| log.truncations == end.truncations),
+                entries: BTreeMap::new(),
+            };
+        }
+        log
+    }
+
+    /// Call after the last file. The error names a file that ends before its successor begins.
+    pub fn check_continuity(&self) -> Result<(), String> {
+        for file in self.files.values() {
+            if let Some(previous) = self.files.get(&file.previous_salt)
+                && previous.last.0.saturating_add(1) < file.first.0
+            {
+                return Err(format!(
+                    "{}: its last record is corrupt",
+                    journal::name(previous.number)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The state of a log, if the journal mentions it.
+    pub fn get(&self, key: LogKey) -> Option<JournaledLog> {
+        let log = self.logs.get(&key)?;
+        let last_round = self.last_rounds.get(&log.incarnation);
+        let durable = log.entries.values().next_back().map(|(round, entry, _)| {
+            match Some(round) < last_round {
+                true => entry.log.end,
+                false => entry.start,
+            }
+        });
+        Some(JournaledLog {
+            truncations: log.truncations,
+            synced: log.synced,
+            durable: durable.max(log.synced).unwrap_or_default(),
+            entries: log
+                .entries
+                .values()
+                .map(|(_, entry, batches)| (*entry, batches.clone()))
+                .collect(),
+        })
+    }
+
+    /// Like [`get`](JournalSummary::get), and forgets the log.
+    pub fn take(&mut self, key: LogKey) -> Option<JournaledLog> {
+        let log = self.get(key);
+        self.logs.remove(&key);
+        log
+    }
+
+    /// The logs that have not been taken.
+    pub fn remaining(&self) -> impl Iterator<Item = (LogKey, JournaledLog)> {
+        self.logs
+            .keys()
+            .filter_map(|key| Some((*key, self.get(*key)?)))
+    }
+}

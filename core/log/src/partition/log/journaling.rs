@@ -1,0 +1,210 @@
+//! Chooses how a log's new batches become durable: through the journal, or by writing through to the segment and syncing it.
+//!
+//! A journal entry starts at the log's durable end, so it repeats any batch whose segment sync is still in flight. The two paths can
+//! therefore complete in any order without leaving a gap.
+
+use trialog_base::io::Cx;
+use trialog_base::mutant::Mutants;
+use trialog_wire::Parts;
+use trialog_wire::ids::Offset;
+
+use super::state::{Log, State};
+use crate::disk::{Io, LogPlan};
+use crate::format::journal::{Digest, Entry, LogEnd};
+use crate::instrumentation::{Mark, Mutant};
+
+impl Log {
+    /// Call after each append.
+    pub(super) fn request_commit(&mut self, cx: &mut Cx<'_>, io: &mut Io, batch_bytes: usize) {
+        if batch_bytes as u64 >= io.config.journal_bypass_bytes || !self.may_use_journal(cx.mutants)
+        {
+            self.write_through(cx, io);
+        } else if !std::mem::replace(&mut self.awaits_journal, true) {
+            io.volumes[self.dir()]
+                .journal_queue
+                .push_back(self.data.id());
+        }
+    }
+
+    /// The metadata log stays complete by itself, because operators copy it to recover a quorum. So does a log that a move copies.
+    fn may_use_journal(&self, mutants: &mut Mutants) -> bool {
+        !self.data.identity.is_metadata()
+            && !self.data.config.has_relaxed_flush()
+            && self.truncations.is_empty()
+            // A saturated count no longer voids the entries from before a truncation.
+            && self.data.offsets.truncations < u32::MAX
+            && self.writer.disk_full().is_none()
+            && (!self.is_moving || mutants.has(Mutant::MoveBeforeDrain))
+    }
+
+    /// Adds the batches that are not durable to the `record` of a journal round, or else writes them through.
+    pub fn commit_new_batches(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        record: Option<&mut Parts>,
+    ) -> Option<Entry> {
+        self.awaits_journal = false;
+        let first_buffered = self.writer.first_buffered();
+        let record = record.filter(|_| {
+            first_buffered.is_some() && self.is_serving() && self.may_use_journal(cx.mutants)
+        });
+        let durable = self.data.offsets.durable;
+        let start = cx
+            .mutants
+            .instead(Mutant::JournalPastUnsyncedBatch, durable, || {
+                durable.max(first_buffered.unwrap_or_default())
+            });
+        let Some((record, entry)) =
+            record.and_then(|record| Some((record, self.entry_from(io, start)?)))
+        else {
+            self.write_through(cx, io);
+            return None;
+        };
+        if first_buffered > Some(start) {
+            cx.out.mark(Mark::JournalOvertookSync);
+        }
+        for batch in self.data.tail.iter_from(start) {
+            batch.add_to(record);
+        }
+        self.data.offsets.journaled = entry.log.end;
+        Some(entry)
+    }
+
+    /// Describes the batches from `start` on, if the journal may take them.
+    fn entry_from(&self, io: &Io, start: Offset) -> Option<Entry> {
+        let (offsets, active) = (&self.data.offsets, self.data.segments.last()?);
+        // A segment's first batch is written through. Replay then never creates a file, and recovery never takes the log for empty.
+        if start <= active.base || start == offsets.end || !self.data.tail.covers(start) {
+            return None;
+        }
+        let (mut len, mut digest) = (0, Digest::default());
+        for batch in self.data.tail.iter_from(start) {
+            len += batch.parts.len() as u64;
+            if len >= io.config.journal_bypass_bytes {
+                return None;
+            }
+            digest.add(batch.base, batch.epoch, batch.crc);
+        }
+        let len = u32::try_from(len).ok()?;
+        let position = active
+            .size
+            .checked_sub(len)
+            .filter(|_| active.entry_synced)?;
+        Some(Entry {
+            log: self.end_at(offsets.end),
+            start,
+            segment: active.base,
+            position,
+            len,
+            digest,
+        })
+    }
+
+    /// An offset of this log, in the terms of the journal.
+    pub fn end_at(&self, end: Offset) -> LogEnd {
+        LogEnd {
+            key: self.data.identity.key(),
+            truncations: self.data.offsets.truncations,
+            end,
+        }
+    }
+
+    /// The round with an entry of this log is durable.
+    pub fn on_journaled(&mut self, cx: &mut Cx<'_>, io: &mut Io, entry: LogEnd) {
+        let before = self.data.offsets;
+        if self.is_serving() && entry.truncations == before.truncations && entry.end <= before.end {
+            self.data.offsets.advance_durable(entry.end);
+            self.report_durable(io, &before);
+            // A larger write would be no cheaper.
+            if self.writer.buffered_bytes() >= io.config.journal_bypass_bytes {
+                self.fill(cx, io);
+            }
+        }
+    }
+
+    /// Writes all batches to their segments, and syncs those that are not durable.
+    pub fn write_through(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.is_serving() {
+            self.fill(cx, io);
+            self.sync.note_awaited(self.data.offsets.end);
+            self.schedule_sync(cx, io);
+        }
+    }
+
+    /// Writes all batches to their segments, unless those below `end` are on their way.
+    pub fn fill_below(&mut self, cx: &mut Cx<'_>, io: &mut Io, end: Offset) {
+        if self
+            .writer
+            .first_buffered()
+            .is_some_and(|first| first < end)
+        {
+            self.fill(cx, io);
+        }
+    }
+
+    pub(super) fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.is_serving() && !io.has_failed(self.dir()) {
+            self.writer.fill(cx, io, &mut self.data);
+        }
+    }
+
+    /// Writes and syncs the journaled batches in the background. Returns their end, for [`needs_journal`](Log::needs_journal).
+    pub fn write_back(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> LogEnd {
+        let end = self.data.offsets.journaled;
+        if self.is_serving() {
+            self.fill_below(cx, io, end);
+            self.sync.note_writeback(end);
+            self.schedule_sync(cx, io);
+        }
+        self.end_at(end)
+    }
+
+    /// Whether recovery would need the journal for a record below `end`.
+    pub fn needs_journal(&self, end: LogEnd, mutants: &mut Mutants) -> bool {
+        let offsets = &self.data.offsets;
+        !matches!(self.state, State::Deleted { .. })
+            && offsets.truncations == end.truncations
+            && offsets.synced < end.end.min(offsets.journaled)
+            && !(offsets.filled >= end.end && mutants.has(Mutant::ReuseJournalBeforeSync))
+    }
+
+    /// Repeats the latest mark in the journal, because the file that has it may be recycled.
+    pub fn repeat_mark(&self, io: &mut Io) {
+        if let Some(mark) = self.last_mark {
+            io.volumes[self.dir()].marks.insert(self.data.id(), mark);
+        }
+    }
+
+    /// Has the journal record the synced offset.
+    pub(super) fn mark_synced(&mut self, io: &mut Io) {
+        self.last_mark = Some(self.end_at(self.data.offsets.synced));
+        self.repeat_mark(io);
+    }
+
+    /// Call before the log goes out of service but keeps its files: they must get the batches that only the journal has.
+    pub(super) fn save_journaled(&self, cx: &mut Cx<'_>, io: &mut Io) {
+        let data = &self.data;
+        if self.is_serving() && !data.offsets.is_drained() && !io.has_failed(self.dir()) {
+            let sync = data
+                .folder()
+                .sync_files(data.unsynced_files(data.offsets.journaled));
+            data.run(
+                cx,
+                io,
+                [self.writer.journaled_writes(data), vec![sync]],
+                LogPlan::JournaledSaved,
+            );
+        }
+    }
+
+    pub fn on_journaled_saved(&mut self, io: &mut Io) {
+        let offsets = &mut self.data.offsets;
+        (offsets.synced, offsets.filled) =
+            (offsets.journaled, offsets.filled.max(offsets.journaled));
+        offsets.advance_durable(offsets.synced);
+        if !self.is_deleted() {
+            self.mark_synced(io);
+        }
+    }
+}

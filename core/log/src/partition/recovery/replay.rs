@@ -1,0 +1,142 @@
+//! Copies a log's entries from the journal to their positions in its segments, before the scan.
+//!
+//! Only verified batches are written, so a replay can be repeated. It syncs nothing: the scan treats these batches like all others above
+//! the synced offset, and notices if one is missing.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_base::work::{Job, Scanned, ScannedBatch};
+use trialog_wire::Parts;
+use trialog_wire::ids::Offset;
+
+use super::evidence::Evidence;
+use crate::disk::{Io, LogOp, LogPlan, Step};
+use crate::format::journal::{Digest, Entry};
+use crate::format::journal_summary::JournaledLog;
+use crate::format::names::{LOG, file_name};
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::contents::Contents;
+
+/// A block takes no further entry once it has this size.
+const BLOCK_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replay {
+    entries: VecDeque<(Entry, Bytes)>,
+    /// The batches of the first entries, while a job verifies them.
+    block: Bytes,
+}
+
+impl Replay {
+    pub(super) fn new(
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        evidence: &Evidence,
+        log: JournaledLog,
+    ) -> Replay {
+        let mut entries = VecDeque::from(log.entries);
+        // Compaction may have replaced a synced segment.
+        let synced = evidence.synced.max(evidence.synced_at_truncation);
+        entries.retain(|(entry, batches)| {
+            entry.log.end > synced
+                && batches.len() == entry.len as usize
+                && (log.truncations == data.offsets.truncations
+                    || cx.mutants.has(Mutant::ReplayTruncatedEntries))
+        });
+        Replay {
+            entries,
+            block: Bytes::new(),
+        }
+    }
+
+    /// Starts to verify the next block. Returns false if no entry is left.
+    pub(super) fn next_block(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> bool {
+        // Retention has deleted the segment, or records before the entry are lost.
+        let fits = |entry: &Entry| {
+            data.segment(entry.segment)
+                .is_some_and(|segment| entry.position <= segment.size)
+        };
+        while self
+            .entries
+            .pop_front_if(|(entry, _)| !fits(entry))
+            .is_some()
+        {}
+        let Some((first, _)) = self.entries.front() else {
+            return false;
+        };
+        let mut block = Parts::new();
+        for (entry, batches) in &self.entries {
+            let is_adjacent = entry.segment == first.segment
+                && entry.position as usize == first.position as usize + block.len();
+            if !is_adjacent || block.len() >= BLOCK_BYTES {
+                break;
+            }
+            block.push(batches.clone());
+        }
+        self.block = block.to_bytes();
+        let block = self.block.clone();
+        io.ops
+            .start_job(cx, data.id(), LogOp::Recovery, Job::Scan { block });
+        true
+    }
+
+    /// Writes the block up to its first torn or corrupt entry, which is dropped. [`LogPlan::Replayed`] follows. Returns the end offset of
+    /// the written batches.
+    pub(super) fn on_scanned(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        scanned: &Scanned,
+    ) -> Option<Offset> {
+        let (block, first) = (std::mem::take(&mut self.block), self.entries.front()?.0);
+        let (mut batches, mut len, mut end) = (scanned.batches.iter(), 0, None);
+        while let Some((entry, _)) = self.entries.pop_front()
+            && is_intact(&entry, &mut batches)
+        {
+            (len, end) = (len + entry.len, Some(entry.log.end));
+            if len as usize == block.len() {
+                break;
+            }
+        }
+        let mut stages = Vec::new();
+        if len > 0
+            && let Some(segment) = data.segment_mut(first.segment)
+        {
+            cx.out.mark(Mark::JournalReplayed);
+            segment.size = segment.size.max(first.position.saturating_add(len));
+            let file = io.ops.new_file();
+            stages = vec![
+                vec![Step::new(
+                    data.folder().open(file_name(first.segment, LOG), file),
+                )],
+                vec![Step::write(
+                    file,
+                    first.position.into(),
+                    block.slice(..len as usize),
+                )],
+                vec![Step::close(file)],
+            ];
+        }
+        data.run(cx, io, stages, LogPlan::Replayed);
+        end
+    }
+}
+
+/// Whether the next `batches` are those of the entry.
+fn is_intact<'a>(entry: &Entry, batches: &mut impl Iterator<Item = &'a ScannedBatch>) -> bool {
+    let (mut len, mut digest) = (0, Digest::default());
+    while len < entry.len as usize
+        && let Some(batch) = batches.next().filter(|batch| batch.crc_holds)
+    {
+        len += batch.header.size();
+        digest.add(
+            batch.header.base_offset,
+            batch.header.leader_epoch,
+            batch.header.crc,
+        );
+    }
+    len == entry.len as usize && digest == entry.digest
+}

@@ -1,0 +1,133 @@
+//! Shows the checkers each segment together with the batches that the journal has for it, as recovery would leave it.
+//!
+//! The batches come from the node's completed writes to its journal files, which this module parses without the node's code. The node
+//! itself reads only the files.
+
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
+use trialog_core::ids::Uuid;
+use trialog_core::io::DiskOp;
+
+use super::{Disk, File, Inode, InodeId};
+
+/// The journal's batches for one segment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Journaled {
+    /// The segment up to the end of the last entry.
+    image: Vec<u8>,
+    /// The part of `image` that the durable segment may lack.
+    unsynced: Range<usize>,
+    /// The position and batches of an entry that is being written.
+    in_flight: Option<(usize, Bytes)>,
+}
+
+impl Journaled {
+    /// `content` of the segment, or the image if that has batches which `content` lacks.
+    pub(super) fn complete<'a>(&'a self, content: &'a [u8]) -> &'a [u8] {
+        if self.is_in(content) {
+            content
+        } else {
+            &self.image
+        }
+    }
+
+    fn is_in(&self, content: &[u8]) -> bool {
+        self.is_synced()
+            || content.get(self.unsynced.clone()) == self.image.get(self.unsynced.clone())
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.unsynced.is_empty()
+    }
+
+    pub(super) fn on_synced(&mut self, durable: &[u8]) {
+        if self.is_in(durable) {
+            self.unsynced = 0..0;
+        }
+    }
+
+    pub(super) fn on_truncated(&mut self, len: usize) {
+        self.image.truncate(len);
+        self.unsynced.end = self.unsynced.end.min(len);
+        self.in_flight
+            .take_if(|(position, batches)| *position + batches.len() > len);
+    }
+}
+
+impl File {
+    /// An entry counts only if everything before it is durable.
+    fn commit_entry(&mut self) {
+        let journaled = &mut self.journaled;
+        let Some((position, batches)) = journaled.in_flight.take() else {
+            return;
+        };
+        if position > journaled.image.len() {
+            let Some(synced) = self.durable.get(journaled.image.len()..position) else {
+                return;
+            };
+            journaled.image.extend_from_slice(synced);
+        }
+        super::overwrite(&mut journaled.image, position as u64, &batches);
+        let start = if journaled.is_synced() {
+            position
+        } else {
+            journaled.unsynced.start
+        };
+        journaled.unsynced = start..journaled.image.len();
+        journaled.on_synced(&self.durable);
+    }
+}
+
+impl Disk {
+    /// If the operation writes a journal record, notes its entries and returns their segments.
+    pub(super) fn begin_journal_record(&mut self, op: &DiskOp) -> Vec<InodeId> {
+        let DiskOp::WriteSynced { file, data, .. } = op else {
+            return Vec::new();
+        };
+        if !data
+            .slices()
+            .first()
+            .is_some_and(|table| table.starts_with(b"TLJR"))
+        {
+            return Vec::new();
+        }
+        let root = self.root_of_inode(self.files[file]);
+        let mut record = data.to_bytes().slice(44..);
+        let (marks, entries) = (record.get_u32() as usize, record.get_u32() as usize);
+        record.advance(32 * marks);
+        let mut segments = Vec::new();
+        for mut entry in record.split_to(64 * entries).chunks(64) {
+            let (topic_id, partition) = (Uuid(entry.get_u128().to_be_bytes()), entry.get_i32());
+            entry.advance(20);
+            let (base, position) = (entry.get_i64(), entry.get_u32() as usize);
+            let batches = record.split_to(entry.get_u32() as usize);
+            if let Some(inode) = self.segment(root, topic_id, partition, base)
+                && let Some(Inode::File(segment)) = self.inodes.get_mut(&inode)
+            {
+                segment.journaled.in_flight = Some((position, batches));
+                segments.push(inode);
+            }
+        }
+        segments
+    }
+
+    /// The record with entries for these segments is durable.
+    pub(super) fn commit_journal_record(&mut self, segments: &[InodeId]) {
+        for inode in segments {
+            if let Some(Inode::File(segment)) = self.inodes.get_mut(inode) {
+                segment.commit_entry();
+            }
+        }
+    }
+
+    /// Finds a log by its topic marker, because a fault may have corrupted `partition.metadata`.
+    fn segment(&self, root: usize, topic_id: Uuid, partition: i32, base: i64) -> Option<InodeId> {
+        let (suffix, marker) = (format!("-{partition}"), format!("trialog-topic-{topic_id}"));
+        let logs = self.walk(root, &[])?.now.keys().map(|name| name.as_str());
+        let log = logs
+            .filter(|log| log.ends_with(&suffix))
+            .find(|log| self.inode(root, &[log], &marker).is_some())?;
+        self.inode(root, &[log], &format!("{base:020}.log"))
+    }
+}
