@@ -1,6 +1,6 @@
 //! The memory that all logs share: the budget for recent batches, and the cache of blocks and indexes that were read from disk.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -21,12 +21,14 @@ pub struct TailBudget {
     pub evictable: BTreeSet<(u64, LogId)>,
 }
 
-/// Verified blocks and the indexes of rolled segments, within one byte budget. Each queue has its oldest entry first.
+/// Verified blocks and the contents of index files, within one byte budget. Each queue has its oldest entry first.
 #[derive(Clone, Debug, Default)]
 pub struct BlockCache {
     blocks: VecDeque<Block>,
     indexes: VecDeque<(LogId, Offset, SegmentIndex)>,
     bytes: u64,
+    /// Where the latest blocks of each log were. They outlive the blocks, so that a sequential reader needs no index.
+    extents: BTreeMap<LogId, VecDeque<Extent>>,
     /// Segments whose files were opened for reading.
     pub open_files: VecDeque<(LogId, Offset)>,
 }
@@ -40,9 +42,18 @@ pub struct Block {
     pub batches: Vec<BlockBatch>,
     /// The log has no record between this offset and the first batch. Compaction leaves such gaps.
     pub from: Offset,
-    /// The file position after the last batch.
-    pub next_position: u64,
+    /// The file position of the first batch.
+    pub position: u64,
 }
+
+#[derive(Clone, Debug)]
+struct Extent {
+    segment: Offset,
+    offsets: Range<Offset>,
+    positions: Range<u64>,
+}
+
+const EXTENTS_PER_LOG: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct BlockBatch {
@@ -122,14 +133,18 @@ impl BlockCache {
 
     /// The file position after a block that ends just before `from`.
     pub fn position_after(&self, log: LogId, segment: Offset, from: Offset) -> Option<u64> {
-        let block = self.blocks.iter().rev().find(|block| {
-            (block.log, block.segment) == (log, segment)
-                && block
-                    .batches
-                    .last()
-                    .is_some_and(|batch| batch.last.next() == from)
-        })?;
-        Some(block.next_position)
+        let mut extents = self.extents.get(&log)?.iter();
+        let extent =
+            extents.find(|extent| extent.segment == segment && extent.offsets.end == from)?;
+        Some(extent.positions.end)
+    }
+
+    /// The file position of a recent block that had `offset`.
+    pub fn position_before(&self, log: LogId, segment: Offset, offset: Offset) -> Option<u64> {
+        let mut extents = self.extents.get(&log)?.iter();
+        let extent =
+            extents.find(|extent| extent.segment == segment && extent.offsets.contains(&offset))?;
+        Some(extent.positions.start)
     }
 
     pub fn index(&self, log: LogId, segment: Offset) -> Option<&SegmentIndex> {
@@ -138,12 +153,34 @@ impl BlockCache {
     }
 
     pub fn insert_index(&mut self, log: LogId, segment: Offset, index: SegmentIndex, budget: u64) {
+        self.remove_index(log, segment);
         self.bytes += index.memory();
         self.indexes.push_back((log, segment, index));
         self.evict(budget);
     }
 
+    pub fn remove_index(&mut self, log: LogId, segment: Offset) {
+        let found = self
+            .indexes
+            .iter()
+            .position(|(id, base, _)| (*id, *base) == (log, segment));
+        if let Some((.., index)) = found.and_then(|at| self.indexes.remove(at)) {
+            self.bytes -= index.memory();
+        }
+    }
+
     pub fn insert_block(&mut self, block: Block, budget: u64) {
+        let extents = self.extents.entry(block.log).or_default();
+        extents.truncate(EXTENTS_PER_LOG - 1);
+        extents.push_front(Extent {
+            segment: block.segment,
+            offsets: block.from
+                ..block
+                    .batches
+                    .last()
+                    .map_or(block.from, |batch| batch.last.next()),
+            positions: block.position..block.position + block.data.len() as u64,
+        });
         self.bytes += block.data.len() as u64;
         self.blocks.push_back(block);
         self.evict(budget);
@@ -171,6 +208,12 @@ impl BlockCache {
         let stays = |id: LogId, base: Offset| id != log || !bases.contains(&base);
         self.blocks.retain(|block| stays(block.log, block.segment));
         self.indexes.retain(|(id, base, _)| stays(*id, *base));
+        if let Some(extents) = self.extents.get_mut(&log) {
+            extents.retain(|extent| stays(log, extent.segment));
+            if extents.is_empty() {
+                self.extents.remove(&log);
+            }
+        }
         self.open_files.retain(|(id, base)| stays(*id, *base));
         let blocks = self.blocks.iter().map(|block| block.data.len() as u64);
         self.bytes = blocks

@@ -245,6 +245,11 @@ impl StoreConfig {
             4096
         }
     }
+
+    /// An active segment's index entries move to its files once so many are in memory. By default they fill one page of the offset index.
+    pub(crate) fn index_flush_entries(&self) -> u32 {
+        (self.recovery_snapshot_bytes / 2048).clamp(2, 512) as u32
+    }
 }
 
 impl Default for StoreConfig {

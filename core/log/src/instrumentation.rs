@@ -110,6 +110,12 @@ trialog_base::mutants! {
     TrustReplayedPageCache = 409,
     StopAtJournalDamage = 410,
     JournalWithoutLock = 411,
+    FlushIndexOfUnsyncedBatches = 420,
+    OmitUnsyncedIndexEntries = 421,
+    KeepOutdatedIndexEntries = 422,
+    SealDuringIndexFlush = 423,
+    TrustIndexFilesOfRecoverySnapshot = 424,
+    TrustOmittedIndexEntries = 425,
 }
 
 trialog_base::marks! {
@@ -161,4 +167,12 @@ trialog_base::marks! {
     JournalReplayed = 111,
     /// The journal took a batch that was already being written to its segment.
     JournalOvertookSync = 112,
+    /// Index entries of an active segment moved from memory to its files.
+    IndexFlushed = 120,
+    /// A segment rolled while its index entries were being written.
+    SealAwaitedIndexFlush = 121,
+    /// Recovery found the index entries that a recovery snapshot omits.
+    PartialIndexRecovered = 122,
+    /// A read needed index entries of an unsealed segment from its files.
+    OmittedIndexEntriesRead = 123,
 }

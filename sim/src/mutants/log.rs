@@ -27,6 +27,30 @@ bank! {
     /// batches before the snapshot's last one.
     TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost],
 
+    /// Index entries leave memory before their batches are synced. After a rollback, the files keep those of the removed batches.
+    FlushIndexOfUnsyncedBatches: on 1 [Derived, TimestampLookup]
+        missed "the write of a batch must outlast an index flush and then find the disk full; a unit test does that",
+
+    /// Index entries leave memory without a sync. After a power loss, a recovery snapshot relies on files that have holes.
+    OmitUnsyncedIndexEntries: on 1 [Derived, TimestampLookup]
+        missed "a power loss must keep the snapshot and the last entries, and lose earlier ones; a unit test does that",
+
+    /// A write to an index file keeps what follows it. The sealed index ends with entries of truncated batches.
+    KeepOutdatedIndexEntries: on 3 [Derived, TimestampLookup]
+        missed "a truncated segment must roll with fewer entries than it had flushed; a unit test does that",
+
+    /// A seal does not wait for the index flush in progress, which then removes the last entries from the files.
+    SealDuringIndexFlush: on 1 [Derived, TimestampLookup]
+        missed "the seal must overtake the flush; a unit test does that",
+
+    /// Recovery does not check that the index files have the entries which its snapshot omits.
+    TrustIndexFilesOfRecoverySnapshot: on 1 [Derived]
+        missed "only Apache Kafka or an operator replaces these files; a unit test does that",
+
+    /// A read that a corrupt index file of the active segment has misled takes the log offline, instead of rebuilding the index.
+    TrustOmittedIndexEntries: on 1 [Progress]
+        missed "a read must use the one entry that a fault has corrupted; a unit test does that",
+
     /// A time index entry has an offset that is too high.
     TimeIndexLies: on 1 [Derived, TimestampLookup],
 

@@ -119,7 +119,9 @@ impl Scan<'_> {
         };
         report.segments += 1;
         report.bytes = report.bytes.saturating_add(segment.length);
-        let is_trusted = self.evidence.trusts_indexes(next_base);
+        // The segment that ends at the recovery point may have rolled without being sealed.
+        let beyond = next_base.map(|next| Offset(next.0.saturating_add(1)));
+        let is_trusted = self.evidence.trusts_indexes(beyond);
         report.unchecked_indexes += usize::from(segment.length > 0 && !is_trusted);
         // Dropped at the first fault of the segment, which the indexes would only repeat.
         let mut indexes = (segment.length > 0 && is_trusted).then(|| Indexes::open(self.log, base));

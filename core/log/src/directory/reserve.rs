@@ -308,7 +308,10 @@ impl Reserve {
                 return false;
             }
             // These are optional, and must not use up the reserve.
-            Purpose::Log(_, LogPlan::RecoverySnapshot | LogPlan::Cleaned) => return false,
+            Purpose::Log(
+                _,
+                LogPlan::RecoverySnapshot | LogPlan::IndexFlushed(_) | LogPlan::Cleaned,
+            ) => return false,
             // Producers get an error instead of waiting.
             Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
                 log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())

@@ -1,7 +1,8 @@
-//! Reads small files whole, in bounded chunks.
+//! Reads small files or parts of them, in bounded chunks.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
@@ -40,7 +41,8 @@ pub(super) struct FileReads(BTreeMap<u64, FileRead>);
 struct FileRead {
     dir: usize,
     file: FileId,
-    /// Known once the file is open.
+    part: Range<u64>,
+    /// The bytes that the file has in `part`. Known once the file is open.
     len: Option<u64>,
     content: BytesMut,
     purpose: FileUse,
@@ -53,6 +55,7 @@ impl FileReads {
         ops: &mut Operations,
         folder: Folder,
         name: Name,
+        part: Range<u64>,
         purpose: FileUse,
     ) {
         let (id, file) = (ops.new_id(), ops.new_file());
@@ -60,6 +63,7 @@ impl FileReads {
         let read = FileRead {
             dir: folder.dir,
             file,
+            part,
             len: None,
             content: BytesMut::new(),
             purpose,
@@ -77,10 +81,11 @@ impl FileReads {
     ) -> Option<(usize, FileUse, FileResult)> {
         let read = self.0.get_mut(&id)?;
         let Some(result) = read.absorb(result, len_max) else {
+            let at = read.part.start + read.content.len() as u64;
             let op = DiskOp::Read {
                 file: read.file,
-                at: read.content.len() as u64,
-                len: CHUNK,
+                at,
+                len: (read.part.end - at).min(CHUNK.into()) as u32,
             };
             ops.issue_using(cx, read.purpose.log(), Waiter::File(id), op);
             return None;
@@ -98,6 +103,7 @@ impl FileRead {
     fn absorb(&mut self, result: DiskResult, len_max: u64) -> Option<FileResult> {
         match result {
             Ok(DiskDone::Opened { len }) => {
+                let len = len.min(self.part.end).saturating_sub(self.part.start);
                 self.len = Some(len);
                 if len > len_max {
                     return Some(Err(FileError::TooLarge(len)));

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskOp, Name};
+use trialog_wire::ids::FileId;
 
 use super::file_reads::CHUNK;
 use super::io::Io;
@@ -15,14 +16,30 @@ pub fn write(io: &mut Io, folder: Folder, files: Vec<(Name, Bytes)>) -> Vec<Stag
     for (name, content) in files {
         let file = io.ops.new_file();
         create.extend([folder.unlink(name.clone()), folder.create(name, file)]);
-        for at in (0..content.len()).step_by(CHUNK as usize) {
-            let end = content.len().min(at + CHUNK as usize);
-            write.push(Step::write(file, at as u64, content.slice(at..end)));
-        }
+        write.extend(write_chunks(file, 0, content));
         ids.push(file);
     }
     let close = ids.iter().copied().map(Step::close).collect();
-    vec![create, write, vec![folder.sync_files(ids)], close]
+    let sync = (!ids.is_empty()).then(|| folder.sync_files(ids));
+    vec![create, write, Vec::from_iter(sync), close]
+}
+
+/// Writes `content` at `position`, in operations of bounded size.
+pub fn write_chunks(file: FileId, position: u64, content: Bytes) -> impl Iterator<Item = Step> {
+    (0..content.len()).step_by(CHUNK as usize).map(move |at| {
+        let end = content.len().min(at + CHUNK as usize);
+        Step::write(file, position + at as u64, content.slice(at..end))
+    })
+}
+
+/// The two stages that open a file until the plan ends, and create it if it is missing.
+pub fn open_or_create(io: &mut Io, folder: Folder, name: Name) -> (FileId, [Step; 2]) {
+    let create = folder.create(name.clone(), io.ops.new_file()).if_exists();
+    let file = io.ops.new_file();
+    (
+        file,
+        [create, Step::new(folder.open(name, file))].map(Step::scoped),
+    )
 }
 
 /// Replaces each file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the directory.

@@ -28,6 +28,7 @@ impl Held {
         for op in steps.chain(self.writes.iter_mut().map(|(_, op)| op)) {
             match op {
                 DiskOp::Create { dir, .. }
+                | DiskOp::Open { dir, .. }
                 | DiskOp::Rename { dir, .. }
                 | DiskOp::Unlink { dir, .. }
                 | DiskOp::SyncDir { dir } => *dir = to.handle,
@@ -37,17 +38,15 @@ impl Held {
                         *file = *copy;
                     }
                 }
-                // Appends and rolls only close files that they have created.
-                DiskOp::Close { .. } => {}
+                // Appends and rolls only truncate and close files that they have opened.
+                DiskOp::Truncate { .. } | DiskOp::Close { .. } => {}
                 DiskOp::MakeDir { .. }
                 | DiskOp::OpenDir { .. }
                 | DiskOp::CloseDir { .. }
                 | DiskOp::RemoveDir { .. }
                 | DiskOp::List { .. }
-                | DiskOp::Open { .. }
                 | DiskOp::WriteSynced { .. }
                 | DiskOp::Read { .. }
-                | DiskOp::Truncate { .. }
                 | DiskOp::Allocate { .. }
                 | DiskOp::SetModified { .. } => {
                     unreachable!("a held log has no maintenance in progress: {op:?}")

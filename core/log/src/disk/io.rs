@@ -1,6 +1,7 @@
 //! The services that every log and log directory uses.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx, Name};
@@ -150,8 +151,20 @@ impl Io {
     }
 
     pub fn read_file(&mut self, cx: &mut Cx<'_>, folder: Folder, name: Name, purpose: FileUse) {
+        self.read_file_part(cx, folder, name, 0..u64::MAX, purpose);
+    }
+
+    /// Reads the bytes that the file has in `part`.
+    pub fn read_file_part(
+        &mut self,
+        cx: &mut Cx<'_>,
+        folder: Folder,
+        name: Name,
+        part: Range<u64>,
+        purpose: FileUse,
+    ) {
         self.file_reads
-            .start(cx, &mut self.ops, folder, name, purpose);
+            .start(cx, &mut self.ops, folder, name, part, purpose);
     }
 
     /// Returns the file, with its log directory, once it is complete.
@@ -236,6 +249,7 @@ impl Io {
             plan.skip_remaining_stages();
         }
         if let Some(result) = plan.advance(cx, &mut self.ops) {
+            plan.close_scoped_files(cx, &mut self.ops);
             self.signals
                 .push(Signal::PlanEnded(plan.dir, plan.purpose, result));
             self.plans.remove(&id);

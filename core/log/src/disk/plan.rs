@@ -4,7 +4,8 @@
 
 use std::collections::VecDeque;
 
-use trialog_base::io::{Cx, DiskError};
+use trialog_base::io::{Cx, DiskError, DiskOp};
+use trialog_wire::ids::FileId;
 
 use super::operations::Operations;
 use super::step::Stage;
@@ -22,6 +23,8 @@ pub struct Plan {
     /// Steps of the current stage that wait for disk space.
     deferred: u32,
     error: Option<DiskError>,
+    /// The files that scoped steps have opened.
+    scoped_files: Vec<FileId>,
 }
 
 impl Plan {
@@ -41,6 +44,7 @@ impl Plan {
             in_flight: 0,
             deferred: 0,
             error: None,
+            scoped_files: Vec::new(),
         }
     }
 
@@ -55,7 +59,14 @@ impl Plan {
     pub fn complete_step(&mut self, step: usize, result: &DiskResult) {
         self.in_flight -= 1;
         match result {
-            Ok(_) => {}
+            Ok(_) => {
+                if let DiskOp::Create { file, .. } | DiskOp::Open { file, .. } =
+                    self.current[step].op
+                    && self.current[step].scoped
+                {
+                    self.scoped_files.push(file);
+                }
+            }
             Err(DiskError::NotFound | DiskError::Exists) if self.current[step].lenient => {}
             // Both shortages are temporary, and are handled alike.
             Err(DiskError::TooManyOpen) => self.stop_waiting(),
@@ -108,6 +119,12 @@ impl Plan {
             }
         }
         None
+    }
+
+    pub(super) fn close_scoped_files(&mut self, cx: &mut Cx<'_>, ops: &mut Operations) {
+        for file in self.scoped_files.drain(..) {
+            ops.close(cx, file);
+        }
     }
 
     fn issue(&mut self, cx: &mut Cx<'_>, ops: &mut Operations, step: usize) {

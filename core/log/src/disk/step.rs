@@ -13,6 +13,8 @@ pub struct Step {
     pub op: DiskOp,
     /// `NotFound` and `Exists` count as success.
     pub(super) lenient: bool,
+    /// The plan closes the file that this step opens when it ends, even if it fails.
+    pub(super) scoped: bool,
 }
 
 /// Steps that are issued together.
@@ -20,7 +22,11 @@ pub type Stage = Vec<Step>;
 
 impl Step {
     pub fn new(op: DiskOp) -> Step {
-        Step { op, lenient: false }
+        Step {
+            op,
+            lenient: false,
+            scoped: false,
+        }
     }
 
     pub fn write(file: FileId, at: u64, data: impl Into<Parts>) -> Step {
@@ -35,6 +41,14 @@ impl Step {
 
     pub fn close(file: FileId) -> Step {
         Step::new(DiskOp::Close { file })
+    }
+
+    /// Has the plan close the file that this step opens.
+    pub fn scoped(self) -> Step {
+        Step {
+            scoped: true,
+            ..self
+        }
     }
 
     /// Tolerates a missing file.

@@ -89,7 +89,7 @@ impl fmt::Display for Purpose {
         f.write_str(match self {
             Log(_, Created) => "creating a log",
             Log(_, SegmentCreated(_) | EntriesSynced(_) | RollCancelled) => "creating a segment",
-            Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
+            Log(_, Sealed(_) | IndexRebuilt(_) | IndexFlushed(_)) => "writing indexes",
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
             Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
@@ -132,7 +132,9 @@ pub enum LogPlan {
     /// A rolled segment's indexes and producer snapshot are durable.
     Sealed(Offset),
     IndexRebuilt(Offset),
-    /// The file of a recovery snapshot is created, or written.
+    /// More entries of the active segment's indexes are durable in their files.
+    IndexFlushed(Offset),
+    /// A recovery snapshot is written.
     RecoverySnapshot,
     /// This version of the leader epochs is durable.
     EpochsSynced(u64),

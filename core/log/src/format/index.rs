@@ -3,11 +3,14 @@
 //! Owns the rule when an entry is made, the lookups, and the files' bytes. Files: 8 bytes an offset entry (offset less the
 //! segment's base, position), 12 bytes a time entry (timestamp, offset less the base), big-endian, no header.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 use trialog_base::mutant::Mutants;
 use trialog_wire::batch::{BatchHeader, NO_TIMESTAMP};
 use trialog_wire::ids::Offset;
 
+use super::names::{OFFSET_INDEX, TIME_INDEX};
 use crate::instrumentation::Mutant;
 
 /// Bytes of an entry of the offset index.
@@ -16,12 +19,56 @@ pub const OFFSET_ENTRY: usize = 8;
 pub const TIME_ENTRY: usize = 12;
 
 /// Both indexes of a segment. Offsets are relative to the segment's base and strictly grow, as positions and timestamps do.
+///
+/// A *partial* index has only its latest entries in memory. If a file has omitted entries, the first one in memory is durable there too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentIndex {
     offsets: Vec<(u32, u32)>,
     times: Vec<(i64, u32)>,
+    /// The earlier entries, which only the files have.
+    omitted: EntryCounts,
     /// Bytes of batches since the last entry.
     bytes_since_entry: u64,
+}
+
+/// A number of entries for each of the two indexes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EntryCounts {
+    /// Of the offset index.
+    pub offsets: u32,
+    /// Of the time index.
+    pub times: u32,
+}
+
+impl EntryCounts {
+    /// Applies `change` to both counts.
+    #[must_use]
+    pub fn map(self, change: impl Fn(u32) -> u32) -> EntryCounts {
+        EntryCounts {
+            offsets: change(self.offsets),
+            times: change(self.times),
+        }
+    }
+
+    /// The suffix of each file, and the bytes that it has from these entries up to `end`.
+    pub fn byte_ranges(self, end: EntryCounts) -> [(&'static str, Range<u64>); 2] {
+        let bytes = |from: u32, to: u32, entry: usize| {
+            u64::from(from) * entry as u64..u64::from(to) * entry as u64
+        };
+        [
+            (OFFSET_INDEX, bytes(self.offsets, end.offsets, OFFSET_ENTRY)),
+            (TIME_INDEX, bytes(self.times, end.times, TIME_ENTRY)),
+        ]
+    }
+}
+
+/// What a lookup searches for.
+#[derive(Clone, Copy, Debug)]
+pub enum IndexKey {
+    /// Relative to the segment's base.
+    Offset(i64),
+    /// In ms.
+    Timestamp(i64),
 }
 
 /// The greatest timestamp of a segment and the last offset of the batch that brought it.
@@ -54,7 +101,7 @@ impl IndexFiles {
     /// Adds a file, or `None` for a missing one. Returns true when both have arrived.
     pub fn add(&mut self, suffix: &str, content: Option<Bytes>) -> bool {
         match suffix {
-            super::names::TIME_INDEX => self.times = content,
+            TIME_INDEX => self.times = content,
             _ => self.offsets = content,
         }
         self.received += 1;
@@ -116,9 +163,9 @@ impl SegmentIndex {
 
     /// Whether either index has reached `segment.index.bytes`. The time index keeps its last slot for the roll.
     pub fn is_full(&self, max_bytes: u32) -> bool {
-        let max = max_bytes as usize;
-        self.offsets.len() >= (max / OFFSET_ENTRY).max(1)
-            || self.times.len() + 1 >= (max / TIME_ENTRY).max(2)
+        let (max, counts) = (max_bytes as usize, self.counts());
+        counts.offsets as usize >= (max / OFFSET_ENTRY).max(1)
+            || counts.times as usize + 1 >= (max / TIME_ENTRY).max(2)
     }
 
     /// A position at or before the batch that holds `offset`.
@@ -163,7 +210,7 @@ impl SegmentIndex {
         (self.offsets.len() * 8 + self.times.len() * 16) as u64
     }
 
-    /// The `.index` file.
+    /// The `.index` file, after the omitted entries.
     pub fn encode_offsets(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY);
         for (offset, position) in &self.offsets {
@@ -173,7 +220,7 @@ impl SegmentIndex {
         out
     }
 
-    /// The `.timeindex` file.
+    /// The `.timeindex` file, after the omitted entries.
     pub fn encode_times(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.times.len() * TIME_ENTRY);
         for (timestamp, offset) in &self.times {
@@ -218,6 +265,125 @@ impl SegmentIndex {
             index.times.push(entry);
         }
         Some(index)
+    }
+}
+
+/// Partial indexes.
+impl SegmentIndex {
+    /// Declares that the files have `omitted` entries before the decoded ones.
+    #[must_use]
+    pub fn after(self, omitted: EntryCounts) -> SegmentIndex {
+        SegmentIndex { omitted, ..self }
+    }
+
+    /// The entries that only the files have.
+    pub fn omitted(&self) -> EntryCounts {
+        self.omitted
+    }
+
+    /// Whether any entry is omitted.
+    pub fn is_partial(&self) -> bool {
+        self.omitted != EntryCounts::default()
+    }
+
+    /// All entries, including the omitted ones.
+    pub fn counts(&self) -> EntryCounts {
+        self.counts_below(i64::MAX)
+    }
+
+    /// The entries whose relative offsets are below `end`, including the omitted ones.
+    pub fn counts_below(&self, end: i64) -> EntryCounts {
+        let offsets = self
+            .offsets
+            .partition_point(|entry| i64::from(entry.0) < end);
+        let times = self.times.partition_point(|entry| i64::from(entry.1) < end);
+        EntryCounts {
+            offsets: self.omitted.offsets.saturating_add(offsets as u32),
+            times: self.omitted.times.saturating_add(times as u32),
+        }
+    }
+
+    /// Drops the entries that are `durable` in the files, except for the last of each.
+    pub fn omit(&mut self, durable: EntryCounts) {
+        fn omit<T>(entries: &mut Vec<T>, omitted: &mut u32, durable: u32) {
+            let count = durable
+                .saturating_sub(*omitted)
+                .min(entries.len() as u32)
+                .saturating_sub(1);
+            entries.drain(..count as usize);
+            entries.shrink_to_fit();
+            *omitted += count;
+        }
+        omit(
+            &mut self.offsets,
+            &mut self.omitted.offsets,
+            durable.offsets,
+        );
+        omit(&mut self.times, &mut self.omitted.times, durable.times);
+    }
+
+    /// Whether the best entry for `key` may be an omitted one.
+    pub fn omits(&self, key: IndexKey) -> bool {
+        match key {
+            IndexKey::Offset(offset) => {
+                self.omitted.offsets > 0
+                    && self
+                        .offsets
+                        .first()
+                        .is_none_or(|first| offset < i64::from(first.0))
+            }
+            IndexKey::Timestamp(timestamp) => {
+                self.omitted.times > 0
+                    && self.times.first().is_none_or(|first| timestamp <= first.0)
+            }
+        }
+    }
+
+    /// Whether no later entry can be better for `key`.
+    pub fn reaches(&self, key: IndexKey) -> bool {
+        match key {
+            IndexKey::Offset(offset) => self
+                .offsets
+                .last()
+                .is_some_and(|last| offset <= i64::from(last.0)),
+            IndexKey::Timestamp(timestamp) => {
+                self.times.last().is_some_and(|last| timestamp <= last.0)
+            }
+        }
+    }
+
+    /// The position of the first entry in memory.
+    pub fn first_position(&self) -> u32 {
+        self.offsets.first().map_or(0, |entry| entry.1)
+    }
+
+    /// The entries that the files must have: the omitted ones, and the one that follows them.
+    pub fn required(&self) -> EntryCounts {
+        self.omitted
+            .map(|count| count.saturating_add(u32::from(count > 0)))
+    }
+
+    /// Whether `found`, which the files have after the omitted entries, starts like the entries in memory.
+    pub fn continues(&self, found: &SegmentIndex) -> bool {
+        (self.omitted.offsets == 0 || self.offsets.first() == found.offsets.first())
+            && (self.omitted.times == 0 || self.times.first() == found.times.first())
+    }
+
+    /// Replaces the omitted entries with those of `rebuilt`, which indexes the start of the segment.
+    pub fn complete_with(&mut self, mut rebuilt: SegmentIndex) {
+        if let Some(first) = self.offsets.first() {
+            rebuilt
+                .offsets
+                .retain(|entry| entry.0 < first.0 && entry.1 < first.1);
+        }
+        if let Some(first) = self.times.first() {
+            rebuilt
+                .times
+                .retain(|entry| entry.0 < first.0 && entry.1 <= first.1);
+        }
+        self.offsets.splice(..0, rebuilt.offsets);
+        self.times.splice(..0, rebuilt.times);
+        self.omitted = EntryCounts::default();
     }
 }
 

@@ -4,12 +4,12 @@ use bytes::{Buf, BufMut, Bytes};
 use trialog_wire::batch::{BatchHeader, crc32c};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
-use super::index::{MaxTimestamp, SegmentIndex};
+use super::index::{EntryCounts, MaxTimestamp, SegmentIndex};
 
 pub const FILE: &str = "trialog-recovery";
-const VERSION: u16 = 1;
-/// The length of the fields from the version to the first section.
-const FIXED_LEN: usize = 2 + 8 + (4 + 4 + 8 + 4 + 8) + 8 + (8 + 4);
+const VERSION: u16 = 2;
+/// The length of the fields that both versions have before the first section.
+const FIXED_LEN: usize = 8 + (4 + 4 + 8 + 4 + 8) + 8 + (8 + 4);
 
 #[derive(Clone, Debug)]
 pub struct RecoverySnapshot {
@@ -52,10 +52,13 @@ impl BatchIdentity {
 }
 
 impl RecoverySnapshot {
-    /// Format: the version, the fixed fields, four length-prefixed sections, and a CRC of it all.
+    /// Format: the version, the omitted index entries, the fixed fields, four length-prefixed sections, and a CRC of it all. The end of
+    /// a longer, overwritten snapshot may follow. Version 1 has complete indexes, and lacks the two counts.
     pub fn encode(&self) -> Bytes {
         let mut file = Vec::new();
         file.put_u16(VERSION);
+        file.put_u32(self.index.omitted().offsets);
+        file.put_u32(self.index.omitted().times);
         file.put_i64(self.segment.0);
         file.put_u32(self.last_batch.position);
         file.put_u32(self.last_batch.len);
@@ -80,8 +83,16 @@ impl RecoverySnapshot {
 
     /// Returns `None` if the file is torn, corrupt or of another version.
     pub fn decode(mut file: Bytes) -> Option<RecoverySnapshot> {
-        let crc = file.split_off(file.len().checked_sub(4)?).get_u32();
-        if file.len() < FIXED_LEN || crc32c(&file) != crc || file.get_u16() != VERSION {
+        let content = file.clone();
+        let omitted = match file.try_get_u16().ok()? {
+            1 => EntryCounts::default(),
+            VERSION => EntryCounts {
+                offsets: file.try_get_u32().ok()?,
+                times: file.try_get_u32().ok()?,
+            },
+            _ => return None,
+        };
+        if file.len() < FIXED_LEN {
             return None;
         }
         let segment = Offset(file.get_i64());
@@ -101,13 +112,17 @@ impl RecoverySnapshot {
             let len = usize::try_from(file.try_get_u64().ok()?).ok()?;
             (len <= file.len()).then(|| file.split_to(len))
         };
+        let (offsets, times, producers, aborted) = (section()?, section()?, section()?, section()?);
+        if crc32c(&content[..content.len() - file.len()]) != file.try_get_u32().ok()? {
+            return None;
+        }
         let size = last_batch.end_position();
         let extent = last_batch
             .end
             .0
             .checked_sub(segment.0)
             .filter(|extent| *extent > 0)?;
-        let mut index = SegmentIndex::decode(section()?, section()?, size, extent)?;
+        let mut index = SegmentIndex::decode(offsets, times, size, extent)?.after(omitted);
         index.resume_at(size);
         Some(RecoverySnapshot {
             segment,
@@ -115,8 +130,8 @@ impl RecoverySnapshot {
             first_timestamp,
             max,
             index,
-            producers: section()?,
-            aborted: section()?,
+            producers,
+            aborted,
         })
     }
 }

@@ -21,6 +21,7 @@ use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
 use crate::format::checkpoint::LEADER_EPOCHS;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
+use crate::format::index::{EntryCounts, SegmentIndex};
 use crate::format::names::METADATA_TOPIC;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::{self, Target, TruncationFile};
@@ -72,10 +73,20 @@ pub struct Contents {
     pub snapshots: BTreeSet<Offset>,
     /// The metadata snapshots, including incomplete ones, that were on disk at startup.
     pub metadata_snapshots: Vec<Name>,
-    /// The file `trialog-recovery` may exist.
-    pub has_recovery_snapshot: bool,
+    /// The length of `trialog-recovery`, if that file may exist.
+    pub recovery_snapshot_len: Option<u64>,
+    pub index_flush: Option<Box<IndexFlush>>,
     pub checkpointed: Checkpointed,
     pub gaps: Gaps,
+}
+
+/// A write of index entries that is in progress.
+#[derive(Clone, Debug)]
+pub struct IndexFlush {
+    pub segment: Offset,
+    pub entries: Range<EntryCounts>,
+    /// The segment has rolled meanwhile, with this producer snapshot. Its seal writes the same files, so it waits.
+    pub deferred_seal: Option<Bytes>,
 }
 
 impl Contents {
@@ -91,7 +102,8 @@ impl Contents {
             aborted: AbortedTransactions::default(),
             snapshots: BTreeSet::new(),
             metadata_snapshots: Vec::new(),
-            has_recovery_snapshot: false,
+            recovery_snapshot_len: None,
+            index_flush: None,
             checkpointed: Checkpointed::default(),
             gaps: Gaps::default(),
         }
@@ -175,6 +187,12 @@ impl Contents {
     pub fn segment_mut(&mut self, base: Offset) -> Option<&mut Segment> {
         let index = self.segment_at(base)?;
         Some(&mut self.segments[index]).filter(|segment| segment.base == base)
+    }
+
+    /// The index of segment `base`, if only its latest entries are in memory.
+    pub fn partial_index(&self, base: Offset) -> Option<&SegmentIndex> {
+        let index = self.segment(base)?.index.as_ref();
+        index.filter(|index| index.is_partial())
     }
 
     /// The first segment from `base` on that `read` does not [skip](Read::skips_empty). Moves the start of the read past the others.

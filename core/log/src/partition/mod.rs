@@ -10,6 +10,7 @@ mod creation;
 mod epoch_cache;
 mod epochs;
 mod gaps;
+mod index_flush;
 mod log;
 mod offsets;
 mod producers;

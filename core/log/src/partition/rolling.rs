@@ -6,6 +6,7 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::contents::Contents;
+use super::index_flush;
 use super::segment::Segment;
 use crate::disk::{Io, LogPlan, Step, files};
 use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
@@ -20,7 +21,16 @@ pub fn roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, file: FileId) {
     let previous = previous.base;
     cx.out.mark(Mark::SegmentRolled);
     add_segment(cx, io, data, data.offsets.end, file);
-    seal(cx, io, data, previous, Some(data.producer_snapshot()));
+    let snapshot = Some(data.producer_snapshot());
+    match &mut data.index_flush {
+        Some(flush)
+            if flush.segment == previous && !cx.mutants.has(Mutant::SealDuringIndexFlush) =>
+        {
+            cx.out.mark(Mark::SealAwaitedIndexFlush);
+            flush.deferred_seal = snapshot;
+        }
+        _ => seal(cx, io, data, previous, snapshot),
+    }
 }
 
 /// Adds an empty active segment, and creates its file.
@@ -52,9 +62,10 @@ pub fn seal(
         data.snapshots.insert(end);
         contents.push((file_name(end, PRODUCER_SNAPSHOT), snapshot));
     }
-    // Always atomic: a rebuilt segment may be below the recovery point, where a torn index would be trusted.
+    // A rebuilt segment may be below the recovery point, where a torn index would be trusted. One with a partial index never is.
     let mut stages = files::replace_all(cx, io, folder, contents);
     stages[0].extend(folder.unlink_all(stale));
+    stages.splice(1..1, index_flush::write_remaining(cx, io, data, base));
     data.run(cx, io, stages, LogPlan::Sealed(base));
 }
 
@@ -72,6 +83,10 @@ pub fn release_durable_segments(
         let is_synced = data.segments[next].base <= data.offsets.synced;
         let segment = &mut data.segments[next - 1];
         if segment.sealed && is_synced {
+            if segment.index.is_some() {
+                // The cache may have the start of the files.
+                io.blocks.remove_index(data.identity.id, segment.base);
+            }
             match (segment.file.take(), segment.index.take()) {
                 (None, None) if sealed.is_none_or(|base| segment.base <= base) => break,
                 (Some(file), _) => io.close_segment(cx, dir, file),
@@ -105,6 +120,7 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
 
     let mut stages = files::write(io, folder, contents);
     stages[0].extend(folder.unlink_all(stale));
+    stages.extend(index_flush::write_remaining(cx, io, data, base));
     let open = data
         .segments
         .iter_mut()

@@ -37,7 +37,7 @@ pub struct Segment {
     pub entry_synced: bool,
     /// The segment is rolled, and its index files and the producer snapshot at its end are durable.
     pub sealed: bool,
-    /// In memory until the segment is sealed and synced.
+    /// In memory until the segment is sealed and synced. It becomes partial as it grows.
     pub index: Option<SegmentIndex>,
     /// The segment may have a `.txnindex` file.
     pub has_aborted: bool,
@@ -225,9 +225,9 @@ impl Segment {
         self.max_is_from_index = true;
     }
 
-    /// The names and contents of the offset and time index, if they are in memory.
+    /// The names and contents of the offset and time index, if all their entries are in memory.
     pub fn index_files(&self) -> Vec<(Name, Bytes)> {
-        let Some(index) = &self.index else {
+        let Some(index) = self.index.as_ref().filter(|index| !index.is_partial()) else {
             return Vec::new();
         };
         vec![

@@ -293,6 +293,15 @@ impl Copier {
             (Action::Read, Ok(DiskDone::Read(data))) if !data.is_empty() => {
                 self.actions.push_front(Action::Write(data))
             }
+            // The log has removed outdated entries from the end of an index file.
+            (Action::Read, Ok(_))
+                if !self.is_last_pass
+                    && let Some(transfer) = &mut self.transfer
+                    && segment_base(&transfer.entry.name).is_none() =>
+            {
+                (transfer.is_stale, transfer.len) = (true, transfer.position);
+                self.on_written(cx, io, 0);
+            }
             (Action::Write(data), _) => self.on_written(cx, io, data.len() as u64),
             (Action::SyncFiles, _) => {
                 let current = self.transfer.as_ref().map(|transfer| transfer.copy);
@@ -321,6 +330,7 @@ impl Copier {
             let len = match segment_base(&entry.name) {
                 _ if entry.dir || LEFTOVER_SUFFIXES.iter().any(|end| text.ends_with(end)) => None,
                 Some(base) => log.written_bytes(base),
+                None if !self.is_last_pass && log.is_growing_index(text) => None,
                 None => (self.is_last_pass || is_stable(text)).then_some(entry.len),
             };
             files.extend(len.map(|len| (entry, len)));

@@ -50,7 +50,11 @@ impl LogStore {
         if let Purpose::Log(_, LogPlan::Closed) = purpose {
             self.shutdown.on_log_closed();
         }
-        if let Purpose::Log(id, LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base)) = purpose {
+        if let Purpose::Log(
+            id,
+            LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base) | LogPlan::IndexFlushed(base),
+        ) = purpose
+        {
             self.on_indexes_replaced(cx, id, base);
         }
         match (purpose, result) {
@@ -109,7 +113,11 @@ impl LogStore {
                 self.with_log(cx, id, Log::apply_retention);
             }
             LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
-            LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
+            LogPlan::IndexFlushed(_) => log.on_index_flush_ended(cx, io, true),
+            LogPlan::Sealed(base) => {
+                log.on_sealed(cx, io, base);
+                log.poll_snapshot(cx, io);
+            }
             LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
             LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
             LogPlan::Replayed => log.recover(cx, io, RecoveryInput::Replayed),
@@ -173,6 +181,7 @@ impl LogStore {
             (LogPlan::RecoverySnapshot, DiskError::Full) => {
                 log.on_snapshot_plan_ended(cx, io, false)
             }
+            (LogPlan::IndexFlushed(_), DiskError::Full) => log.on_index_flush_ended(cx, io, false),
             (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
             (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
             (LogPlan::RolledBack, DiskError::Full) => log.close_uncleanly(),

@@ -128,6 +128,8 @@ pub(super) struct Disk {
     /// Operations that are held back, so that later ones complete first.
     late: Vec<Issued>,
     pub(super) syncs: usize,
+    /// From the files of partitions.
+    pub(super) bytes_read: usize,
 }
 
 impl Disk {
@@ -278,6 +280,11 @@ impl Disk {
         let is_read = |issued: &mut Issued| matches!(issued.op, DiskOp::Read { .. });
         self.late.extend(self.queue.extract_if(.., is_read));
         !self.late.is_empty()
+    }
+
+    /// Holds back all queued operations until `release_late`.
+    pub(super) fn delay_all(&mut self) {
+        self.late.append(&mut self.queue);
     }
 
     /// Holds back the queued directory syncs until `release_late`.
@@ -524,6 +531,10 @@ impl Disk {
                 let bytes = &self.files[&self.open_files[file]].now;
                 let from = (*at as usize).min(bytes.len());
                 let to = (from + *len as usize).min(bytes.len());
+                let node = Node::File(self.open_files[file]);
+                if !self.dirs[&0].now.values().any(|entry| *entry == node) {
+                    self.bytes_read += to - from;
+                }
                 Ok(DiskDone::Read(Bytes::copy_from_slice(&bytes[from..to])))
             }
             DiskOp::Truncate { file, len } => {

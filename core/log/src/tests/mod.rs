@@ -13,6 +13,7 @@ mod journal;
 mod limits;
 mod moved;
 mod old_formats;
+mod partial_indexes;
 mod recovery;
 mod rolling;
 mod start_offset;

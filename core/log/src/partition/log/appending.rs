@@ -216,19 +216,7 @@ impl Log {
         }
         self.schedule_sync(cx, io);
         self.poll_recovery(cx, io);
-        if self.is_serving()
-            && self.truncations.is_empty()
-            && self.writer.disk_full().is_none()
-            && !matches!(self.maintenance, Maintenance::Held)
-            && !io.stopping
-        {
-            self.snapshotter.poll(cx, io, &mut self.data);
-        }
-    }
-
-    pub fn on_snapshot_plan_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io, succeeded: bool) {
-        self.snapshotter
-            .on_plan_ended(cx, io, &self.data, succeeded);
+        self.poll_snapshot(cx, io);
     }
 
     pub(super) fn release_durable_segments(&mut self, cx: &mut Cx<'_>, io: &mut Io) {

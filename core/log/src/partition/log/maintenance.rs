@@ -80,6 +80,7 @@ impl Log {
             self.end_recovery(io);
             self.finish_truncation(cx, io);
         }
+        self.snapshot_after_recovery(cx, io);
     }
 
     /// Drops the recovery, if there is one, and lets another log take its turn.

@@ -7,6 +7,7 @@ mod lifecycle;
 mod maintenance;
 mod moving;
 mod reading;
+mod snapshotting;
 mod state;
 
 pub use lifecycle::Closing;

@@ -10,6 +10,7 @@ use trialog_wire::ids::{FileId, Offset};
 use super::state::{Log, Maintenance};
 use crate::disk::{Folder, Held, Io};
 use crate::format::checkpoint::CheckpointKind;
+use crate::format::names::{OFFSET_INDEX, TIME_INDEX, parse_file_name};
 use crate::instrumentation::Mutant;
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
@@ -46,6 +47,11 @@ impl Log {
         }))
     }
 
+    /// Whether `file` is an index to which the log still appends.
+    pub fn is_growing_index(&self, file: &str) -> bool {
+        matches!(parse_file_name(file), Some((base, OFFSET_INDEX | TIME_INDEX)) if self.data.partial_index(base).is_some())
+    }
+
     /// Estimates the offsets that lie beyond the `copied` bytes of each segment.
     pub fn offsets_beyond(&self, copied: impl Fn(Offset) -> u64) -> i64 {
         let segments = self.data.segments.iter().filter(|segment| segment.size > 0);
@@ -64,7 +70,6 @@ impl Log {
     pub fn hold(&mut self, io: &mut Io) -> bool {
         let is_free = self.can_be_copied()
             && matches!(self.maintenance, Maintenance::Idle)
-            && !self.snapshotter.has_open_file()
             && !self.has_failed_write();
         if is_free {
             self.maintenance = Maintenance::Held;

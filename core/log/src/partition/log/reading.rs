@@ -134,6 +134,7 @@ impl Log {
             }
             Progress::Rebuilt(waiting) => {
                 self.on_read_ended(cx, io);
+                self.poll_snapshot(cx, io);
                 for id in waiting {
                     io.signal(Signal::IndexRebuilt(id));
                 }

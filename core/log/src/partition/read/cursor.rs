@@ -12,9 +12,9 @@ use super::rebuild::Rebuild;
 use crate::cache::{Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp};
-use crate::format::index::{IndexFiles, SegmentIndex};
-use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
-use crate::instrumentation::Mutant;
+use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
+use crate::format::names::{LOG, file_name};
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
 
@@ -66,6 +66,10 @@ pub(super) struct Cursor {
     requested: u64,
     block: Bytes,
     index_files: IndexFiles,
+    /// The entries that are being loaded, if they are those that a partial index omits.
+    loading: Option<EntryCounts>,
+    /// Such entries have led to `position`.
+    pub(super) used_omitted_entries: bool,
     /// The offset for which the index returned `position`. The batch there must not start above it.
     indexed_offset: Option<Offset>,
     pub(super) job: Option<Token>,
@@ -85,6 +89,8 @@ impl Cursor {
             requested: 0,
             block: Bytes::new(),
             index_files: IndexFiles::default(),
+            loading: None,
+            used_omitted_entries: false,
             indexed_offset: None,
             job: None,
             parked,
@@ -129,6 +135,7 @@ impl Cursor {
 
     /// Finds the position to read. It is called again whenever an index has been loaded.
     pub(super) fn seek(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
+        (self.indexed_offset, self.used_omitted_entries) = (None, false);
         match self.goal {
             Goal::Records(read) => {
                 match io.blocks.position_after(data.id(), self.segment, read.from) {
@@ -149,9 +156,16 @@ impl Cursor {
         data: &Contents,
         offset: Offset,
     ) -> Status {
-        let Some(index) = self.index(io, data) else {
-            return self.load_index(cx, io, data);
+        let key = IndexKey::Offset(offset.0.saturating_sub(self.segment.0));
+        let Some(index) = self.index(io, data, key) else {
+            return match io.blocks.position_before(data.id(), self.segment, offset) {
+                Some(position) => self.read_block(cx, io, data, position, 0),
+                None => self.load_index(cx, io, data),
+            };
         };
+        self.used_omitted_entries = data
+            .partial_index(self.segment)
+            .is_some_and(|index| index.omits(key));
         let position = u64::from(index.position(self.segment, offset));
         if position > 0 {
             self.indexed_offset = Some(offset);
@@ -182,11 +196,13 @@ impl Cursor {
             Err(error) => return Status::Failed(error),
         };
         self.goal = Goal::Timestamp(search);
-        let Some(index) = self.index(io, data) else {
-            return self.load_index(cx, io, data);
-        };
         let from = match search.query.target {
-            TimestampTarget::AtLeast(timestamp) => index.offset_before(self.segment, timestamp),
+            TimestampTarget::AtLeast(timestamp) => {
+                match self.index(io, data, IndexKey::Timestamp(timestamp)) {
+                    Some(index) => index.offset_before(self.segment, timestamp),
+                    None => return self.load_index(cx, io, data),
+                }
+            }
             TimestampTarget::Max => search.max_batch.unwrap_or(self.segment),
         };
         self.search_tail(cx, io, data, from)
@@ -227,19 +243,31 @@ impl Cursor {
         Some(self.start_job(cx, io, data, job))
     }
 
-    fn index<'a>(&self, io: &'a Io, data: &'a Contents) -> Option<&'a SegmentIndex> {
-        let growing = data.segment(self.segment)?.index.as_ref();
-        growing.or_else(|| io.blocks.index(data.id(), self.segment))
+    /// The index entries that are best for `key`, if they are in memory.
+    fn index<'a>(&self, io: &'a Io, data: &'a Contents, key: IndexKey) -> Option<&'a SegmentIndex> {
+        let cached = || io.blocks.index(data.id(), self.segment);
+        match &data.segment(self.segment)?.index {
+            None => cached(),
+            // More entries may have left memory since the files were read.
+            Some(latest) if latest.omits(key) => cached()
+                .filter(|cached| cached.reaches(key) || cached.counts() == latest.required()),
+            Some(latest) => Some(latest),
+        }
     }
 
     fn load_index(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
-        for suffix in [OFFSET_INDEX, TIME_INDEX] {
-            io.read_file(
-                cx,
-                data.folder(),
+        self.loading = data.partial_index(self.segment).map(SegmentIndex::required);
+        if self.loading.is_some() {
+            cx.out.mark(Mark::OmittedIndexEntriesRead);
+        }
+        let start = EntryCounts::default();
+        let end = self.loading.unwrap_or(start.map(|_| u32::MAX));
+        for (suffix, part) in start.byte_ranges(end) {
+            let (file, purpose) = (
                 file_name(self.segment, suffix),
                 FileUse::Index(self.id, suffix),
             );
+            io.read_file_part(cx, data.folder(), file, part, purpose);
         }
         Status::Waiting
     }
@@ -255,13 +283,19 @@ impl Cursor {
         if !self.index_files.add(suffix, content) {
             return Status::Waiting;
         }
+        // Another read has rebuilt the entries meanwhile.
+        if self.loading.is_some() && data.partial_index(self.segment).is_none() {
+            self.index_files = IndexFiles::default();
+            return self.seek(cx, io, data);
+        }
         let extent = data.end_of(self.segment).0 - self.segment.0;
         let Some(segment) = data.segment_mut(self.segment) else {
             return Status::Failed(data.out_of_range());
         };
         // The time index of a rolled segment ends with its maximum timestamp, unless its records have none.
-        let is_complete = |index: &SegmentIndex| {
-            segment.size == 0 || segment.verified || index.last_time().is_some()
+        let is_complete = |index: &SegmentIndex| match self.loading {
+            Some(entries) => index.counts() == entries,
+            None => segment.size == 0 || segment.verified || index.last_time().is_some(),
         };
         let Some(index) = self
             .index_files
@@ -292,7 +326,7 @@ impl Cursor {
         let Some(segment) = data.segment(self.segment) else {
             return Status::Failed(data.out_of_range());
         };
-        let remaining = u64::from(segment.size).saturating_sub(position);
+        let remaining = self.end_position(data).saturating_sub(position);
         if remaining == 0 {
             return self.next_segment(cx, io, data);
         }
@@ -322,6 +356,14 @@ impl Cursor {
         Status::Waiting
     }
 
+    /// Where the cursor's part of the segment ends.
+    fn end_position(&self, data: &Contents) -> u64 {
+        u64::from(match (&self.goal, data.partial_index(self.segment)) {
+            (Goal::Rebuild(rebuild), Some(index)) if rebuild.is_partial => index.first_position(),
+            _ => data.segment(self.segment).map_or(0, |segment| segment.size),
+        })
+    }
+
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         let mut next = data.next_base(self.segment);
         if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
@@ -348,7 +390,7 @@ impl Cursor {
                 self.parked = true;
                 return Status::Waiting;
             }
-            self.segment = next;
+            (self.segment, self.used_omitted_entries) = (next, false);
             self.read_block(cx, io, data, 0, 0)
         })
     }
@@ -455,9 +497,7 @@ impl Cursor {
             }
         }
         let next = self.position + consumed as u64;
-        let size = data
-            .segment(self.segment)
-            .map_or(0, |segment| u64::from(segment.size));
+        let size = self.end_position(data);
         // A short block with some batches proves nothing, because the write of the rest may be in flight.
         let has_shrunk = (block.len() as u64) < self.requested && consumed == 0;
         let defect = match scanned.rest {
@@ -540,7 +580,7 @@ impl Cursor {
             data: part_of(block, 0..len, 2),
             batches: batches.collect(),
             from,
-            next_position: self.position + len as u64,
+            position: self.position,
         };
         io.blocks.insert_block(block, io.config.cold_bytes);
     }

@@ -14,7 +14,7 @@ use super::cursor::{Cursor, Goal, Status};
 use super::rebuild::Rebuild;
 use crate::disk::{DiskResult, FileError, FileResult, Io, Signal};
 use crate::format::names::{LOG, file_name};
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::types::{LogEvent, ReadError, ReadId};
 
@@ -186,6 +186,19 @@ impl Reads {
                 _ => Progress::Ended,
             },
             Status::NeedsRebuild { is_wrong } => self.await_rebuild(cx, io, data, id, is_wrong),
+            Status::Invalid(..)
+                if self.0[&id].used_omitted_entries
+                    && !cx.mutants.has(Mutant::TrustOmittedIndexEntries) =>
+            {
+                match data.partial_index(self.0[&id].segment) {
+                    Some(_) => self.await_rebuild(cx, io, data, id, true),
+                    // Another read has rebuilt them meanwhile.
+                    None => {
+                        io.signal(Signal::IndexRebuilt(id));
+                        Progress::Nothing
+                    }
+                }
+            }
             Status::Invalid(position, defect) => {
                 let cursor = &self.0[&id];
                 let is_index_suspect = data
@@ -226,7 +239,7 @@ impl Reads {
             rebuild.waiting.push(id);
             return Progress::Nothing;
         }
-        let rebuild = Rebuild::new(cx, segment, id, is_wrong);
+        let rebuild = Rebuild::new(cx, data, segment, id, is_wrong);
         if is_wrong {
             rebuild.warn(cx, io, data);
         }

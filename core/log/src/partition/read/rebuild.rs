@@ -1,4 +1,4 @@
-//! Rebuilds the indexes of a rolled segment while its log is online. Kafka does this only at startup.
+//! Rebuilds the indexes of a rolled segment, or the omitted entries of a partial index, while the log is online. Kafka does this only at startup.
 
 use trialog_base::event::Level;
 use trialog_base::io::Cx;
@@ -23,15 +23,24 @@ pub struct Rebuild {
     pub(super) waiting: Vec<ReadId>,
     /// A read has found the index files wrong. Otherwise retention only verifies the maximum timestamp.
     pub(super) is_wrong: bool,
+    /// Only the omitted entries of a partial index are rebuilt.
+    pub(super) is_partial: bool,
 }
 
 impl Rebuild {
-    pub(super) fn new(cx: &Cx<'_>, base: Offset, waiting: ReadId, is_wrong: bool) -> Rebuild {
+    pub(super) fn new(
+        cx: &Cx<'_>,
+        data: &Contents,
+        base: Offset,
+        waiting: ReadId,
+        is_wrong: bool,
+    ) -> Rebuild {
         Rebuild {
             segment: Segment::new(base, FileId(0), cx.now.wall),
             expected: base,
             waiting: vec![waiting],
             is_wrong,
+            is_partial: is_wrong && data.partial_index(base).is_some(),
         }
     }
 
@@ -84,6 +93,16 @@ impl Rebuild {
         io: &mut Io,
         data: &mut Contents,
     ) -> Vec<ReadId> {
+        if self.is_partial {
+            // The next flush writes the files again. If the seal has already begun, a later read repairs them.
+            if let Some(segment) = data.segment_mut(self.segment.base)
+                && let Some((index, rebuilt)) = segment.index.as_mut().zip(self.segment.index)
+            {
+                index.complete_with(rebuilt);
+            }
+            io.blocks.remove_index(data.id(), self.segment.base);
+            return self.waiting;
+        }
         self.segment.finish_index(cx.mutants);
         let (base, max) = (self.segment.base, self.segment.max);
         let mut differs = false;
@@ -93,6 +112,7 @@ impl Rebuild {
             segment.max_is_from_index = false;
             segment.evicted_max = max.unwrap_or_default();
             segment.verified = true;
+            segment.index.take_if(|index| index.is_partial());
         }
         if differs && !self.is_wrong {
             self.warn(cx, io, data);

@@ -6,7 +6,7 @@ use trialog_base::io::{Entry, Name};
 use trialog_base::time::WallMs;
 use trialog_wire::ids::{FileId, Offset, Uuid};
 
-use crate::format::index::{OFFSET_ENTRY, TIME_ENTRY};
+use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::names::{
     LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
     file_name, name, parse_file_name, parse_topic_marker,
@@ -21,7 +21,9 @@ pub(super) struct Listing {
     /// Metadata snapshots, including incomplete ones. The quorum owns these files.
     pub(super) metadata_snapshots: Vec<Name>,
     pub(super) topic_marker: Option<Uuid>,
-    pub(super) has_recovery_snapshot: bool,
+    pub(super) recovery_snapshot_len: Option<u64>,
+    /// The entries in the index files of the last segment.
+    pub(super) active_entries: EntryCounts,
     pub(super) has_truncation_file: bool,
     pub(super) has_gaps_file: bool,
     pub(super) unlink: Vec<Name>,
@@ -31,7 +33,7 @@ impl Listing {
     pub(super) fn new(entries: &[Entry], clean: bool, now: WallMs) -> Listing {
         let mut listing = Listing::default();
         let files = listing.remove_leftovers(entries);
-        listing.has_recovery_snapshot = files.contains_key(recovery_snapshot::FILE);
+        listing.recovery_snapshot_len = files.get(recovery_snapshot::FILE).map(|file| file.len);
         listing.has_gaps_file = files.contains_key(gaps::FILE);
         listing.has_truncation_file = files.contains_key(truncation::FILE);
         for (text, entry) in &files {
@@ -51,6 +53,14 @@ impl Listing {
                         && len_of(TIME_INDEX).is_some_and(|len| {
                             len % TIME_ENTRY as u64 == 0 && (len > 0 || entry.len == 0)
                         });
+                    let count = |suffix, entry: usize| {
+                        u32::try_from(len_of(suffix).unwrap_or(0) / entry as u64)
+                            .unwrap_or(u32::MAX)
+                    };
+                    listing.active_entries = EntryCounts {
+                        offsets: count(OFFSET_INDEX, OFFSET_ENTRY),
+                        times: count(TIME_INDEX, TIME_ENTRY),
+                    };
                     listing.segments.push(Segment {
                         size: u32::try_from(entry.len).unwrap_or(u32::MAX),
                         file: None,

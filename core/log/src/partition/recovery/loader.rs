@@ -12,6 +12,7 @@ use super::listing::Listing;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
+use crate::format::index::EntryCounts;
 use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::format::{gaps, recovery_snapshot};
@@ -32,12 +33,14 @@ pub(super) struct Loader {
     replay_from: Option<Offset>,
     has_corrupt_snapshot: bool,
     tried_recovery_snapshot: bool,
+    /// The entries in the index files of the active segment.
+    pub(super) active_entries: EntryCounts,
     /// While this is in progress, it gets all results. The directory is then listed again.
     pub(super) swap: Option<InterruptedSwap>,
 }
 
 /// Reads a file of the log for recovery.
-pub(super) fn read_file(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, file: Name) {
+fn read_file(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, file: Name) {
     io.read_file(
         cx,
         data.folder(),
@@ -87,7 +90,8 @@ impl Loader {
         // `partition.metadata` overrides the marker, if it is readable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
         data.segments = listing.segments;
-        data.has_recovery_snapshot = listing.has_recovery_snapshot;
+        data.recovery_snapshot_len = listing.recovery_snapshot_len;
+        self.active_entries = listing.active_entries;
         data.snapshots = listing.producer_snapshots;
         data.metadata_snapshots = listing.metadata_snapshots;
         self.transaction_indexes = data
@@ -190,7 +194,8 @@ impl Loader {
             read_file(cx, io, data, file_name(base, TRANSACTION_INDEX));
             return None;
         }
-        if data.has_recovery_snapshot && !evidence.clean && !self.tried_recovery_snapshot {
+        if data.recovery_snapshot_len.is_some() && !evidence.clean && !self.tried_recovery_snapshot
+        {
             self.tried_recovery_snapshot = true;
             read_file(cx, io, data, name(recovery_snapshot::FILE));
             return None;

@@ -20,7 +20,8 @@ use crate::disk::{DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal,
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
-    PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name, parse_file_name,
+    OFFSET_INDEX, PRODUCER_SNAPSHOT, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
+    parse_file_name,
 };
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::Target;
@@ -272,6 +273,7 @@ impl Recovery {
             (Ok(content), _) => content,
             // These files can be rebuilt.
             (Err(FileError::TooLarge(_)), Some((_, PRODUCER_SNAPSHOT | TRANSACTION_INDEX))) => None,
+            (Err(_), Some((_, OFFSET_INDEX | TIME_INDEX))) if !self.evidence.clean => None,
             (Err(error), _) => {
                 let cause = if let FileError::Disk(cause) = error {
                     cause
@@ -338,8 +340,14 @@ impl Recovery {
     ) -> ScanStatus {
         self.phase = Phase::Scanning;
         if !data.segments.is_empty() {
-            self.scanner
-                .start(cx, io, data, &self.evidence, producers_from)
+            self.scanner.start(
+                cx,
+                io,
+                data,
+                &self.evidence,
+                producers_from,
+                self.loader.active_entries,
+            )
         } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
             ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
         } else {
@@ -561,8 +569,11 @@ impl Recovery {
                 .into_iter()
                 .map(|offset| file_name(offset, PRODUCER_SNAPSHOT)),
         );
-        if data.has_recovery_snapshot && !self.evidence.clean && !found.used_recovery_snapshot {
-            data.has_recovery_snapshot = false;
+        if data.recovery_snapshot_len.is_some()
+            && !self.evidence.clean
+            && !found.used_recovery_snapshot
+        {
+            data.recovery_snapshot_len = None;
             unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
         }
         let active = data.segments.last().map(|segment| segment.base);

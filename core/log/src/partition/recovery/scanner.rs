@@ -3,6 +3,7 @@
 //! An invalid batch below the synced offset is corruption, and takes the log offline. Above it, the tail is torn, and is truncated.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskDone, DiskOp};
@@ -10,12 +11,11 @@ use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::evidence::Evidence;
-use super::loader::read_file;
 use super::snapshot;
 use crate::config::BATCH_MAX;
-use crate::disk::{Io, LogOp, Step};
-use crate::format::index::{IndexFiles, relative};
-use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
+use crate::disk::{FileUse, Io, LogOp, Step};
+use crate::format::index::{EntryCounts, IndexFiles, relative};
+use crate::format::names::{LOG, file_name};
 use crate::format::recovery_snapshot::RecoverySnapshot;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
@@ -28,6 +28,8 @@ pub(super) struct Scanner {
     /// Batches from this offset on are replayed into the producer state.
     producers_from: Offset,
     active_index: IndexFiles,
+    /// The entries at the start of those files that are not read.
+    skipped_entries: EntryCounts,
     /// The snapshot that the first block must confirm.
     snapshot: Option<RecoverySnapshot>,
     tasks: VecDeque<Task>,
@@ -92,6 +94,7 @@ impl Scanner {
         data: &mut Contents,
         evidence: &Evidence,
         producers_from: Offset,
+        active_entries: EntryCounts,
     ) -> ScanStatus {
         self.producers_from = producers_from;
         let count = data.segments.len();
@@ -126,10 +129,11 @@ impl Scanner {
         if self.found.rebuilt.contains(&active) {
             return self.next_segment(cx, io, data, evidence);
         }
-        for suffix in [OFFSET_INDEX, TIME_INDEX] {
-            read_file(cx, io, data, file_name(active, suffix));
+        let limit = io.config.index_flush_entries();
+        if active_entries.offsets >= limit {
+            self.skipped_entries = active_entries.map(|count| count.saturating_sub(limit));
         }
-        ScanStatus::Waiting
+        read_index_files(cx, io, data, active, self.skipped_entries..active_entries)
     }
 
     /// Scans the active segment from the last batch of the recovery snapshot in `file`.
@@ -152,10 +156,15 @@ impl Scanner {
             from: snapshot.last_batch.position.into(),
             indexed: snapshot.last_batch.end_position().into(),
         });
+        if snapshot.index.is_partial() && !cx.mutants.has(Mutant::TrustIndexFilesOfRecoverySnapshot)
+        {
+            let entries = snapshot.index.omitted()..snapshot.index.required();
+            return read_index_files(cx, io, data, snapshot.segment, entries);
+        }
         self.next_segment(cx, io, data, evidence)
     }
 
-    /// An index file of the active segment, after a clean shutdown.
+    /// A part of an index file of the active segment: its end after a clean shutdown, or the entry that a recovery snapshot starts with.
     pub(super) fn on_index_file(
         &mut self,
         cx: &mut Cx<'_>,
@@ -171,14 +180,26 @@ impl Scanner {
         let active = data.active();
         let base = active.base;
         let index = self.active_index.take(active.size, i64::MAX);
+        if let Some(snapshot) = &self.snapshot {
+            // Apache Kafka, an older release or an operator may have replaced the files.
+            if !index.is_some_and(|found| snapshot.index.continues(&found)) {
+                return ScanStatus::SnapshotRejected;
+            }
+            cx.out.mark(Mark::PartialIndexRecovered);
+            return self.next_segment(cx, io, data, evidence);
+        }
         let index = index
+            .map(|index| index.after(self.skipped_entries))
             .filter(|index| index.last_time().is_some() || index.last_position(base).is_none());
-        if let Some((index, task)) = index.zip(self.tasks.back_mut()) {
+        if let Some((mut index, task)) = index.zip(self.tasks.back_mut()) {
             task.indexed = index
                 .last_position(base)
                 .map_or(0, |(_, position)| u64::from(position));
             task.from = u64::from(index.position(base, self.producers_from));
             active.load_max_timestamp(&index);
+            if index.counts().offsets >= io.config.index_flush_entries() {
+                index.omit(index.counts());
+            }
             active.index = Some(index);
         } else {
             cx.out.mark(Mark::IndexRebuilt);
@@ -518,6 +539,21 @@ impl Scanner {
 
 /// The advice in the error message of a log that has lost records.
 pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
+
+fn read_index_files(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &Contents,
+    base: Offset,
+    entries: Range<EntryCounts>,
+) -> ScanStatus {
+    for (suffix, part) in entries.start.byte_ranges(entries.end) {
+        let file = file_name(base, suffix);
+        let purpose = FileUse::Recovery(data.id(), file.clone());
+        io.read_file_part(cx, data.folder(), file, part, purpose);
+    }
+    ScanStatus::Waiting
+}
 
 fn issue(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, op: DiskOp) -> ScanStatus {
     io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, op);

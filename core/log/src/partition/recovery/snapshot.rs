@@ -21,13 +21,15 @@ pub(super) fn applies(
     mutants: &mut Mutants,
 ) -> bool {
     let last = snapshot.last_batch;
+    // The frontier lags a round behind. A snapshot is written after its sync, which still holds unless Apache Kafka has used the log since.
+    let is_synced =
+        last.end <= evidence.synced || (evidence.has_frontier && evidence.truncation.is_none());
     data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
             && active.size >= last.end_position()
             && rolled.iter().all(|segment| segment.sealed)
             && data.epochs.at(Offset(last.end.0 - 1)) == last.epoch
-            && (last.end <= evidence.synced
-                || mutants.has(Mutant::TrustRecoverySnapshotBeyondSynced))
+            && (is_synced || mutants.has(Mutant::TrustRecoverySnapshotBeyondSynced))
     })
 }
 
