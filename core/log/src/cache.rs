@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::time::Instant;
 use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -29,6 +31,8 @@ pub struct BlockCache {
     bytes: u64,
     /// Where the latest blocks of each log were. They outlive the blocks, so that a sequential reader needs no index.
     extents: BTreeMap<LogId, VecDeque<Extent>>,
+    /// The blocks that are read ahead and not yet requested, by their first offsets, and when each reservation expires.
+    reservations: BTreeMap<(LogId, Offset), Instant>,
     /// Segments whose files were opened for reading.
     pub open_files: VecDeque<(LogId, Offset)>,
 }
@@ -53,6 +57,11 @@ struct Extent {
     positions: Range<u64>,
 }
 
+/// The size of the largest block, unless a single batch is larger.
+pub const BLOCK_BYTES_MAX: u64 = 1 << 20;
+/// After this time, the reader of a block that was read ahead is assumed to have stopped.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
+const RESERVATIONS_MAX: u64 = 256;
 const EXTENTS_PER_LOG: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -186,11 +195,32 @@ impl BlockCache {
         self.evict(budget);
     }
 
-    /// Keeps the newest block and the newest index, which a read is about to use.
+    /// Reserves space for a block that is read ahead. At most half of the budget is reserved, or a single block.
+    pub fn reserve(&mut self, log: LogId, from: Offset, now: Instant, budget: u64) -> bool {
+        self.reservations.retain(|_, expiry| *expiry > now);
+        let limit = (budget / 2 / BLOCK_BYTES_MAX).clamp(1, RESERVATIONS_MAX);
+        (self.reservations.len() as u64) < limit
+            && self
+                .reservations
+                .insert((log, from), now + RESERVATION_TIMEOUT)
+                .is_none()
+    }
+
+    /// Ends the reservation for `from`, if there is one.
+    pub fn release(&mut self, log: LogId, from: Offset) {
+        self.reservations.remove(&(log, from));
+    }
+
+    /// Keeps the newest block and the newest index, which a read is about to use. Reserved blocks go last.
     fn evict(&mut self, budget: u64) {
         while self.bytes > budget {
-            if self.blocks.len() > 1
-                && let Some(block) = self.blocks.pop_front()
+            let mut older = self.blocks.range(..self.blocks.len().saturating_sub(1));
+            let last_resort = (older.len() > 0 && self.indexes.len() <= 1).then_some(0);
+            let unreserved =
+                older.position(|block| !self.reservations.contains_key(&(block.log, block.from)));
+            if let Some(block) = unreserved
+                .or(last_resort)
+                .and_then(|at| self.blocks.remove(at))
             {
                 self.bytes -= block.data.len() as u64;
             } else if self.indexes.len() > 1

@@ -175,4 +175,6 @@ trialog_base::marks! {
     PartialIndexRecovered = 122,
     /// A read needed index entries of an unsealed segment from its files.
     OmittedIndexEntriesRead = 123,
+    /// A read found that its block was already being read ahead.
+    ReadAheadJoined = 124,
 }

@@ -190,6 +190,12 @@ pub struct Read {
 }
 
 impl Read {
+    /// The read that a sequential reader makes after this one has returned `records`.
+    pub(super) fn after(self, records: &Records) -> Option<Read> {
+        let from = records.next;
+        (!records.parts.is_empty() && from < self.below).then_some(Read { from, ..self })
+    }
+
     /// Whether a result of `taken` bytes may grow by a batch of `len` bytes whose last offset is `last`.
     pub(super) fn admits(&self, taken: usize, last: Offset, len: usize) -> bool {
         last < self.below

@@ -1,10 +1,10 @@
 //! Reads of batches that are no longer in memory.
 
-use trialog_wire::ids::Offset;
+use trialog_wire::ids::{LogId, Offset};
 
 use super::world::{World, batch};
 use super::{small, values, world_with};
-use crate::{LogConfig, LogEvent, Read, ReadOutcome};
+use crate::{LogConfig, LogEvent, Read, ReadOutcome, StoreConfig};
 
 /// A fetch visits every partition even when its response is full. That must cause no disk read.
 #[test]
@@ -25,6 +25,71 @@ fn nothing_is_read_for_a_fetch_that_is_full() {
     };
     assert!(records.parts.is_empty() && records.next == Offset(0));
     assert!(world.disk.is_idle());
+}
+
+const BATCH_BYTES: usize = 1_000_000;
+
+/// Logs with four batches on disk, each of which takes a block.
+fn cold_logs(count: usize, cold_bytes: u64) -> (World, Vec<LogId>) {
+    let mut world = World::new(
+        3,
+        StoreConfig {
+            cold_bytes,
+            ..small()
+        },
+    );
+    world.start();
+    let large = batch(&["x".repeat(BATCH_BYTES)], 1000, None);
+    let topics = Vec::from_iter((0..count).map(|n| format!("t{n}")));
+    for topic in &topics {
+        let id = world.create(topic, LogConfig::default());
+        for _ in 0..4 {
+            world.put(id, &large);
+            world.settle();
+        }
+    }
+    world.stop();
+    world.start();
+    world.disk.bytes_read = 0;
+    let logs = topics.iter().map(|topic| world.find(topic)).collect();
+    (world, logs)
+}
+
+#[test]
+fn the_next_block_is_read_ahead_once() {
+    let (mut world, logs) = cold_logs(1, 8 << 20);
+    let id = logs[0];
+    world.read(id, 0).expect("readable");
+    assert!(world.store.is_in_memory(id, Offset(1)) && !world.store.is_in_memory(id, Offset(2)));
+    // The read of offset 2 arrives while its block is being read.
+    for offset in 1..4 {
+        assert_eq!(
+            world.read(id, offset).expect("readable").first,
+            Offset(offset)
+        );
+    }
+    assert_eq!(world.disk.bytes_read / BATCH_BYTES, 4);
+    let results = world
+        .reported
+        .iter()
+        .filter(|event| matches!(event, LogEvent::ReadDone(..)));
+    assert_eq!(results.count(), 2);
+}
+
+#[test]
+fn readers_that_overflow_the_cache_read_no_block_twice() {
+    let (mut world, logs) = cold_logs(4, 2 << 20);
+    for offset in 0..4 {
+        for &id in &logs {
+            world.read(id, offset).expect("readable");
+            world.settle();
+        }
+        let ahead = logs
+            .iter()
+            .filter(|id| world.store.is_in_memory(**id, Offset(offset + 1)));
+        assert_eq!(ahead.count(), usize::from(offset < 3));
+    }
+    assert_eq!(world.disk.bytes_read / BATCH_BYTES, 16);
 }
 
 /// Apache Kafka compacts logs, and a block may end right before a gap that it left.

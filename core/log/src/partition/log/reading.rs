@@ -5,7 +5,7 @@ use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Log, Maintenance};
 use crate::disk::{Io, Signal};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
 use crate::types::{LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery};
 
@@ -42,10 +42,19 @@ impl Log {
             if read.from >= read.below.min(data.offsets.end) {
                 return nothing();
             }
-            if let Some(records) = data.tail.read(read).or_else(|| {
-                read = io.blocks.skip_empty(data.id(), read);
+            if let Some(records) = data.tail.read(read) {
+                return Ok(ReadOutcome::Ready(records));
+            }
+            if read.max_bytes > 0 {
+                io.blocks.release(data.id(), requested);
+            }
+            read = io.blocks.skip_empty(data.id(), read);
+            if let Some(records) =
                 (io.blocks.read(data.id(), read)).or_else(|| data.tail.read(read))
-            }) {
+            {
+                if let Some(next) = read.after(&records) {
+                    self.read_ahead(cx, io, next);
+                }
                 return Ok(ReadOutcome::Ready(records));
             }
         }
@@ -55,6 +64,12 @@ impl Log {
         }
         if io.stopping && !self.is_recovering() {
             return Err(ReadError::Stopping);
+        }
+        if !self.parks_reads()
+            && let Some(id) = self.reads.join_ahead(read)
+        {
+            cx.out.mark(Mark::ReadAheadJoined);
+            return Ok(ReadOutcome::Later(id));
         }
         let segment = data
             .segment_at(read.from)
@@ -69,6 +84,31 @@ impl Log {
             Goal::Records(read),
             segment,
         )))
+    }
+
+    /// Starts to load the block for the `next` read, so that the disk works while the last response is sent.
+    fn read_ahead(&mut self, cx: &mut Cx<'_>, io: &mut Io, next: Read) {
+        let data = &self.data;
+        if self.check_readable(io).is_ok()
+            && !io.stopping
+            && !self.parks_reads()
+            && (data.offsets.start..data.offsets.end).contains(&next.from)
+            && !self.is_in_memory(io, next.from)
+            && let Some(index) = data.segment_at(next.from)
+            && io
+                .blocks
+                .reserve(data.id(), next.from, cx.now.mono, io.config.cold_bytes)
+        {
+            // It stays at its offset, so that the request finds it.
+            let read = Read {
+                skips_empty: false,
+                ..next
+            };
+            let id = self
+                .reads
+                .add_ahead(io, data, read, data.segments[index].base);
+            self.advance_read(cx, io, id, ReadInput::Start);
+        }
     }
 
     pub fn lookup_timestamp(
@@ -127,6 +167,10 @@ impl Log {
         match self.reads.advance(cx, io, &mut self.data, id, input, swap) {
             Progress::Nothing => {}
             Progress::Ended => self.on_read_ended(cx, io),
+            Progress::Served(next) => {
+                self.on_read_ended(cx, io);
+                self.read_ahead(cx, io, next);
+            }
             Progress::MaxTimestampLoaded => {
                 self.on_read_ended(cx, io);
                 self.apply_retention(cx, io);

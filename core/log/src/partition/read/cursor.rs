@@ -9,7 +9,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lookup::Search;
 use super::rebuild::Rebuild;
-use crate::cache::{Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
+use crate::cache::{BLOCK_BYTES_MAX, Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
@@ -19,7 +19,6 @@ use crate::partition::contents::Contents;
 use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
 
 const BLOCK_BYTES_MIN: u64 = 256 * 1024;
-const BLOCK_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub enum Goal {
@@ -72,6 +71,8 @@ pub(super) struct Cursor {
     pub(super) used_omitted_entries: bool,
     /// The offset for which the index returned `position`. The batch there must not start above it.
     indexed_offset: Option<Offset>,
+    /// No request waits for the records yet: the read only fills the cache.
+    pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
     /// The read starts when the log's maintenance has ended.
     pub(super) parked: bool,
@@ -92,6 +93,7 @@ impl Cursor {
             loading: None,
             used_omitted_entries: false,
             indexed_offset: None,
+            is_ahead: false,
             job: None,
             parked,
             swap: None,

@@ -16,7 +16,7 @@ use crate::disk::{DiskResult, FileError, FileResult, Io, Signal};
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
-use crate::types::{LogEvent, ReadError, ReadId};
+use crate::types::{LogEvent, Read, ReadError, ReadId};
 
 #[derive(Clone, Debug, Default)]
 pub struct Reads(BTreeMap<ReadId, Cursor>);
@@ -40,6 +40,8 @@ pub enum Progress {
     Nothing,
     /// The read no longer uses the log's files.
     Ended,
+    /// It has ended with records. Holds the read that would continue after them.
+    Served(Read),
     /// It has ended, and retention has its timestamp.
     MaxTimestampLoaded,
     /// It has ended, and these reads can resume.
@@ -105,6 +107,30 @@ impl Reads {
         };
         self.0.insert(id, Cursor::new(id, goal, segment, parked));
         id
+    }
+
+    /// Registers a read that only fills the cache. It then needs [`ReadInput::Start`].
+    pub fn add_ahead(
+        &mut self,
+        io: &mut Io,
+        data: &Contents,
+        read: Read,
+        segment: Offset,
+    ) -> ReadId {
+        let id = self.add(io, data, Goal::Records(read), segment, false);
+        self.0.entry(id).and_modify(|cursor| cursor.is_ahead = true);
+        id
+    }
+
+    /// Gives `read` the result of a read ahead from the same offset, if one is in progress.
+    pub fn join_ahead(&mut self, read: Read) -> Option<ReadId> {
+        let (id, cursor) = self.0.iter_mut().find(|(id, cursor)| {
+            cursor.is_ahead
+                && id.component == read.component
+                && matches!(cursor.goal, Goal::Records(ahead) if ahead.from == read.from)
+        })?;
+        (cursor.goal, cursor.is_ahead) = (Goal::Records(read), false);
+        Some(*id)
     }
 
     /// Gives the segment a file that was opened for a read. Returns false if the file is not needed any more.
@@ -175,7 +201,18 @@ impl Reads {
     ) -> Progress {
         match status {
             Status::Waiting => Progress::Nothing,
-            Status::Records(result) => self.finish(io, id, LogEvent::ReadDone(id, result)),
+            Status::Records(_) if self.0[&id].is_ahead => {
+                self.remove(io, id);
+                Progress::Ended
+            }
+            Status::Records(result) => {
+                let next = match (&self.0[&id].goal, &result) {
+                    (Goal::Records(read), Ok(records)) => read.after(records),
+                    _ => None,
+                };
+                let ended = self.finish(io, id, LogEvent::ReadDone(id, result));
+                next.map_or(ended, Progress::Served)
+            }
             Status::Found(found) => self.finish(io, id, LogEvent::LookupDone(id, Ok(found))),
             Status::MaxTimestampLoaded => {
                 self.remove(io, id);
@@ -282,7 +319,8 @@ impl Reads {
     }
 
     pub fn fail(&mut self, io: &mut Io, id: ReadId, error: &ReadError) {
-        match self.remove(io, id).zip(id.log) {
+        let is_ahead = self.0.get(&id).is_some_and(|cursor| cursor.is_ahead);
+        match self.remove(io, id).zip(id.log).filter(|_| !is_ahead) {
             Some((Goal::Records(_), _)) => io.notify(LogEvent::ReadDone(id, Err(error.clone()))),
             Some((Goal::Timestamp(_), _)) => {
                 io.notify(LogEvent::LookupDone(id, Err(error.clone())))
