@@ -1,5 +1,6 @@
 //! The thread that opens, closes, lists, renames, removes and resizes the files of a log directory, in the order of issue.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,15 @@ pub(super) struct EntryWorker {
     pub(super) syncs: Arc<Queue<SyncTask>>,
     pub(super) reclaims: Arc<Queue<Arc<Handle>>>,
     pub(super) outcomes: Outcomes,
+    pub(super) listing: Option<Listing>,
+}
+
+/// The rest of a directory that is being listed. Reading it again for each page would take quadratic time.
+pub(super) struct Listing {
+    /// The key of the directory's handle.
+    key: u64,
+    after: Option<Name>,
+    names: std::vec::IntoIter<Name>,
 }
 
 impl Worker<EntryTask> for EntryWorker {
@@ -75,7 +85,10 @@ impl Worker<EntryTask> for EntryWorker {
                     _ => None,
                 };
                 let mut opened = None;
-                let outcome = Outcome::new(token, perform(&handle, action, &mut opened));
+                let outcome = Outcome::new(
+                    token,
+                    perform(&handle, action, &mut opened, &mut self.listing),
+                );
                 reclaim::release(removed.unwrap_or(handle), &self.reclaims);
                 done.push(Outcome { opened, ..outcome });
                 if started.elapsed() > BATCH_TIME {
@@ -92,7 +105,14 @@ fn perform(
     handle: &Arc<Handle>,
     action: Action,
     opened: &mut Option<Opened>,
+    listing: &mut Option<Listing>,
 ) -> Result<DiskDone, Errno> {
+    if !matches!(
+        action,
+        Action::List(..) | Action::Open(..) | Action::OpenDir(..)
+    ) {
+        listing.take_if(|listing| listing.key == handle.key());
+    }
     match action {
         Action::MakeDir(name, id) => {
             let parent = handle.descriptor()?;
@@ -107,7 +127,7 @@ fn perform(
             *opened = Some(Opened::Dir(id, symlinks::open(handle, &name, DIRECTORY)?))
         }
         Action::RemoveDir(name) => symlinks::remove_dir(handle, &name)?,
-        Action::List(after, limit) => return list(handle, after.as_ref(), limit),
+        Action::List(after, limit) => return list(handle, after.as_ref(), limit, listing),
         Action::Create(name, id) => {
             *opened = Some(Opened::File(id, handle.open(name, FILE | NEW)?))
         }
@@ -153,9 +173,7 @@ fn perform(
     Ok(DiskDone::Done)
 }
 
-/// One page of a directory, in byte order of the names.
-fn list(handle: &Arc<Handle>, after: Option<&Name>, limit: u32) -> Result<DiskDone, Errno> {
-    let dir = &*handle.descriptor()?;
+fn sorted_names(dir: &OwnedFd, after: Option<&Name>) -> Result<Vec<Name>, Errno> {
     let mut names = Vec::new();
     for entry in rustix::fs::Dir::read_from(dir)? {
         let entry = entry?;
@@ -168,8 +186,31 @@ fn list(handle: &Arc<Handle>, after: Option<&Name>, limit: u32) -> Result<DiskDo
         }
     }
     names.sort_unstable();
-    let more = names.len() > limit as usize;
-    names.truncate(limit as usize);
+    Ok(names)
+}
+
+/// One page of a directory, in byte order of the names.
+fn list(
+    handle: &Arc<Handle>,
+    after: Option<&Name>,
+    limit: u32,
+    listing: &mut Option<Listing>,
+) -> Result<DiskDone, Errno> {
+    let (dir, key) = (&*handle.descriptor()?, handle.key());
+    let mut rest =
+        match listing.take_if(|listing| listing.key == key && listing.after.as_ref() == after) {
+            Some(listing) => listing.names,
+            None => sorted_names(dir, after)?.into_iter(),
+        };
+    let names = Vec::from_iter(rest.by_ref().take(limit as usize));
+    let more = rest.len() > 0;
+    if more {
+        *listing = Some(Listing {
+            key,
+            after: names.last().or(after).cloned(),
+            names: rest,
+        });
+    }
     let mut entries = Vec::with_capacity(names.len());
     for name in names {
         let stat = match rustix::fs::statat(dir, name.as_str(), AtFlags::empty()) {

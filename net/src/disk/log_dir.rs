@@ -106,6 +106,7 @@ impl LogDirThreads {
             EntryWorker {
                 syncs: Arc::clone(&sync_queue),
                 reclaims: Arc::clone(&reclaim_queue),
+                listing: None,
                 outcomes: sender.clone(),
             }
         })?;
