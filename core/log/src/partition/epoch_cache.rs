@@ -16,6 +16,8 @@ pub struct EpochCache {
     /// The file may be wrong about records from this offset on. `None` if it is up to date.
     unsynced_from: Option<Offset>,
     writing: bool,
+    /// The log is unchanged since startup, and the file can only be wrong about an epoch without records.
+    is_deferred: bool,
 }
 
 impl Deref for EpochCache {
@@ -42,7 +44,9 @@ impl EpochCache {
     }
 
     pub fn truncate_start(&mut self, start: Offset, log_end: Offset) -> bool {
-        self.update(log_end, |epochs| epochs.truncate_start(start))
+        let changed = self.update(log_end, |epochs| epochs.truncate_start(start));
+        self.is_deferred &= !changed;
+        changed
     }
 
     pub fn clear(&mut self, log_end: Offset) -> bool {
@@ -62,13 +66,24 @@ impl EpochCache {
         self.unsynced_from
     }
 
+    /// Defers writes until the log, which ends at `log_end`, changes or closes. Each start begins an epoch in every log that the broker
+    /// leads, and recovery drops an epoch without records anyway.
+    pub fn defer_writes(&mut self, log_end: Offset) {
+        self.is_deferred = self.unsynced_from.is_none_or(|from| from >= log_end);
+    }
+
+    /// Returns whether writes were deferred.
+    pub fn resume_writes(&mut self) -> bool {
+        std::mem::take(&mut self.is_deferred)
+    }
+
     pub fn is_writing(&self) -> bool {
         self.writing
     }
 
-    /// Returns the version and contents to write, unless the file is up to date or being written.
+    /// Returns the version and contents to write, unless the file is up to date, being written or deferred.
     pub fn start_write(&mut self) -> Option<(u64, Bytes)> {
-        if self.writing || self.unsynced_from.is_none() {
+        if self.writing || self.is_deferred || self.unsynced_from.is_none() {
             return None;
         }
         self.writing = true;

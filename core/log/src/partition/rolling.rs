@@ -9,6 +9,7 @@ use super::contents::Contents;
 use super::index_flush;
 use super::segment::Segment;
 use crate::disk::{Io, LogPlan, Step, files};
+use crate::format::checkpoint::LEADER_EPOCHS;
 use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
 use crate::instrumentation::{Mark, Mutant};
 
@@ -121,6 +122,13 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let mut stages = files::write(io, folder, contents);
     stages[0].extend(folder.unlink_all(stale));
     stages.extend(index_flush::write_remaining(cx, io, data, base));
+    if data.epochs.resume_writes()
+        && let Some((_, epochs)) = data.epochs.start_write()
+    {
+        stages.extend(files::replace(cx, io, folder, LEADER_EPOCHS, epochs));
+        // The directory is synced below.
+        stages.pop();
+    }
     let open = data
         .segments
         .iter_mut()

@@ -729,3 +729,31 @@ fn gaps_of_compaction_survive_an_interrupted_first_start() {
     }
     assert!(interrupted > 20, "{interrupted}");
 }
+
+#[test]
+fn an_idle_log_writes_the_epoch_of_a_start_with_its_first_batch_or_at_the_stop() {
+    use trialog_wire::ids::LeaderEpoch;
+    let file = |world: &World| world.disk.tree().remove("t-0/leader-epoch-checkpoint");
+    for stops in [false, true] {
+        let mut world = super::world_with(1, 2);
+        let id = world.restart(false);
+        world.call(|store, cx| store.begin_epoch(cx, id, LeaderEpoch(3)));
+        world.settle();
+        assert_eq!(file(&world).expect("there"), b"0\n1\n0 0\n");
+        if stops {
+            world.stop();
+        } else {
+            let sent = batch(&values(2, 1), 1000, None);
+            let append = crate::Append {
+                batch: trialog_base::work::ValidBatch::trusted(&sent).expect("complete"),
+                epoch: LeaderEpoch(3),
+                origin: crate::Origin::Client,
+            };
+            world
+                .call(|store, cx| store.append(cx, id, append))
+                .expect("appended");
+            world.settle();
+        }
+        assert_eq!(file(&world).expect("there"), b"0\n2\n0 0\n3 2\n");
+    }
+}

@@ -48,7 +48,7 @@ impl Log {
         let bytes = append.batch.header.size();
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
         self.request_commit(cx, io, bytes);
-        if starts_epoch {
+        if self.data.epochs.resume_writes() || starts_epoch {
             self.write_epochs(cx, io);
         }
         Ok(appended)

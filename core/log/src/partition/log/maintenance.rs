@@ -71,6 +71,9 @@ impl Log {
             "{}: recovery leaves the high watermark {high_watermark} outside the log, which spans {start} to {end}",
             self.data.identity.name()
         );
+        if self.state == State::Opening && !self.data.identity.is_metadata() {
+            self.data.epochs.defer_writes(end);
+        }
         self.data.write_epochs(cx, io);
         if self.state == State::Opening {
             recovery.report_opened(cx, &self.data);
@@ -157,6 +160,7 @@ impl Log {
         let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
         self.truncated_from = Some(self.truncated_from.map_or(base, |other| other.min(base)));
         self.drop_cached(io);
+        self.data.epochs.resume_writes();
         self.sync.reset();
         self.snapshotter.discard_unsynced();
         self.maintenance =

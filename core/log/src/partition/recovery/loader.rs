@@ -90,6 +90,7 @@ impl Loader {
         // `partition.metadata` overrides the marker, if it is readable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
         data.segments = listing.segments;
+        data.segments.shrink_to_fit();
         data.recovery_snapshot_len = listing.recovery_snapshot_len;
         self.active_entries = listing.active_entries;
         data.snapshots = listing.producer_snapshots;
