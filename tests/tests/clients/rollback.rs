@@ -1,7 +1,11 @@
 //! A log directory passes between this release, the previous one and Apache Kafka, after a clean stop and after `kill -9` under load.
 
-use trialog_tests::broker::{Broker, Kind, Setup, previous_release};
-use trialog_tests::cluster::until;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use trialog_tests::broker::{Broker, Kind, Setup, previous_release, run};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::load::Load;
 
 /// One log directory, and the records that were acknowledged in it.
@@ -85,4 +89,37 @@ fn other_software_opens_the_directory_after_a_clean_stop() {
         directory.end_under_load(directory.open(other), stop);
         broker = directory.open(CURRENT);
     }
+}
+
+/// Acknowledged records may be only in the journal, which the others cannot read.
+#[test]
+fn other_software_rejects_the_directory_after_a_crash() {
+    let (directory, broker) = Directory::format(CURRENT);
+    directory.end_under_load(broker, Broker::kill);
+    let data = directory.setup.data();
+    let before = checksums(data);
+    assert!(
+        before.iter().any(|line| line.contains("/trialog-journal-")),
+        "{before:#?}"
+    );
+    for other in [PREVIOUS, KAFKA] {
+        let started = other(directory.setup.clone()).try_start(TIMEOUT);
+        let why = started.err().expect("the directory is rejected");
+        assert!(
+            why.contains("instead of serving") && why.contains("meta.properties"),
+            "{why}"
+        );
+        assert_eq!(checksums(data), before);
+    }
+    // One clean stop makes the rollback possible.
+    stop(&mut directory.open(CURRENT));
+    directory.open(PREVIOUS);
+}
+
+/// The checksum, size and path of every file but the lock.
+fn checksums(data: &Path) -> BTreeSet<String> {
+    let mut find = Command::new("find");
+    find.arg(data)
+        .args("-type f ! -name .lock -exec cksum {} +".split(' '));
+    run(&mut find, TIMEOUT).lines().map(str::to_owned).collect()
 }
