@@ -534,6 +534,11 @@ impl Machine {
         self.sizes.hot_bytes = bytes;
     }
 
+    /// From the next start on, no batch goes through the journal.
+    pub fn bypass_journal(&mut self) {
+        self.sizes.journal_bypass_bytes = 0;
+    }
+
     /// Limits the records in the metadata batch of one request, from the next start on.
     pub fn set_metadata_records(&mut self, records: usize) {
         self.sizes.metadata_records = records;

@@ -52,6 +52,7 @@ enum Command {
     Hold(Target),
     SlowWork,
     Memory(u64),
+    BypassJournal,
     Batches(usize),
     Transaction,
     Corrupt(String, usize),
@@ -167,6 +168,7 @@ impl Statement {
             Command::SlowWork => runner.slow_work(machine),
             Command::Transaction => runner.transaction(machine),
             Command::Batches(records) => runner.batches(machine, records),
+            Command::BypassJournal => runner.bypass_journal(machine),
             Command::Memory(hot_bytes) => runner.memory(machine, hot_bytes),
             Command::Corrupt(dir, at) => runner.corrupt(machine, &dir, at),
             Command::Directories(dir) => runner.directories(machine, &dir),
@@ -221,6 +223,7 @@ impl Command {
             | Command::Hold(_)
             | Command::SlowWork
             | Command::Memory(_)
+            | Command::BypassJournal
             | Command::Batches(_)
             | Command::Transaction
             | Command::Corrupt(..)
@@ -368,6 +371,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["metadata", "batches", "of", records] => {
             Some(Command::Batches(records.parse().ok().filter(|n| *n > 0)?))
         }
+        ["bypass", "journal"] => Some(Command::BypassJournal),
         ["memory", bytes] => {
             let bytes = bytes.parse().ok();
             Some(Command::Memory(bytes.filter(|bytes| *bytes <= MEMORY_MAX)?))

@@ -59,6 +59,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
+  bypass journal                      from the next start on, every batch is written to its segment at once, as a large one is
 
 In a cluster only:
   on NODE COMMAND                     send the request to that node instead of the leader, or inject the fault there

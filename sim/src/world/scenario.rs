@@ -326,6 +326,12 @@ impl Runner {
         "from the next start on".to_owned()
     }
 
+    /// Treats every batch as a large one, from the next start on.
+    pub(crate) fn bypass_journal(&mut self, machine: MachineId) -> String {
+        self.env.machines[machine].bypass_journal();
+        "from the next start on".to_owned()
+    }
+
     /// Until a metadata transaction has begun for good, and has not ended.
     pub(crate) fn transaction(&mut self, machine: MachineId) -> String {
         self.until(|runner| {

@@ -224,8 +224,9 @@ fn prints_and_verifies_a_node_with_groups_and_transactions() {
 #[test]
 fn the_frontier_separates_a_torn_tail_from_corruption() {
     let (_home, setup, mut broker, cli) = node(&[]);
+    // Batches of this size bypass the journal.
     for _ in 0..4 {
-        cli.pipe("produce orders", "value\n");
+        cli.pipe("produce orders", &"v".repeat(300_000));
     }
     broker.kill();
     let (data, segment) = (setup.data(), setup.data().join("orders-0").join(SEGMENT));
@@ -263,6 +264,27 @@ fn the_frontier_separates_a_torn_tail_from_corruption() {
         &segment,
         |file| file.extend(&content[..40]),
         || check("corruption", content.len()),
+    );
+}
+
+#[test]
+fn a_crashed_partition_includes_its_batches_in_the_journal() {
+    let (_home, setup, mut broker, cli) = node(&[]);
+    for _ in 0..4 {
+        cli.pipe("produce orders", "value\n");
+    }
+    broker.kill();
+    assert_eq!(
+        lines(&setup.data().join("orders-0"), &[], "record").len(),
+        4
+    );
+    expect_faults(setup.data(), &[]);
+
+    let journal = setup.data().join("trialog-journal-00000000000000000001");
+    with_change(
+        &journal,
+        |file| file[4096..8192].fill(0),
+        || expect_faults(setup.data(), &[("corruption", setup.data(), 0)]),
     );
 }
 

@@ -4,7 +4,10 @@
 //! round is in flight, and the next starts as soon as it ends. No batch waits for journal space: a log that cannot use the journal writes
 //! through to its segment.
 
+use std::time::Duration;
+
 use trialog_base::io::Cx;
+use trialog_base::time::Instant;
 use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Lsn};
 
@@ -43,6 +46,7 @@ struct Round {
     entries: Vec<(LogId, Entry)>,
     has_marks: bool,
     len: u64,
+    started: Instant,
 }
 
 impl Journal {
@@ -128,6 +132,7 @@ impl Journal {
             entries,
             has_marks: !table.marks.is_empty(),
             len: record.len() as u64,
+            started: cx.now.mono,
         });
         let write = Step::write_synced(current.file, current.position, record);
         io.ops.issue(
@@ -160,6 +165,25 @@ impl Journal {
             }
         }
         (entries, batches)
+    }
+
+    /// Writes through the batches that wait for a slow round. If these writes block too, the file system is frozen, which a stall check
+    /// reports much sooner than a slow sync.
+    pub fn bypass_slow_round(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+        let limit = Duration::from_millis(io.config.stall_check_interval_ms / 2);
+        let Some(round) = self
+            .in_flight
+            .as_ref()
+            .filter(|round| round.started + limit <= cx.now.mono)
+        else {
+            return;
+        };
+        for (id, _) in &round.entries {
+            if let Some(log) = logs.get_mut(*id) {
+                log.write_through(cx, io);
+            }
+        }
+        self.take_batches(cx, io, logs, false);
     }
 
     /// The round is durable, or has found the disk full. Returns its entries.

@@ -36,6 +36,11 @@ impl LogStore {
             return;
         }
         self.stalls.checked_at = cx.now.mono;
+        for directory in &self.dirs {
+            directory
+                .journal
+                .bypass_slow_round(cx, &mut self.io, &mut self.logs);
+        }
         let mut waiting = Vec::new();
         for (waiter, change) in self.io.ops.changes() {
             let entry = self.dir_of(waiter).map(|dir| (dir, change));

@@ -71,19 +71,48 @@ pub fn acknowledged(s: &mut Stage) -> Checked {
     s.check()
 }
 
-/// Corruption in data that a frontier record proves durable is not mistaken for a torn tail.
-pub fn proven(s: &mut Stage) -> Checked {
+/// A record was acknowledged that only the journal has.
+pub fn journaled(s: &mut Stage) -> Checked {
     s.begin()?;
     s.topic(TOPIC, &[])?;
     s.produce("first")?;
+    s.idle();
     s.arm();
+    s.produce("second")?;
+    s.power_cut(Plan::lost());
+    s.start()?;
+    s.check()
+}
+
+/// Apache Kafka must reject the directory while the journal has such a record.
+pub fn locked(s: &mut Stage) -> Checked {
+    s.begin()?;
+    s.topic(TOPIC, &[])?;
+    s.arm();
+    s.produce("first")?;
+    s.idle();
+    s.produce("second")?;
+    s.power_cut(Plan::lost());
+    let meta = fs::read_to_string(s.path("meta.properties")).map_err(|why| why.to_string())?;
+    match meta.contains("version=2") {
+        true => Ok(()),
+        false => Err("meta.properties does not keep other readers out".to_owned()),
+    }
+}
+
+/// Corruption in data that the journal proves durable is not mistaken for a torn tail.
+pub fn proven(s: &mut Stage) -> Checked {
+    s.begin()?;
+    s.topic(TOPIC, &[])?;
+    s.arm();
+    s.produce("first")?;
     s.produce("second")?;
     s.power_cut(Plan::lost());
     s.check_corruption_is_detected()
 }
 
-/// The recovery point checkpoint covers a previous incarnation's frontier before its files are removed.
-fn frontier_checkpointed(s: &mut Stage, plan: Plan) -> Checked {
+/// The recovery point checkpoint covers a previous incarnation's journal before its files are removed.
+fn journal_checkpointed(s: &mut Stage, plan: Plan) -> Checked {
     s.begin()?;
     s.topic(TOPIC, &[])?;
     s.produce("first")?;
@@ -92,22 +121,22 @@ fn frontier_checkpointed(s: &mut Stage, plan: Plan) -> Checked {
     s.kill();
     s.arm();
     s.start()?;
-    s.until("the old frontier goes", |s| {
-        let frontiers = s.names("").into_iter().filter(|n| n.contains("frontier"));
-        frontiers.count() == 1
+    s.until("the old journal goes", |s| {
+        let journals = s.names("").into_iter().filter(|n| n.contains("journal"));
+        journals.count() == 1
     })?;
     s.power_cut(plan);
     s.check_corruption_is_detected()
 }
 
 pub fn recovery_points_written(s: &mut Stage) -> Checked {
-    frontier_checkpointed(s, NAMES_ONLY())
+    journal_checkpointed(s, NAMES_ONLY())
 }
 
 pub fn recovery_points_named(s: &mut Stage) -> Checked {
-    frontier_checkpointed(
+    journal_checkpointed(
         s,
-        plan(WriteOutcome::Lost, Entries::Only("trialog-frontier")),
+        plan(WriteOutcome::Lost, Entries::Only("trialog-journal")),
     )
 }
 
@@ -357,11 +386,11 @@ pub fn space_again(s: &mut Stage) -> Checked {
     s.begin()?;
     // The timestamps decide the roll: the rejected batch belongs to the first segment however slow the machine is.
     s.topic(TOPIC, &[("segment.ms", "600000")])?;
-    let an_hour_ago = std::iter::once(s.now() - 3_600_000);
-    s.produce_dated(an_hour_ago.clone())?;
+    let an_hour_ago = s.now() - 3_600_000;
+    s.produce_dated(std::iter::once(an_hour_ago))?;
     s.arm();
     s.fs.set_free_bytes(Some(30));
-    if s.produce_dated(an_hour_ago).is_ok() {
+    if s.produce_large(an_hour_ago).is_ok() {
         return Err("a full disk took a record".to_owned());
     }
     s.fs.set_free_bytes(None);

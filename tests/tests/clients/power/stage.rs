@@ -399,11 +399,20 @@ impl Stage {
 
     /// Produces one batch of one record for each timestamp.
     pub fn produce_dated(&self, timestamps: impl Iterator<Item = i64>) -> Checked {
+        self.produce_batches(timestamps.map(|timestamp| dated(timestamp, 5)))
+    }
+
+    /// A batch that is too large for the journal.
+    pub fn produce_large(&self, timestamp: i64) -> Checked {
+        self.produce_batches(std::iter::once(dated(timestamp, 300_000)))
+    }
+
+    fn produce_batches(&self, batches: impl Iterator<Item = Bytes>) -> Checked {
         use trialog_tests::client::{PRODUCE, produce_request};
         let mut client = self.client()?;
         let mut sent = Vec::new();
-        for timestamp in timestamps {
-            let request = produce_request(TOPIC, 0, -1, dated(timestamp));
+        for batch in batches {
+            let request = produce_request(TOPIC, 0, -1, batch);
             sent.push(client.send(PRODUCE, &request).map_err(failed("a batch"))?);
         }
         for correlation in sent {
@@ -425,7 +434,7 @@ impl Drop for Stage {
     }
 }
 
-fn dated(timestamp: i64) -> Bytes {
+fn dated(timestamp: i64, len: usize) -> Bytes {
     let record = Record {
         transactional: false,
         control: false,
@@ -438,7 +447,7 @@ fn dated(timestamp: i64) -> Bytes {
         sequence: -1,
         timestamp,
         key: None,
-        value: Some(Bytes::from_static(b"dated")),
+        value: Some(vec![b'x'; len].into()),
         headers: Default::default(),
     };
     let options = RecordEncodeOptions {

@@ -61,7 +61,7 @@ pub fn of(path: &str) -> String {
         }
     }
     match kind.strip_suffix("-#") {
-        Some("__cluster_metadata" | "trialog-frontier") => kind,
+        Some("__cluster_metadata" | "trialog-journal") => kind,
         None => kind.trim_start_matches(['#', '-']).to_owned(),
         Some(_) => "t-#".to_owned(),
     }
@@ -136,8 +136,10 @@ pub const SYNCS: &[Sync] = syncs! {
     "format: the name of bootstrap.checkpoint, before that of meta.properties": Directory "/data" 0 + 1, half_formatted => "without bootstrap.checkpoint";
 
     "log/directory: a round, the logs": File "t-0/00000000000000000000.log" 0 + 1, acknowledged => "first was promised at offset 0, and is lost";
-    "log/directory: a round, its record in the frontier": File "/data/trialog-frontier-00000000000000000001" 0 + 1, proven => "rot passed for a torn tail";
-    "log/directory: a new frontier, and that the clean marker is gone": Directory "/data" 0 + 3, unclean_from_the_start => "does not start";
+    "log/directory: a journal round, its marks": File "/data/trialog-journal-00000000000000000001" 0 + 100, proven => "rot passed for a torn tail";
+    "log/directory: a journal round, its batches": File "/data/trialog-journal-00000000000000000001" 0 + 100, journaled => "second was promised at offset 1, and is lost";
+    "log/directory: the version that keeps Apache Kafka out": File "/data/meta.properties" 0 + 1, locked => "does not keep other readers out";
+    "log/directory: a new journal, and that the clean marker is gone": Directory "/data" 0 + 3, unclean_from_the_start => "does not start";
     "log/directory: a checkpoint before its rename, recovery points": File "/data/recovery-point-offset-checkpoint.tmp" 0 + 1, recovery_points_written => "rot passed for a torn tail";
     "log/directory: a checkpoint's rename, recovery points": Directory "/data" ["recovery-point-offset-checkpoint"] 0 + 2, recovery_points_named => "rot passed for a torn tail";
     "log/directory: a checkpoint before its rename, start offsets": File "/data/log-start-offset-checkpoint.tmp" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";

@@ -144,7 +144,9 @@ impl Log {
     }
 
     pub(super) fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.is_serving() && !io.has_failed(self.dir()) {
+        if self.is_serving()
+            && (!io.has_failed(self.dir()) || cx.mutants.has(Mutant::AppendToFailedDirectory))
+        {
             self.writer.fill(cx, io, &mut self.data);
         }
     }
