@@ -3,13 +3,14 @@
 //! The batches come from the node's completed writes to its journal files, which this module parses without the node's code. The node
 //! itself reads only the files.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use trialog_core::ids::Uuid;
 use trialog_core::io::DiskOp;
 
-use super::{Disk, File, Inode, InodeId};
+use super::{Breach, Disk, File, Inode, InodeId};
 
 /// The journal's batches for one segment.
 #[derive(Clone, Debug, Default)]
@@ -18,9 +19,14 @@ pub(super) struct Journaled {
     image: Vec<u8>,
     /// The part of `image` that the durable segment may lack.
     unsynced: Range<usize>,
-    /// The position and batches of an entry that is being written.
-    in_flight: Option<(usize, Bytes)>,
+    /// The journal file, position and batches of an entry that is being written.
+    in_flight: Option<(InodeId, usize, Bytes)>,
+    /// The journal file and end position of each entry beyond the durable length.
+    entries: Vec<(InodeId, usize)>,
 }
+
+/// The segments that a journal file has entries for: topic id, partition and base offset.
+pub(super) type Segments = BTreeSet<(Uuid, i32, i64)>;
 
 impl Journaled {
     /// `content` of the segment, or the image if that has batches which `content` lacks.
@@ -42,6 +48,7 @@ impl Journaled {
     }
 
     pub(super) fn on_synced(&mut self, durable: &[u8]) {
+        self.entries.retain(|(_, end)| *end > durable.len());
         if self.is_in(durable) {
             self.unsynced = 0..0;
         }
@@ -49,9 +56,10 @@ impl Journaled {
 
     pub(super) fn on_truncated(&mut self, len: usize) {
         self.image.truncate(len);
+        self.entries.retain(|(_, end)| *end <= len);
         self.unsynced.end = self.unsynced.end.min(len);
         self.in_flight
-            .take_if(|(position, batches)| *position + batches.len() > len);
+            .take_if(|(_, position, batches)| *position + batches.len() > len);
     }
 }
 
@@ -59,7 +67,7 @@ impl File {
     /// An entry counts only if everything before it is durable.
     fn commit_entry(&mut self) {
         let journaled = &mut self.journaled;
-        let Some((position, batches)) = journaled.in_flight.take() else {
+        let Some((journal, position, batches)) = journaled.in_flight.take() else {
             return;
         };
         if position > journaled.image.len() {
@@ -68,6 +76,7 @@ impl File {
             };
             journaled.image.extend_from_slice(synced);
         }
+        journaled.entries.push((journal, position + batches.len()));
         super::overwrite(&mut journaled.image, position as u64, &batches);
         let start = if journaled.is_synced() {
             position
@@ -92,7 +101,8 @@ impl Disk {
         {
             return Vec::new();
         }
-        let root = self.root_of_inode(self.files[file]);
+        let journal = self.files[file];
+        let root = self.root_of_inode(journal);
         let mut record = data.to_bytes().slice(44..);
         let (marks, entries) = (record.get_u32() as usize, record.get_u32() as usize);
         record.advance(32 * marks);
@@ -102,14 +112,45 @@ impl Disk {
             entry.advance(20);
             let (base, position) = (entry.get_i64(), entry.get_u32() as usize);
             let batches = record.split_to(entry.get_u32() as usize);
+            if let Ok(file) = self.open_file(*file) {
+                file.has_entries_for.insert((topic_id, partition, base));
+            }
             if let Some(inode) = self.segment(root, topic_id, partition, base)
                 && let Some(Inode::File(segment)) = self.inodes.get_mut(&inode)
             {
-                segment.journaled.in_flight = Some((position, batches));
+                segment.journaled.in_flight = Some((journal, position, batches));
                 segments.push(inode);
             }
         }
         segments
+    }
+
+    /// A new header voids the entries of a journal file, so their segments must be synced or deleted.
+    pub(super) fn check_journal_reuse(&mut self, op: &DiskOp) -> Result<(), Breach> {
+        let DiskOp::WriteSynced { file, at: 0, .. } = op else {
+            return Ok(());
+        };
+        let journal = self.files[file];
+        let segments = self
+            .open_file(*file)
+            .map(|file| std::mem::take(&mut file.has_entries_for));
+        for (topic_id, partition, base) in segments.unwrap_or_default() {
+            let segment = self
+                .segment(self.root_of_inode(journal), topic_id, partition, base)
+                .and_then(|inode| self.file(inode));
+            if segment.is_some_and(|segment| {
+                segment
+                    .journaled
+                    .entries
+                    .iter()
+                    .any(|(file, _)| *file == journal)
+            }) {
+                return Err(format!(
+                    "the node reuses a journal file before segment {base} of partition {partition} of topic {topic_id} is synced"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The record with entries for these segments is durable.

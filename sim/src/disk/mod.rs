@@ -144,6 +144,7 @@ struct File {
     /// The length of `durable` before each of its last two changes, the older first.
     former_lens: [usize; 2],
     journaled: journal::Journaled,
+    has_entries_for: journal::Segments,
 }
 
 #[derive(Clone, Debug)]
@@ -461,6 +462,7 @@ impl Disk {
     /// The core's breach of contract.
     pub fn submit(&mut self, op: DiskOp) -> Result<OpId, Breach> {
         self.admit(&op)?;
+        self.check_journal_reuse(&op)?;
         let id = OpId(self.next_op);
         self.next_op += 1;
         let mut coverage = Coverage::new();

@@ -37,6 +37,10 @@ impl FormatLock {
         self.state == State::Held
     }
 
+    pub(super) fn may_be_set(&self) -> bool {
+        self.digit.has_journal
+    }
+
     pub(super) fn is_writing(&self) -> bool {
         self.state == State::Writing
     }

@@ -98,14 +98,18 @@ impl Journal {
         {
             return false;
         }
-        let may_grow = has_disk_space && !io.stopping;
+
         if !self.has_torn_record {
-            self.files.advance(cx, io, may_grow);
+            self.files.advance(cx, io, has_disk_space);
         }
         let has_space =
             self.files.has_space(io) && io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes;
-        let (entries, batches) =
-            self.take_batches(cx, io, logs, is_locked && may_grow && has_space);
+        let (entries, batches) = self.take_batches(
+            cx,
+            io,
+            logs,
+            is_locked && has_disk_space && !io.stopping && has_space,
+        );
         let Some(current) = self
             .files
             .current

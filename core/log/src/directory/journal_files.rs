@@ -32,6 +32,8 @@ pub struct JournalFiles {
     /// The files whose header is being written, by number.
     preparing: BTreeMap<u64, JournalFile>,
     spare: VecDeque<JournalFile>,
+    /// The ring needs another file, but the disk is full.
+    is_overflowing: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +56,7 @@ impl JournalFiles {
             full_bytes: 0,
             preparing: BTreeMap::new(),
             spare: VecDeque::new(),
+            is_overflowing: false,
         }
     }
 
@@ -130,13 +133,17 @@ impl JournalFiles {
             .is_some_and(|current| self.full_bytes + current.position < io.journal_bytes())
     }
 
+    pub(super) fn is_overflowing(&self) -> bool {
+        self.is_overflowing
+    }
+
     /// The number of full files, and their size.
     pub(super) fn full(&self) -> (usize, u64) {
         (self.full.len(), self.full_bytes)
     }
 
     /// Call between rounds. Switches to a spare file if the current one is full, and creates one in time.
-    pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, may_grow: bool) {
+    pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, has_disk_space: bool) {
         let Some(current) = &mut self.current else {
             return;
         };
@@ -150,11 +157,20 @@ impl JournalFiles {
         }
         let needs_spare =
             current.position > file_bytes / 2 && self.spare.is_empty() && self.preparing.is_empty();
-        if needs_spare
-            && may_grow
-            && (self.full.is_empty() || self.full_bytes + file_bytes < io.journal_bytes())
-        {
-            let stages = self.create(cx, io, file_bytes as usize);
+        self.is_overflowing = needs_spare && !has_disk_space;
+        // Even a full disk gets a second file. With only one, the marks would use up the reserve.
+        let may_grow = self.full.is_empty()
+            || (has_disk_space && self.full_bytes + file_bytes < io.journal_bytes());
+        if needs_spare && may_grow && !io.stopping {
+            let stages = self.create(
+                cx,
+                io,
+                if has_disk_space {
+                    file_bytes as usize
+                } else {
+                    0
+                },
+            );
             io.run_for_directory(
                 cx,
                 self.root.dir,

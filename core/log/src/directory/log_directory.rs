@@ -43,9 +43,9 @@ pub struct Directory {
     pub index_intervals: IndexIntervals,
     /// The journal and frontier files that were found at startup. They are retired once all their logs are open.
     inherited: Vec<Name>,
-    /// A log went offline at startup. The inherited files stay, because they may have its batches and the evidence against it.
-    keeps_evidence: bool,
-    /// A file that a clean shutdown needs did not fit on the disk.
+    /// Those that stay until a clean shutdown instead, for a log that went offline at startup.
+    evidence: Vec<Name>,
+    /// A file that a clean shutdown needs did not fit on the disk, or the journal must stay.
     needs_recovery: bool,
 }
 
@@ -65,7 +65,7 @@ impl Directory {
             incarnations: Incarnations::new(root, boot.boot_id, &boot.log_dirs[root.dir]),
             index_intervals: IndexIntervals::default(),
             inherited: Vec::new(),
-            keeps_evidence: false,
+            evidence: Vec::new(),
             needs_recovery: false,
         }
     }
@@ -204,7 +204,7 @@ impl Directory {
         if is_foreign {
             stages.extend(startup.mark_as_foreign(cx, io, self.root));
         }
-        self.inherited = startup.inherited_files();
+
         // A crash leaves the reserve behind, and a full disk needs its space to start.
         let mut unlink = vec![
             self.root.unlink(name(CLEAN_SHUTDOWN)),
@@ -345,21 +345,19 @@ impl Directory {
             checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
         );
         let is_intact = !self.has_failed(io)
-            && !startup.has_offline_log
+            && startup.offline_logs.is_empty()
             && (startup.was_clean || startup.had_frontier);
         self.incarnations
             .assess(is_intact, startup.was_clean, missing);
-        self.keeps_evidence = startup.has_offline_log;
+        (self.evidence, self.inherited) = startup.inherited_files();
         if !self.incarnations.is_doubted() {
             self.retire_inherited(cx, io, logs);
         }
     }
 
     fn retire_inherited(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        if !self.keeps_evidence {
-            self.checkpoints.retire(self.inherited.drain(..));
-            self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
-        }
+        self.checkpoints.retire(self.inherited.drain(..));
+        self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
     }
 
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
@@ -510,6 +508,14 @@ impl Directory {
         }
     }
 
+    /// Keeps the journal through a shutdown, because it has batches of an offline log in another directory.
+    pub fn keep_journal_for(&mut self, id: LogId) {
+        self.needs_recovery = true;
+        if let Some(startup) = &mut self.startup {
+            startup.offline_logs.push(id);
+        }
+    }
+
     /// Prevents the clean shutdown marker, because a file did not fit on the disk.
     pub fn require_recovery(&mut self, cx: &mut Cx<'_>, io: &Io) {
         if !std::mem::replace(&mut self.needs_recovery, true) {
@@ -531,6 +537,17 @@ impl Directory {
                 || self.journal.is_busy()
                 || self.format_lock.is_writing()
                 || io.volumes[self.root.dir].syncing().next().is_some())
+    }
+
+    /// Call at a shutdown that leaves no clean shutdown marker.
+    pub fn warn_of_journal(&self, cx: &mut Cx<'_>, io: &Io) {
+        if self.format_lock.may_be_set() {
+            let message = format!(
+                "{} keeps its journal, because one of its partitions is offline or could not be closed. Apache Kafka and releases before 0.4.0 cannot open it until a later stop is clean",
+                io.path(self.root.dir)
+            );
+            io.report(cx, Level::Warn, message);
+        }
     }
 
     /// Writes the clean shutdown marker. Returns false if the next startup must recover the directory instead.
@@ -556,7 +573,7 @@ impl Directory {
         let [close, mut unlink] = self.journal.files.remove_all();
         unlink.extend(
             self.root.unlink_all(
-                self.inherited
+                self.evidence
                     .drain(..)
                     .chain(self.checkpoints.take_retired()),
             ),

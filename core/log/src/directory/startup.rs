@@ -1,19 +1,20 @@
 //! The state that startup reads from a log directory: its logs, its checkpoints, and its journal.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Entry, Name};
+use trialog_wire::ids::LogId;
 
 use super::checkpoints::Checkpoints;
 use super::journal_files::file_name;
 use crate::disk::{FileUse, Folder, Io, Stage, StartFile, Step, Task};
 use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
-use crate::format::frontier::{self, Prover};
+use crate::format::frontier::{self, LogKey, Prover};
 use crate::format::index_intervals;
 use crate::format::journal;
-use crate::format::journal_summary::JournalSummary;
+use crate::format::journal_summary::{JournalSummary, JournaledLog};
 use crate::format::names::{
     DELETE_SUFFIX, FUTURE_SUFFIX, name, parse_log_name, parse_set_aside_name, parse_tagged_name,
 };
@@ -27,7 +28,10 @@ pub struct Startup {
     pub unopened: BTreeSet<String>,
     /// The marks and entries of the logs that recovery has not identified yet.
     pub journal: JournalSummary,
-    pub has_offline_log: bool,
+    /// For each identified log, the incarnation of its marks and entries.
+    sources: BTreeMap<LogId, u64>,
+    /// The logs that went offline, of this directory or with batches in its journal.
+    pub offline_logs: Vec<LogId>,
     /// The directories of interrupted moves.
     pub futures: Vec<Name>,
     /// The directories of corrupt logs.
@@ -137,15 +141,50 @@ impl Startup {
         self.journal_numbers.last().copied().unwrap_or(0)
     }
 
-    /// The journal and frontier files of earlier incarnations.
-    pub(super) fn inherited_files(&self) -> Vec<Name> {
+    /// Hands a log its marks and entries.
+    pub fn take_journaled(&mut self, id: LogId, key: LogKey) -> JournaledLog {
+        let log = self.journal.take(key).unwrap_or_default();
+        self.sources.insert(id, log.incarnation);
+        log
+    }
+
+    /// The journal and frontier files of earlier incarnations. Returns those first that may have the batches of an offline log, or the
+    /// evidence against it, and then the others.
+    pub(super) fn inherited_files(&self) -> (Vec<Name>, Vec<Name>) {
+        let sources = self
+            .offline_logs
+            .iter()
+            .map(|id| self.sources.get(id).copied());
+        let mut incarnations = BTreeSet::from_iter(sources);
+        if incarnations.contains(&None) {
+            incarnations.extend(
+                self.journal
+                    .remaining()
+                    .map(|(_, log)| Some(log.incarnation)),
+            );
+        }
+        let needed = BTreeSet::from_iter(
+            incarnations
+                .into_iter()
+                .flatten()
+                .flat_map(|incarnation| self.journal.files_of(incarnation)),
+        );
+        let others = self
+            .journal_numbers
+            .iter()
+            .filter(|number| !needed.contains(number));
+        let mut others = Vec::from_iter(others.copied().map(file_name));
+        let mut needed = Vec::from_iter(needed.into_iter().map(file_name));
         let frontiers = self
             .frontier_numbers
             .iter()
             .map(|number| name(frontier::name(*number)));
-        frontiers
-            .chain(self.journal_numbers.iter().copied().map(file_name))
-            .collect()
+        if self.offline_logs.is_empty() {
+            others.extend(frontiers);
+        } else {
+            needed.extend(frontiers);
+        }
+        (needed, others)
     }
 
     /// The stages that remove journal files beside a clean shutdown marker. Once the marker is gone, they would be replayed.

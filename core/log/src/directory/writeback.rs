@@ -109,7 +109,7 @@ impl Writeback {
                     }
                 }
                 Phase::Syncing { group, remaining } => {
-                    if !sync_logs(cx, io, logs, group, remaining) {
+                    if !sync_logs(cx, io, logs, dir, group, remaining) {
                         return;
                     }
                     if self.files == 0 {
@@ -134,7 +134,7 @@ impl Writeback {
         }
     }
 
-    /// A cycle begins when half of the journal is used, or after a delay.
+    /// A cycle begins when half of the journal is used, when it cannot grow, or after a delay.
     fn is_due(&mut self, cx: &Cx<'_>, io: &mut Io, dir: usize, journal: &Journal) -> bool {
         let (files, bytes) = journal.files.full();
         match self.timer {
@@ -149,15 +149,16 @@ impl Writeback {
             }
             TimerState::Unset | TimerState::Set => {}
         }
-        files > 0 && bytes >= io.journal_bytes() / 2
+        files > 0 && (bytes >= io.journal_bytes() / 2 || journal.files.is_overflowing())
     }
 }
 
-/// Starts the next group when the previous one is synced. Returns true after the last.
+/// Starts the next group when the previous one is synced. Returns true after the last. A log was drained before it moved away.
 fn sync_logs(
     cx: &mut Cx<'_>,
     io: &mut Io,
     logs: &mut Logs,
+    dir: usize,
     group: &mut Vec<(LogId, LogEnd)>,
     remaining: &mut BTreeSet<LogId>,
 ) -> bool {
@@ -165,7 +166,7 @@ fn sync_logs(
         while let Some((id, end)) = group.last() {
             if logs
                 .get(*id)
-                .is_some_and(|log| log.needs_journal(*end, cx.mutants))
+                .is_some_and(|log| log.dir() == dir && log.needs_journal(*end, cx.mutants))
             {
                 return false;
             }

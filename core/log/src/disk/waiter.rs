@@ -252,7 +252,7 @@ pub enum Signal {
     /// An operation failed in a way that puts the whole directory in doubt. Holds the cause.
     DirectoryFailed(usize, String),
     /// A log in the directory went offline.
-    LogFailed(usize),
+    LogFailed(usize, LogId),
     /// Recovery has read the log's topic id, and waits for its part of the journal.
     Identified(LogId, Uuid),
     /// Recovery found a log whose creation was interrupted.

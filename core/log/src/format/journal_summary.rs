@@ -21,6 +21,7 @@ pub struct JournalSummary {
 #[derive(Clone, Copy, Debug)]
 struct FileRounds {
     number: u64,
+    incarnation: u64,
     previous_salt: u64,
     first: Lsn,
     last: Lsn,
@@ -39,6 +40,8 @@ struct LogState {
 /// The state of one log according to the journal.
 #[derive(Clone, Debug, Default)]
 pub struct JournaledLog {
+    /// The incarnation whose files have this state.
+    pub incarnation: u64,
     /// A log with a higher count has been truncated since, which voids the other fields.
     pub truncations: u32,
     /// The segments were synced up to this offset.
@@ -59,6 +62,7 @@ impl JournalSummary {
         };
         let rounds = FileRounds {
             number,
+            incarnation: file.incarnation,
             previous_salt: first.table.previous_salt,
             first: first.table.round,
             last: last.table.round,
@@ -160,6 +164,7 @@ impl JournalSummary {
             }
         });
         Some(JournaledLog {
+            incarnation: log.incarnation,
             truncations: log.truncations,
             synced: log.synced,
             durable: durable.max(log.synced).unwrap_or_default(),
@@ -176,6 +181,14 @@ impl JournalSummary {
         let log = self.get(key);
         self.logs.remove(&key);
         log
+    }
+
+    /// The numbers of the files that have records of this incarnation.
+    pub fn files_of(&self, incarnation: u64) -> impl Iterator<Item = u64> {
+        self.files
+            .values()
+            .filter(move |file| file.incarnation == incarnation)
+            .map(|file| file.number)
     }
 
     /// The logs that have not been taken.

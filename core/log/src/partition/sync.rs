@@ -31,6 +31,11 @@ impl SyncState {
         self.awaited_end = end;
     }
 
+    /// Whether all batches below `end` bypass the journal, or are durable.
+    pub fn is_awaited(&self, end: Offset) -> bool {
+        end <= self.awaited_end
+    }
+
     pub fn note_writeback(&mut self, end: Offset) {
         self.writeback_end = end;
     }

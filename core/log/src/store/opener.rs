@@ -1,7 +1,7 @@
 //! Opens the logs at startup, once every directory is ready: the metadata log first, then the others a few at a time.
 
 use trialog_base::io::Cx;
-use trialog_wire::ids::{PartitionIndex, Uuid};
+use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
 use crate::directory::{Directory, FormatLock};
 use crate::disk::{Io, Task, Timer};
@@ -133,6 +133,49 @@ fn take_next(io: &Io, dirs: &mut [Directory]) -> Option<(usize, String)> {
         .filter_map(|(dir, directory)| Some((directory.startup.as_ref()?.unopened.first()?, dir)))
         .min()?;
     Some((dir, dirs[dir].startup.as_mut()?.unopened.pop_first()?))
+}
+
+/// Takes a scanned log offline if its newest batches are in the journal of another directory. Returns that directory.
+pub fn reject_if_moved_by_hand(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    logs: &mut Logs,
+    dirs: &mut [Directory],
+    id: LogId,
+) -> Option<usize> {
+    let log = logs.get(id)?;
+    let end = log.end_at(log.offsets().end);
+    let source = dirs.iter().position(|directory| {
+        let journaled = directory
+            .startup
+            .as_ref()
+            .and_then(|startup| startup.journal.get(end.key)?.entries.pop());
+        journaled.is_some_and(|(last, _)| {
+            last.log.truncations == end.truncations && last.log.end > end.end
+        })
+    })?;
+    // The metadata decides between several copies.
+    let name = log.identity().name();
+    let mut startups = dirs
+        .iter()
+        .filter_map(|directory| directory.startup.as_ref());
+    if startups.any(|startup| startup.unopened.contains(&name))
+        || logs
+            .iter()
+            .filter(|other| other.identity().name() == name)
+            .count()
+            > 1
+    {
+        return None;
+    }
+    let message = format!(
+        "{} lacks its newest records, which are in the journal of {}: it was moved after a crash. Move it back and restart the node. A partition can be moved by hand only after a clean stop",
+        log.identity().path(io),
+        io.path(source)
+    );
+    dirs[source].keep_journal_for(id);
+    logs.get_mut(id)?.take_offline(cx, io, message);
+    Some(source)
 }
 
 /// Checks that a directory belongs to this node and cluster, and records its id. The error is a message for the operator.

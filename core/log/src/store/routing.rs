@@ -4,7 +4,7 @@ use trialog_base::io::{Cx, DiskDone, DiskError, Token};
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{LogId, Offset};
 
-use super::opener::adopt_meta_properties;
+use super::opener::{adopt_meta_properties, reject_if_moved_by_hand};
 use super::state::LogStore;
 use crate::disk::{
     DirectoryOp, DiskResult, FileError, FileResult, FileUse, InFlight, Io, Lane, LogOp, Signal,
@@ -117,9 +117,9 @@ impl LogStore {
             Signal::DirectoryFailed(dir, cause) => {
                 self.fail_directory(cx, dir, &cause, DiskError::Failed)
             }
-            Signal::LogFailed(dir) => {
+            Signal::LogFailed(dir, id) => {
                 if let Some(startup) = &mut dirs[dir].startup {
-                    startup.has_offline_log = true;
+                    startup.offline_logs.push(id);
                 }
                 self.shutdown.note_unclosable_log(dir);
             }
@@ -130,7 +130,7 @@ impl LogStore {
                 let journaled = dirs[log.dir()]
                     .startup
                     .as_mut()
-                    .and_then(|startup| startup.journal.take(key));
+                    .map(|startup| startup.take_journaled(id, key));
                 log.recover(
                     cx,
                     io,
@@ -146,6 +146,9 @@ impl LogStore {
                 self.opener.on_opening_ended(io);
             }
             Signal::Scanned(id) => {
+                if reject_if_moved_by_hand(cx, io, logs, dirs, id).is_some() {
+                    return;
+                }
                 self.with_log(cx, id, Log::sync_recovered);
                 self.with_log(cx, id, Log::poll_recovery);
             }

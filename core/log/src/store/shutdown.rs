@@ -106,6 +106,9 @@ impl Shutdown {
             self.marking = candidates
                 .filter(|dir| dirs[*dir].mark_clean(cx, io, self.broker_epoch))
                 .collect();
+            for dir in (0..dirs.len()).filter(|dir| !self.marking.contains(dir)) {
+                dirs[dir].warn_of_journal(cx, io);
+            }
         }
         if self.phase == Phase::Marking && self.marking.iter().all(|dir| io.has_failed(*dir)) {
             self.phase = Phase::Done;

@@ -230,3 +230,23 @@ fn a_redacted_file_has_the_same_entries_without_their_batches() {
     assert!(!has_values(&redacted) && has_values(&journal::redact(file, true)));
     assert_eq!(journal::redact(&redacted, false), redacted);
 }
+
+#[test]
+fn an_offline_log_keeps_only_the_files_of_its_last_incarnation() {
+    let mut world = restart_with_damage(5, |record, batch| record[batch + 70] ^= 1);
+    for _ in 0..4 {
+        world.stop();
+        world.start();
+        assert!(world.store.view(world.find("t")).expect("found").is_corrupt);
+    }
+    assert_eq!(
+        Vec::from_iter(
+            world
+                .disk
+                .tree()
+                .keys()
+                .filter_map(|name| journal::number(name))
+        ),
+        [1, 6]
+    );
+}

@@ -47,7 +47,9 @@ impl Log {
         self.awaits_journal = false;
         let first_buffered = self.writer.first_buffered();
         let record = record.filter(|_| {
-            first_buffered.is_some() && self.is_serving() && self.may_use_journal(cx.mutants)
+            !self.sync.is_awaited(self.data.offsets.end)
+                && self.is_serving()
+                && self.may_use_journal(cx.mutants)
         });
         let durable = self.data.offsets.durable;
         let start = cx

@@ -241,7 +241,7 @@ impl Log {
         if self.is_out_of_service() {
             return;
         }
-        io.signal(Signal::LogFailed(self.dir()));
+        io.signal(Signal::LogFailed(self.dir(), self.data.id()));
         self.save_journaled(cx, io);
         self.abandon_work(io, &message);
         self.state = State::Offline {
