@@ -20,6 +20,7 @@ use trialog_core::wire::{ApiKey, Str};
 
 use super::message::Value;
 use crate::users::NODE_USER;
+use response::{Expected, Verdict};
 
 pub use listings::is_filtered;
 pub use table::row;
@@ -114,6 +115,28 @@ pub struct Case<'a> {
     pub deletes_topics: bool,
     /// A super user's response to the same request, if [`is_filtered`].
     pub unfiltered: Option<&'a Value>,
+}
+
+impl Case<'_> {
+    /// Whether the client lacks the rights for every part of the request, which must then have no effect.
+    pub fn is_denied(&self) -> bool {
+        let is_denied = |expected: &Expected| matches!(expected.verdict, Verdict::Denied(_));
+        let expected = self.expected();
+        is_denied(&expected) || (!expected.parts.is_empty() && expected.parts.iter().all(is_denied))
+    }
+
+    /// An error completes "the node …".
+    pub fn check(&self, response: &Value) -> Result<(), String> {
+        self.expected().check(self.request, response, true)?;
+        listings::check(self, response)?;
+        acls::check(self, response)
+    }
+
+    fn expected(&self) -> Expected<'_> {
+        row(self.api)
+            .expect("every served API has a row")
+            .expected(self)
+    }
 }
 
 /// The rights of one user.

@@ -9,7 +9,7 @@ use trialog_core::log::format::names::{CLEANED, LOG, SWAP, TIME_INDEX};
 use trialog_core::wire::batch;
 
 use super::files::Files;
-use super::text::list;
+use super::phrases::list;
 
 /// A step of a cleaning pass. `segment` is the base offset of the cleaned segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

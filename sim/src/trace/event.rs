@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::cleaning::Cleaning;
 use super::injection::{Injection, Phase};
 use super::recovery::Recovery;
-use super::transactions::{Batch, Transaction};
+use super::transaction_event::{Batch, Transaction};
 
 /// The metadata log. Traces treat it as a partition that the quorum leader leads.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";

@@ -16,11 +16,13 @@ mod injection;
 mod io;
 mod messages;
 mod metadata;
+mod phrases;
 mod recovery;
 mod replicas;
 mod snapshot;
 mod text;
 mod tracer;
+mod transaction_event;
 mod transactions;
 mod wire;
 

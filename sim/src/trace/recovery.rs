@@ -10,7 +10,7 @@ use trialog_core::log::format::names::{LOG, SWAP, parse_file_name};
 use trialog_core::wire::batch;
 
 use super::files::Files;
-use super::text::list;
+use super::phrases::list;
 
 /// Longer lists of segments are abbreviated.
 const SEGMENTS_MAX: usize = 8;

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::event::{Event, Group, Kind, Partition, Replica, Role, Status};
 use super::filter::{Filter, allows};
 use super::injection::{Injection, Phase};
+use super::phrases::list;
 use super::text;
 
 /// The output of `sim replay --at`.
@@ -180,7 +181,7 @@ impl NodeState {
     fn describe(&self, lines: &mut Vec<String>) {
         lines.extend(self.faults.iter().map(|fault| format!("  FAULT {fault}")));
         if !self.voters.is_empty() {
-            lines.push(format!("  voters {}", text::list(&self.voters)));
+            lines.push(format!("  voters {}", list(&self.voters)));
         }
         if let Some(width) = self
             .replicas
@@ -209,13 +210,13 @@ impl NodeState {
                 let isr = if isr.is_empty() {
                     "-".to_owned()
                 } else {
-                    text::list(isr)
+                    list(isr)
                 };
                 lines.push(format!("  {name:width$}  {role:10} {epoch:5} {start:9} {end:9} {synced:9} {high_watermark:9}  {isr}"));
             }
         }
         for (name, GroupState { group, offsets, .. }) in &self.groups {
-            let offsets = text::list(
+            let offsets = list(
                 offsets
                     .iter()
                     .map(|(partition, offset)| format!("{partition}={offset}")),

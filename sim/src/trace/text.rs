@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::event::{Change, Event, Group, Kind, Member, Message, Partition, Replica, Role, Status};
+use super::phrases::{list, offsets};
 use crate::check::coordinator::short_id;
 use crate::client::{MILLISECOND, SECOND};
 use crate::text::printable;
@@ -232,11 +233,6 @@ pub fn seconds(ns: u64) -> String {
     format!("{}.{:03} s", ns / SECOND, ns % SECOND / MILLISECOND)
 }
 
-pub fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    format!("[{}]", items.join(", "))
-}
-
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) if !text.is_empty() => text.clone(),
@@ -247,13 +243,6 @@ fn plain(value: &Value) -> String {
 
 fn or_none(node: Option<i32>) -> String {
     node.map_or("none".to_owned(), |id| id.to_string())
-}
-
-pub fn offsets(first: i64, last: i64) -> String {
-    match first == last {
-        true => format!("offset {first}"),
-        false => format!("offsets {first} to {last}"),
-    }
 }
 
 fn replica(Change { now, before }: &Change<Replica>) -> String {

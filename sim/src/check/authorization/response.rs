@@ -3,7 +3,6 @@
 use trialog_core::ids::Uuid;
 use trialog_core::wire::ErrorCode;
 
-use super::{Case, acls, listings, row};
 use crate::check::message::Value;
 
 const DENIALS: [ErrorCode; 4] = [
@@ -47,28 +46,6 @@ pub(super) struct Expected<'a> {
     pub visible_name: Option<&'a str>,
     /// The response may leave it out, even if it is denied.
     pub is_optional: bool,
-}
-
-impl Case<'_> {
-    /// Whether the client lacks the rights for every part of the request, which must then have no effect.
-    pub fn is_denied(&self) -> bool {
-        let is_denied = |expected: &Expected| matches!(expected.verdict, Verdict::Denied(_));
-        let expected = self.expected();
-        is_denied(&expected) || (!expected.parts.is_empty() && expected.parts.iter().all(is_denied))
-    }
-
-    /// An error completes "the node …".
-    pub fn check(&self, response: &Value) -> Result<(), String> {
-        self.expected().check(self.request, response, true)?;
-        listings::check(self, response)?;
-        acls::check(self, response)
-    }
-
-    fn expected(&self) -> Expected<'_> {
-        row(self.api)
-            .expect("every served API has a row")
-            .expected(self)
-    }
 }
 
 impl Verdict {
@@ -126,7 +103,7 @@ impl<'a> Expected<'a> {
     }
 
     /// `is_exact` is false below an error, which may replace the denials.
-    fn check(&self, request: &Value, result: &Value, is_exact: bool) -> Result<(), String> {
+    pub fn check(&self, request: &Value, result: &Value, is_exact: bool) -> Result<(), String> {
         let subject = || match name_of(self.subject).filter(|_| self.subject != request) {
             Some(name) => format!("{name:?}"),
             None if self.subject == request => "a request".to_owned(),

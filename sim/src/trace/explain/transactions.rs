@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Selection, is_stop};
 use crate::check::{Invariant, Violation};
 use crate::trace::event::{Event, Kind};
-use crate::trace::transactions::{Batch, Step};
+use crate::trace::transaction_event::{Batch, Step};
 
 /// A longer history keeps half this number of events at each end.
 const HISTORY_MAX: usize = 28;

@@ -18,7 +18,7 @@ use crate::machine::node_id;
 use crate::plan::Plan;
 use crate::world::env::{Actor, Env, Stage};
 use fork::Fork;
-use series::Series;
+use series::{Series, Stop};
 
 /// The time between two forks.
 const INTERVAL: u64 = 7 * SECOND;
@@ -89,7 +89,7 @@ impl GeneratedRequests {
             has_broker_listener: host.roles().broker,
             has_controller_listener: host.roles().controller && !env.has_sasl,
         };
-        let violation = series.run();
+        let violation = run(series).err().flatten();
         let after = fork.node.mutants();
         self.mattered += after.mattered() - before.mattered();
         self.reached.extend(
@@ -103,4 +103,12 @@ impl GeneratedRequests {
         }
         Some(())
     }
+}
+
+fn run(mut series: Series) -> Result<(), Stop> {
+    series.send_generated()?;
+    if series.has_broker_listener {
+        deletion::check(&mut series)?;
+    }
+    series.finish()
 }

@@ -6,7 +6,6 @@ use trialog_core::metadata::Image;
 use trialog_core::node::api_table;
 use trialog_core::wire::{ApiKey, ConsumerGroupRegularExpressionValue, Message, Reader, Str};
 
-use super::deletion;
 use super::fork::{End, Fork, SUPER_USER};
 use crate::check::Invariant;
 use crate::check::authorization::{self, Case, Rights, User};
@@ -51,11 +50,7 @@ pub(super) enum Path {
 }
 
 impl Series<'_, '_> {
-    pub fn run(mut self) -> Stop {
-        self.send_all().err()?
-    }
-
-    fn send_all(&mut self) -> Result<(), Stop> {
+    pub fn send_generated(&mut self) -> Result<(), Stop> {
         self.fork
             .settle()
             .map_err(|end| stop(end, "its due work"))?;
@@ -80,15 +75,17 @@ impl Series<'_, '_> {
             }
             // A busy controller would queue the request, and decide it under later ACLs.
             if apis.is_empty() || node.controller().is_busy() {
-                return Ok(());
+                return Err(None);
             }
             let (api, path) = self.draws.pick(&apis);
             let call = self.draw_call(api, path, &images[0]);
             self.check_call(&call, &images)?;
         }
-        if self.has_broker_listener {
-            deletion::check(self)?;
-        }
+        Ok(())
+    }
+
+    /// Runs the node's own checks.
+    pub fn finish(self) -> Result<(), Stop> {
         self.fork
             .check()
             .map_err(|end| stop(end, "a series of generated requests"))
