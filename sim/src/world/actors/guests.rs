@@ -243,13 +243,10 @@ impl Guests {
                     .results
                     .get(&machine)
                     .filter(|(offset, _)| *offset == image.offset);
+                // Guests begin after the permanent ACLs are committed, so `allow.everyone.if.no.acl.found` cannot justify a decision without them.
+                let allow_everyone = self.allow_everyone && !image.acls.is_empty();
                 let holds = known.map_or_else(
-                    || {
-                        pending
-                            .call
-                            .condition
-                            .holds(&image.acls, self.allow_everyone)
-                    },
+                    || pending.call.condition.holds(&image.acls, allow_everyone),
                     |(_, holds)| *holds,
                 );
                 pending.results.insert(machine, (image.offset, holds));
