@@ -237,6 +237,8 @@ catalogue! {
     LostIsrResponse "lost-isr-response": Targeted, on Any, nodes 2, seeds 35 every 15, lasts 1000 to 2000, involves [LinkReset, LinkClog, CleanRestart];
     /// A voter of a static quorum returns with new disks, and the active controller loses power before that voter has caught up.
     BlankVoter "blank-voter": Targeted, on Node, nodes 3, seeds 25 every 20, involves [DisksReplaced, PowerCut];
+    /// A reassignment is cancelled while only an added replica is in sync. It needs a partition that the admin has reduced to one replica.
+    UnsafeCancellation "unsafe-cancellation": Targeted, on Any, nodes 3, seeds 60 every 3, lasts 3000 to 6000, involves [LinkClog, CleanRestart];
 }
 
 impl Fault {

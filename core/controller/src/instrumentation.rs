@@ -19,4 +19,5 @@ trialog_base::mutants! {
     AdmitCloneAtSameAddress = 243,
     DropCordonReport = 260,
     PlaceInCordonedDirectory = 261,
+    CancelToLaggingReplica = 375,
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::config::topic_key;
+use trialog_base::mutant::Mutants;
 use trialog_metadata::{Image, Partition, Topic};
 use trialog_wire::alter_partition_reassignments_request::ReassignablePartition;
 use trialog_wire::alter_partition_reassignments_response::{
@@ -24,12 +25,14 @@ use trialog_wire::{
 use super::election::RECOVERING;
 use super::topics::timed_out;
 use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
+use crate::instrumentation::Mutant;
 
 impl Controller {
     /// Starts, replaces or cancels the reassignment of each valid partition of `request`.
     pub fn alter_partition_reassignments(
         &mut self,
         request: &AlterPartitionReassignmentsRequest,
+        mutants: &mut Mutants,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         if !request.topics.is_empty() && timed_out(request.timeout_ms) {
             return rejected(request, &ApiError::bare(ErrorCode::REQUEST_TIMED_OUT));
@@ -40,7 +43,8 @@ impl Controller {
         for topic in &request.topics {
             let partitions = topic.partitions.iter().map(|partition| {
                 let may_resize = request.allow_replication_factor_change;
-                let outcome = self.reassign(&topic.name, partition, may_resize, &mut placed);
+                let outcome =
+                    self.reassign(&topic.name, partition, may_resize, &mut placed, mutants);
                 let outcome =
                     outcome.map(|change| records.extend(change.map(MetadataRecord::from)));
                 result(partition.partition_index, outcome.err().as_ref())
@@ -73,6 +77,7 @@ impl Controller {
         requested: &ReassignablePartition,
         may_resize: bool,
         placed: &mut BTreeMap<Uuid, u64>,
+        mutants: &mut Mutants,
     ) -> Result<Option<PartitionChangeRecord>, ApiError> {
         let index = requested.partition_index;
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
@@ -84,7 +89,7 @@ impl Controller {
             .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
         let next = match &requested.replicas {
             Some(replicas) => self.with_target(partition, replicas, may_resize, placed)?,
-            None => self.reverted(topic, index, partition)?,
+            None => self.reverted(topic, index, partition, mutants)?,
         };
         let change = self.reassigned(topic.id, partition, next);
         Ok(change.map(|change| PartitionChangeRecord {
@@ -149,6 +154,7 @@ impl Controller {
         topic: &Topic,
         index: i32,
         partition: &Partition,
+        mutants: &mut Mutants,
     ) -> Result<Partition, ApiError> {
         if !is_reassigned(partition) {
             return Err(ApiError::bare(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
@@ -164,7 +170,9 @@ impl Controller {
         next.removing_replicas.clear();
         if !keeps_committed(partition, stays) {
             // Only new replicas are in sync, so an original replica would lead without the latest committed records.
-            if !self.topic_property(topic.id, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE) {
+            if !self.topic_property(topic.id, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE)
+                && !mutants.has(Mutant::CancelToLaggingReplica)
+            {
                 let why = format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
                     topic.name

@@ -190,7 +190,7 @@ api_table! {
         DeleteTopics(Both, ForwardWrite, admin::DELETE_TOPICS): Decision::admin(node.delete_topics(cx, &ctx, &request)) => commit;
         ElectLeaders(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.elect_leaders(&request)) => commit;
         AlterPartitionReassignments(Both, ForwardWrite, Cluster(Alter)):
-            Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
+            Decision::admin(node.controller.alter_partition_reassignments(&request, cx.mutants)) => commit;
         ListPartitionReassignments(Both, ForwardRead, Cluster(Describe)): list_partition_reassignments(&node.image, &request) => respond;
         DescribeUserScramCredentials(Both, Local, Cluster(Describe)): describe_scram_credentials(&node.image, &request) => respond;
         AlterUserScramCredentials(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;

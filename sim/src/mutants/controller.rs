@@ -67,6 +67,9 @@ bank! {
     /// An ISR change ends a reassignment although a new replica is not in sync. (KIP-455.)
     CompleteReassignmentEarly: on 3 [Assignment],
 
+    /// The controller cancels a reassignment although only added replicas are in sync, and puts an original one in the ISR. (KIP-455.)
+    CancelToLaggingReplica: on 3 [Isr, Election, Protocol],
+
     /// The controller registers brokers without their racks, so all replicas of a partition can land in one rack. (KIP-36.)
     ForgetBrokerRack: on 3 [Assignment],
 

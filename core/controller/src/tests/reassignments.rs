@@ -32,7 +32,9 @@ impl World {
             }],
             ..Default::default()
         };
-        let outcome = self.controller.alter_partition_reassignments(&request);
+        let outcome = self
+            .controller
+            .alter_partition_reassignments(&request, &mut Mutants::default());
         self.append(outcome.records);
         self.check();
         let partition = self.partition();

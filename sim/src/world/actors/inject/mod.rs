@@ -253,6 +253,7 @@ fn apply(env: &mut Env, fault: Active) {
         LateRequest => targeted::late_request::arm,
         LostIsrResponse => targeted::lost_isr_response::arm,
         BlankVoter => targeted::blank_voter::arm,
+        UnsafeCancellation => targeted::unsafe_cancellation::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,

@@ -13,6 +13,7 @@ pub mod rename;
 pub mod start_script;
 pub mod trigger;
 pub mod two_elections;
+pub mod unsafe_cancellation;
 pub mod voter_changes;
 pub mod worst_majority;
 
