@@ -30,6 +30,7 @@ trialog_base::mutants! {
     KeepRolledBackSegment = 29,
     RetireFrontierTooSoon = 30,
     OpenOverLostEpochs = 31,
+    TrustRenamedEpochs = 376,
     CutOldMessages = 32,
     TrustPageCache = 33,
     TrustNameOfNewSegment = 34,

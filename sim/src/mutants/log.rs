@@ -155,6 +155,10 @@ bank! {
     OpenOverLostEpochs: on 1 []
         missed "a power cut must take a whole leader epoch of a loosely flushed log, and a second one the checkpoint that the next start writes",
 
+    /// After a crash, the recovery point advances before the name of `leader-epoch-checkpoint` is durable. A power loss then takes epochs.
+    TrustRenamedEpochs: on 3 [Derived]
+        missed "a crash must follow the file's rename, and a checkpoint overtake recovery's directory sync; a unit test covers it",
+
     /// Recovery truncates messages of versions 0 and 1 as a torn tail.
     CutOldMessages: on 1 []
         missed "no simulated log has messages of versions 0 and 1",

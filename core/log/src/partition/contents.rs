@@ -285,7 +285,7 @@ impl Contents {
         });
         synced
             .min(unsealed)
-            .min(self.epochs.unsynced_from().unwrap_or(synced))
+            .min(self.epochs.durable_end().unwrap_or(synced))
     }
 
     /// The index of the first segment whose index files recovery cannot trust: the one with the last record below the recovery point.

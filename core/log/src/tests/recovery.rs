@@ -576,6 +576,47 @@ fn a_recovery_point_below_the_end_is_no_fault_after_a_clean_stop() {
     assert_eq!(world.values(id), values(0, 60));
 }
 
+/// A killed process may have renamed `leader-epoch-checkpoint` without syncing the directory.
+#[test]
+fn the_recovery_point_waits_for_the_name_of_the_epoch_file() {
+    crashes_after_renaming_epochs(Mutants::NONE);
+    assert!(fails_with(
+        Mutant::TrustRenamedEpochs,
+        crashes_after_renaming_epochs
+    ));
+}
+
+fn crashes_after_renaming_epochs(mutants: Mutants) {
+    let settle_without_directory_syncs = |world: &mut World, id| {
+        let dir = world.contents(id).folder().handle;
+        while world.disk.delay_sync_of(dir) || world.step() {}
+    };
+    let mut world = World::new(1, small());
+    world.mutants = mutants;
+    world.start();
+    let id = world.create("t", small_log());
+    world.put(id, &batch(&values(0, 2), 1000, None));
+    settle_without_directory_syncs(&mut world, id);
+    assert_eq!(world.durable(id), 2);
+
+    world.crash(false);
+    world.call(LogStore::start);
+    while world.store.find(topic_id("t"), PartitionIndex(0)).is_none() {
+        assert!(world.step(), "the log is never found");
+    }
+    let id = world.find("t");
+    settle_without_directory_syncs(&mut world, id);
+    let recovery_point =
+        |world: &mut World| world.contents(id).recovery_point(&mut Mutants::default());
+    assert_eq!(
+        (world.durable(id), recovery_point(&mut world)),
+        (2, Offset(0))
+    );
+    world.disk.release_late();
+    world.settle();
+    assert_eq!(recovery_point(&mut world), Offset(2));
+}
+
 /// Epochs that were lost with their records are not held against what is written in their place.
 #[test]
 fn lost_epochs_are_off_the_disk_before_others_are_written() {

@@ -255,6 +255,7 @@ impl Log {
     }
 
     pub fn on_entries_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, up_to: Offset) {
+        self.data.epochs.on_directory_synced();
         for segment in &mut self.data.segments {
             segment.entry_synced |= segment.base <= up_to && segment.creating.is_none();
         }

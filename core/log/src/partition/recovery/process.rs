@@ -586,6 +586,10 @@ impl Recovery {
             None => rolling::add_segment(cx, io, data, data.offsets.start, new_file),
             // A tail that this or a killed process removed must not come back below new records, and neither must its snapshots.
             Some(active) if !self.evidence.clean => {
+                if !cx.mutants.has(Mutant::TrustRenamedEpochs) {
+                    data.epochs
+                        .await_directory_sync(self.evidence.recovery_point);
+                }
                 let mut sync = folder.sync(cx.mutants);
                 sync.extend(active.file.map(|file| folder.sync_files(vec![file])));
                 data.run(
