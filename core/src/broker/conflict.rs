@@ -56,6 +56,16 @@ impl Conflict {
         self.replaced_at.is_some_and(|at| now.since(at) < session)
     }
 
+    /// When this broker next stops yielding or waiting.
+    pub fn next_deadline(&self, now: Instant, config: &Config) -> Option<Instant> {
+        let session = duration(config, broker_key::BROKER_SESSION_TIMEOUT_MS);
+        let deadlines = [
+            self.replaced_at.map(|at| at + session),
+            self.waiting.map(|(since, _)| since + wait_timeout(config)),
+        ];
+        deadlines.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
     /// Notes that this broker cannot register while `registered` is unfenced, and logs why.
     ///
     /// # Errors
@@ -80,9 +90,7 @@ impl Conflict {
         self.waiting
             .take_if(|(_, epoch)| *epoch != controller_epoch);
         let (since, _) = *self.waiting.get_or_insert((cx.now.mono, controller_epoch));
-        let timeout = duration(config, broker_key::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
-        // The session of a dead process must have time to expire.
-        let timeout = timeout.max(2 * duration(config, broker_key::BROKER_SESSION_TIMEOUT_MS));
+        let timeout = wait_timeout(config);
         if cx.now.mono.since(since) < timeout {
             return Ok(());
         }
@@ -106,6 +114,41 @@ fn describe(broker: &RegisterBrokerRecord) -> String {
     )
 }
 
+fn wait_timeout(config: &Config) -> Duration {
+    let timeout = duration(config, broker_key::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+    // The session of a dead process must have time to expire.
+    timeout.max(2 * duration(config, broker_key::BROKER_SESSION_TIMEOUT_MS))
+}
+
 fn duration(config: &Config, key: BrokerKey<i64>) -> Duration {
     Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_broker_yields_exactly_until_its_deadline() {
+        let config = Config::single(1, &["/data"], &[]).expect("valid");
+        let (mut conflict, incarnation) = (Conflict::default(), Uuid([1; 16]));
+        for incarnation_id in [incarnation, Uuid([2; 16])] {
+            assert_eq!(conflict.next_deadline(Instant(5), &config), None);
+            let registered = RegisterBrokerRecord {
+                incarnation_id,
+                fenced: true,
+                ..Default::default()
+            };
+            assert_eq!(
+                conflict.observe(Instant(5), incarnation, &registered),
+                Ok(())
+            );
+        }
+        let deadline = conflict
+            .next_deadline(Instant(5), &config)
+            .expect("it yields");
+        assert!(conflict.yields(Instant(deadline.0 - 1), &config));
+        assert!(!conflict.yields(deadline, &config));
+        assert_eq!(conflict.next_deadline(deadline, &config), None);
+    }
 }

@@ -24,7 +24,7 @@ pub struct Incarnation {
     identity: Option<Registration>,
     /// The log directories have been checked for lost data, and the result is being written to them.
     is_verified: bool,
-    conflict: Conflict,
+    pub(super) conflict: Conflict,
 }
 
 impl Incarnation {

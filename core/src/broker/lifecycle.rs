@@ -109,9 +109,9 @@ impl Lifecycle {
         }
     }
 
-    /// Makes the next request due now.
-    pub fn expedite(&mut self, now: Instant) {
-        self.next_at = self.next_at.min(now);
+    /// Makes the next request due no later than `at`.
+    pub fn expedite(&mut self, at: Instant) {
+        self.next_at = self.next_at.min(at);
     }
 
     /// Makes a heartbeat due now, also on a single node.

@@ -131,6 +131,9 @@ impl Broker {
             }
             None => {}
         }
+        if let Some(deadline) = self.incarnation.conflict.next_deadline(now, logs.config) {
+            self.lifecycle.expedite(deadline);
+        }
         Ok(())
     }
 
