@@ -161,7 +161,11 @@ impl GroupConsumer {
             .owned
             .iter()
             .filter(|(_, position)| position.offset == FetchOffset::Earliest);
-        let first: Vec<(TopicPartition, ())> = first.map(|(tp, _)| (*tp, ())).collect();
+        let mut first: Vec<(TopicPartition, ())> = first.map(|(tp, _)| (*tp, ())).collect();
+        // Resets and fetches share one rotation among the nodes, so every reset could go to a corrupt partition that never recovers.
+        if self.stopped && first.iter().any(|(tp, ())| !cx.checker.is_corrupt(*tp)) {
+            first.retain(|(tp, ())| !cx.checker.is_corrupt(*tp));
+        }
         // A partition without a leader does not keep the member from reading the others.
         let is_led = first.iter().any(|(tp, ())| self.leaders.knows(cx, *tp));
         if !first.is_empty() && !is_led {
