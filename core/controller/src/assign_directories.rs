@@ -83,9 +83,12 @@ impl Controller {
         let was_online = !before.names_directory() || self.has_directory(sender, before);
         let is_lost = !self.has_directory(sender, directory);
         let leaves = is_lost || !was_online;
+        // An ELR member has all committed records too, and cannot rejoin the ISR through a leader that is offline.
+        let has_successor =
+            is_lost && (partition.elr.iter()).any(|id| self.has_online_replica(*id, partition));
         // No other replica has all committed records. This broker's new replica must not be mistaken for the complete one, nor may that one be
         // given up.
-        if leaves && !others_are_in_sync(partition, sender) {
+        if leaves && !has_successor && !others_are_in_sync(partition, sender) {
             return ErrorCode::INELIGIBLE_REPLICA;
         }
         let leaving = Leaving {
