@@ -34,6 +34,8 @@ pub struct Work(Option<Workers>);
 
 struct Workers {
     inline_budget: usize,
+    /// Jobs that the workers have, or whose results are in `results`.
+    in_flight: usize,
     /// Dropped before the pools, so that the workers skip their remaining jobs.
     results: UnboundedReceiver<Vec<JobCompletion>>,
     /// For the log's jobs, for clients' batches, and for compaction.
@@ -56,6 +58,7 @@ impl Work {
             } else {
                 INLINE_COST_MAX
             },
+            in_flight: 0,
             pools: [
                 Pool::start("trialog-scan", threads, new_worker.clone())?,
                 Pool::start("trialog-check", threads, new_worker.clone())?,
@@ -67,7 +70,7 @@ impl Work {
 
     /// Takes all of `jobs`. Appends the results of inline jobs to `done`; [`Work::poll`] returns the others.
     pub(crate) fn submit(&mut self, jobs: &mut Chunk, done: &mut Vec<JobCompletion>) {
-        let Some(workers) = &self.0 else {
+        let Some(workers) = &mut self.0 else {
             return done.extend(jobs.drain(..).map(run));
         };
         let mut budget = workers.inline_budget;
@@ -92,6 +95,7 @@ impl Work {
             };
             let (chunk, chunk_cost) = &mut chunks[kind];
             chunk.push((token, job));
+            workers.in_flight += 1;
             *chunk_cost += cost;
             if *chunk_cost >= HANDOFF_COST {
                 workers.pools[kind]
@@ -108,11 +112,12 @@ impl Work {
 
     /// Appends the results of the workers to `done`, or wakes `cx` when there are some.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<JobCompletion>) -> Poll<()> {
-        let Some(workers) = &mut self.0 else {
+        let Some(workers) = self.0.as_mut().filter(|workers| workers.in_flight > 0) else {
             return Poll::Pending;
         };
         let mut chunks = Vec::new();
         let polled = workers.results.poll_recv_many(cx, &mut chunks, 64);
+        workers.in_flight -= chunks.iter().map(Vec::len).sum::<usize>();
         polled.map(|_| done.extend(chunks.into_iter().flatten()))
     }
 }

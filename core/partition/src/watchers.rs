@@ -1,6 +1,7 @@
 //! The delayed operations, coordinators and fetch sessions that wait for one partition.
 
 use std::collections::BTreeSet;
+use std::collections::btree_set::Range;
 
 use trialog_base::io::Component;
 use trialog_wire::Str;
@@ -130,7 +131,13 @@ impl Watchers {
     }
 
     fn of(&self, watch: Watch) -> impl Iterator<Item = Waiter> {
-        let watches = self.0.range((watch, FIRST)..=(watch, LAST));
+        // Every sync asks several times, mostly in vain, and finding both ends of a range costs more than this.
+        let may_have = self.0.last().is_some_and(|(last, _)| *last >= watch)
+            && self.0.first().is_some_and(|(first, _)| *first <= watch);
+        let watches = match may_have {
+            true => self.0.range((watch, FIRST)..=(watch, LAST)),
+            false => Range::default(),
+        };
         watches.map(|(_, waiter)| *waiter)
     }
 

@@ -79,6 +79,8 @@ struct Table {
     /// The keys, least recently used first.
     by_use: BTreeMap<u64, u64>,
     uses: u64,
+    /// So many of the latest entries of `by_use` are far from eviction, and keep their position when they are used again.
+    recent: u64,
 }
 
 struct Slot {
@@ -136,7 +138,10 @@ impl Handle {
             cache: Cache {
                 capacity: cache_size,
                 next_key: AtomicU64::new(0),
-                table: Mutex::default(),
+                table: Mutex::new(Table {
+                    recent: cache_size as u64 / 2,
+                    ..Table::default()
+                }),
             },
             direct: Mutex::default(),
             paths: RwLock::default(),
@@ -408,9 +413,12 @@ impl Drop for Handle {
 }
 
 impl Table {
-    /// Returns the descriptor of `key`, and makes it the most recently used one.
+    /// Returns the descriptor of `key`, and makes it a recently used one.
     fn touch(&mut self, key: u64) -> Option<Arc<OwnedFd>> {
         let slot = self.by_key.get_mut(&key)?;
+        if self.uses - slot.last_use < self.recent {
+            return Some(Arc::clone(&slot.descriptor));
+        }
         self.uses += 1;
         self.by_use.remove(&slot.last_use);
         self.by_use.insert(self.uses, key);

@@ -208,6 +208,7 @@ impl<M: Machine> Driver<M> {
                 yielded = Instant::now();
             }
             let (mut inspection, mut usage) = (None, None);
+            let mut has_waited = false;
             let idle = OptionFuture::from(
                 self.hooks
                     .witness
@@ -233,7 +234,9 @@ impl<M: Machine> Driver<M> {
                     return Poll::Ready(());
                 }
                 // `Ready` sorts before `Pending`.
-                disk.min(work).min(sasl).min(network)
+                let polled = disk.min(work).min(sasl).min(network);
+                has_waited |= polled.is_pending();
+                polled
             });
             tokio::select! {
                 biased;
@@ -246,6 +249,10 @@ impl<M: Machine> Driver<M> {
                 () = inputs => {}
                 () = alarm.wait(wakeup) => {}
                 Some(()) = idle => {}
+            }
+            // The socket tasks have just had their turn, and a yield costs a system call.
+            if has_waited {
+                yielded = Instant::now();
             }
             if let Some(inspect) = inspection {
                 inspect(&self.machine);

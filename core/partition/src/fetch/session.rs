@@ -119,6 +119,14 @@ fn learnt_high_watermark(result: &FetchResult) -> Offset {
     }
 }
 
+impl Cached {
+    fn learn_name(&mut self, key: &FetchKey, topics: &Topics) {
+        if let (TopicRef::Id(id), None) = (&key.topic, &self.name) {
+            self.name = topics.by_id(*id).map(|topic| topic.name.clone());
+        }
+    }
+}
+
 impl Session {
     fn put(
         &mut self,
@@ -176,19 +184,17 @@ impl Session {
 
     /// Caches the topic's name, if it was not known before.
     fn learn_name(&mut self, key: &FetchKey, topics: &Topics) {
-        if let TopicRef::Id(id) = &key.topic
-            && let Some(cached) = self.partitions.get_mut(key)
-            && cached.name.is_none()
-        {
-            cached.name = topics.by_id(*id).map(|topic| topic.name.clone());
+        if let Some(cached) = self.partitions.get_mut(key) {
+            cached.learn_name(key, topics);
         }
     }
 
     /// Records the result that the fetcher is about to receive. Returns false if it has nothing new, and can be left out of the response.
-    fn record_result(&mut self, result: &FetchResult) -> bool {
+    fn record_result(&mut self, result: &FetchResult, topics: &Topics) -> bool {
         let Some(cached) = self.partitions.get_mut(&result.key) else {
             return false;
         };
+        cached.learn_name(&result.key, topics);
         let failed = result.error != ErrorCode::NONE;
         let has_changed = failed
             || !result.records.is_empty()
@@ -378,10 +384,7 @@ impl Sessions {
                     .get_mut(&id)
                     .filter(|session| session.epoch == epoch)
                     .ok_or(ErrorCode::INVALID_FETCH_SESSION_EPOCH)?;
-                for result in &*results {
-                    session.learn_name(&result.key, topics);
-                }
-                results.retain(|result| session.record_result(result));
+                results.retain(|result| session.record_result(result, topics));
                 Ok(id)
             }
         }

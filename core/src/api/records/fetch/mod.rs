@@ -137,6 +137,7 @@ impl Fetches {
             &mut self.acl_cache,
             reader,
         );
+        let mut previous_topic = None;
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
             let target =
@@ -146,7 +147,8 @@ impl Fetches {
                         Some(_) if cx.mutants.has(Mutant::KeepReadInSession) => Ok(()),
                         _ => Err(error),
                     });
-            let target = target.and_then(|()| slot::target_log(logs, &key, name));
+            let target =
+                target.and_then(|()| slot::target_log(logs, &key, &mut previous_topic, name));
             let target = target.and_then(|log| reader.check(logs, log, position));
             match target {
                 Ok(log) => {

@@ -5,7 +5,7 @@ use trialog_log::{ReadId, ReadOutcome, Records};
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
 use trialog_partition::read::{Isolation, ReadRequest, read};
-use trialog_wire::ids::{LogId, PartitionIndex};
+use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
 use super::reader::Reader;
@@ -190,12 +190,19 @@ impl Slot {
     }
 }
 
-/// The log of a fetched partition. `name` returns the name under which the session knows a topic id.
+/// The log of a fetched partition. `name` returns the name under which the session knows a topic id. `previous` caches the last
+/// topic that was found, because the partitions of a topic are usually adjacent.
 pub(super) fn target_log<'a>(
     logs: &LocalLogs,
     key: &FetchKey,
+    previous: &mut Option<(TopicRef, Uuid)>,
     name: impl FnOnce() -> Option<&'a Str>,
 ) -> Result<LogId, ErrorCode> {
+    if let Some((topic, id)) = previous
+        && *topic == key.topic
+    {
+        return logs.log_by_id(*id, key.partition);
+    }
     let topics = &logs.image.topics;
     let id = match &key.topic {
         TopicRef::Id(id) => match topics.by_id(*id) {
@@ -206,6 +213,7 @@ pub(super) fn target_log<'a>(
             .id(name)
             .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?,
     };
+    *previous = Some((key.topic.clone(), id));
     logs.log_by_id(id, key.partition)
 }
 
