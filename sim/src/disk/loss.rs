@@ -106,10 +106,13 @@ impl Disk {
             let sync = matches!(flight.op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
             match choices.below(3, subsystem, key) {
                 // A sync whose completion was not reported guarantees nothing: its writes count as unsynced.
-                0 if !sync => match flight.op.clone() {
-                    DiskOp::WriteSynced { file, at, data } => _ = self.write(file, at, &data),
-                    _ => _ = self.complete(id),
-                },
+                0 if !sync => {
+                    if let DiskOp::WriteSynced { file, at, data } = flight.op.clone() {
+                        let _ = self.write(file, at, &data);
+                    } else {
+                        let _ = self.complete(id);
+                    }
+                }
                 1 => {
                     if let DiskOp::Write { file, at, data }
                     | DiskOp::WriteSynced { file, at, data } = flight.op.clone()

@@ -24,14 +24,13 @@ impl Env {
 
     /// The input as the node gets it. The checkers see the plain frame.
     pub(super) fn prepare(&self, machine: MachineId, input: Input) -> Input {
-        match input {
-            Input::Frame { conn, frame }
-                if self.machines[machine].prepares && conn_role(conn) != ConnRole::Outbound =>
-            {
-                Input::received(conn, Received::prepare(frame))
-            }
-            other => other,
+        if let Input::Frame { conn, frame } = &input
+            && self.machines[machine].prepares
+            && conn_role(*conn) != ConnRole::Outbound
+        {
+            return Input::received(*conn, Received::prepare(frame.clone()));
         }
+        input
     }
 
     /// Call before an input from the network or the disk.
