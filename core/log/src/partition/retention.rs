@@ -10,7 +10,7 @@ use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
 use crate::disk::{Io, LogPlan, Timer};
-use crate::format::names::{PRODUCER_SNAPSHOT, SEGMENT_FILES, file_name, name};
+use crate::format::names::{PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name};
 use crate::instrumentation::{Mark, Mutant};
 
 /// The decision about the oldest segment.
@@ -108,18 +108,19 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     );
     data.offsets.start = data.offsets.start.max(next);
     data.aborted.truncate_start(next);
-    data.epochs
-        .truncate_start(data.offsets.start, data.offsets.end);
     data.snapshots.remove(&base);
     cx.out.mark(Mark::RetentionDeletedSegment);
     io.blocks.invalidate(data.id(), base..=base);
     if let Some(file) = segment.file {
         io.close_segment(cx, folder.dir, file);
     }
+    // A power loss must not bring the segment back without these, or recovery would forget producers and aborted transactions.
+    let last = [TRANSACTION_INDEX, PRODUCER_SNAPSHOT].map(|suffix| file_name(base, suffix));
     let rename = deleted_names(base).map(|(from, to)| folder.rename(from, to).if_exists());
     let stages = [
         rename.collect(),
         folder.sync_unless(Mutant::TrustRemovalOfSegment, cx.mutants),
+        folder.unlink_all(last),
     ];
     data.run(cx, io, stages, LogPlan::SegmentRemoved);
     io.schedule.after(
@@ -136,11 +137,11 @@ pub fn unlink_deleted(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offse
     data.run(cx, io, [unlink], LogPlan::SegmentUnlinked);
 }
 
-/// The names of a segment's files, before and after its deletion.
+/// The names of a segment and its offset and time index, before and after its deletion.
 fn deleted_names(base: Offset) -> impl Iterator<Item = (Name, Name)> {
     SEGMENT_FILES
         .into_iter()
-        .chain([PRODUCER_SNAPSHOT])
+        .filter(|suffix| *suffix != TRANSACTION_INDEX)
         .map(move |suffix| {
             let live = file_name(base, suffix);
             let deleted = name(format!("{live}.deleted"));

@@ -221,7 +221,9 @@ impl Segment {
     }
 
     pub fn load_max_timestamp(&mut self, index: &SegmentIndex) {
-        self.max = Some(index.last_time().unwrap_or_default());
+        // The segment was found at startup, so none of its batches is in memory.
+        self.evicted_max = index.last_time().unwrap_or_default();
+        self.max = Some(self.evicted_max);
         self.max_is_from_index = true;
     }
 

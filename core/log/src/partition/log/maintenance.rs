@@ -219,7 +219,6 @@ impl Log {
             Decision::Delete => {
                 self.maintenance = Maintenance::DeletingSegment;
                 retention::delete_oldest(cx, io, &mut self.data);
-                self.write_epochs(cx, io);
             }
         }
         true

@@ -107,7 +107,13 @@ impl Loader {
         self.small_files
             .extend(listing.has_gaps_file.then_some(gaps::FILE));
         let unlink = data.folder().unlink_all(listing.unlink);
-        data.run(cx, io, [unlink], LogPlan::LeftoversRemoved);
+        // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
+        let sync =
+            match unlink.is_empty() || data.segments.iter().all(|segment| segment.entry_synced) {
+                true => Vec::new(),
+                false => data.folder().sync(cx.mutants),
+            };
+        data.run(cx, io, [sync, unlink], LogPlan::LeftoversRemoved);
     }
 
     pub(super) fn read_small_files(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {

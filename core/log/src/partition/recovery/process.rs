@@ -591,7 +591,13 @@ impl Recovery {
                         .await_directory_sync(self.evidence.recovery_point);
                 }
                 let mut sync = folder.sync(cx.mutants);
-                sync.extend(active.file.map(|file| folder.sync_files(vec![file])));
+                // The log may serve meanwhile, so a later stage could find the segment rolled and its file closed.
+                let first = if unlink.is_empty() {
+                    &mut sync
+                } else {
+                    &mut unlink
+                };
+                first.extend(active.file.map(|file| folder.sync_files(vec![file])));
                 data.run(
                     cx,
                     io,
