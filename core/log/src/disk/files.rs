@@ -15,13 +15,16 @@ pub fn write(io: &mut Io, folder: Folder, files: Vec<(Name, Bytes)>) -> Vec<Stag
     let (mut create, mut write, mut ids) = (Vec::new(), Vec::new(), Vec::new());
     for (name, content) in files {
         let file = io.ops.new_file();
-        create.extend([folder.unlink(name.clone()), folder.create(name, file)]);
+        create.extend([
+            folder.unlink(name.clone()),
+            folder.create(name, file).scoped(),
+        ]);
         write.extend(write_chunks(file, 0, content));
         ids.push(file);
     }
-    let close = ids.iter().copied().map(Step::close).collect();
+
     let sync = (!ids.is_empty()).then(|| folder.sync_files(ids));
-    vec![create, write, Vec::from_iter(sync), close]
+    vec![create, write, Vec::from_iter(sync)]
 }
 
 /// Writes `content` at `position`, in operations of bounded size.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use trialog_wire::ids::{LogId, Offset};
 
 use super::world::{META, World, batch};
-use super::{small, values};
+use super::{small, values, world_with_two_directories};
 use crate::format::journal;
 use crate::{LogConfig, LogEvent, Mark, StoreConfig};
 
@@ -249,4 +249,20 @@ fn an_offline_log_keeps_only_the_files_of_its_last_incarnation() {
         ),
         [1, 6]
     );
+}
+
+#[test]
+fn a_log_that_was_moved_by_hand_after_a_crash_is_offline() {
+    let (crashed, _) = journaled(StoreConfig::default());
+    let (mut world, _) = world_with_two_directories(1);
+    for (path, content) in crashed.disk.tree() {
+        world
+            .disk
+            .put(&path.replace("t-0/", "other/t-0/"), &content);
+    }
+    world.start();
+    let view = world.store.view(world.find("t")).expect("found");
+    assert!(view.offline.expect("offline").contains("Move it back"));
+    world.stop();
+    assert!(world.disk.tree().contains_key(&journal::name(1)));
 }

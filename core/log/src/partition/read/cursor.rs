@@ -485,6 +485,10 @@ impl Cursor {
             self.cache_block(io, data, &block, consumed, scanned);
             if let Goal::Records(read) = &mut self.goal {
                 *read = io.blocks.skip_empty(data.id(), *read);
+                // The batch after the skipped ones may not be in the file yet.
+                if let Some(records) = data.tail.read(*read) {
+                    return Status::Records(Ok(records));
+                }
             }
             if let Goal::Records(read) = self.goal
                 && last.header.last_offset() >= read.from

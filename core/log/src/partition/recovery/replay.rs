@@ -109,15 +109,12 @@ impl Replay {
             segment.size = segment.size.max(first.position.saturating_add(len));
             let file = io.ops.new_file();
             stages = vec![
-                vec![Step::new(
-                    data.folder().open(file_name(first.segment, LOG), file),
-                )],
+                vec![Step::new(data.folder().open(file_name(first.segment, LOG), file)).scoped()],
                 vec![Step::write(
                     file,
                     first.position.into(),
                     block.slice(..len as usize),
                 )],
-                vec![Step::close(file)],
             ];
         }
         data.run(cx, io, stages, LogPlan::Replayed);
