@@ -85,7 +85,7 @@ impl Controller {
         let leaves = is_lost || !was_online;
         // An ELR member has all committed records too, and cannot rejoin the ISR through a leader that is offline.
         let has_successor =
-            is_lost && (partition.elr.iter()).any(|id| self.has_online_replica(*id, partition));
+            is_lost && (partition.elr.iter()).any(|id| self.can_lead(*id, partition));
         // No other replica has all committed records. This broker's new replica must not be mistaken for the complete one, nor may that one be
         // given up.
         if leaves && !has_successor && !others_are_in_sync(partition, sender) {

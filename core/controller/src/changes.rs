@@ -265,7 +265,7 @@ impl Controller {
 
     /// Whether broker `id` is active and still has the replica that the metadata refers to. A replica whose log directory was lost or wiped
     /// returns empty, and must not lead as if it were complete (KIP-858).
-    fn can_lead(&self, id: i32, partition: &Partition) -> bool {
+    pub(super) fn can_lead(&self, id: i32, partition: &Partition) -> bool {
         self.image.is_active(id) && self.has_online_replica(id, partition)
     }
 

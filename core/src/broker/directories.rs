@@ -24,11 +24,15 @@ use crate::instrumentation::Mutant;
 const CHUNK: usize = 1_000;
 /// The pause between requests.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a report that waits for an eligible leader replica is repeated.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct DirectoryReports {
     /// The logs to compare with the metadata.
     due: BTreeSet<LogId>,
+    /// Lost replicas that the controller gives up only while an eligible leader replica can take over.
+    to_repeat: BTreeSet<LogId>,
     /// The logs of the request in flight.
     in_flight: BTreeSet<LogId>,
     /// The directories that were reported and are not in the metadata yet. The controller may still apply such a report.
@@ -43,6 +47,7 @@ impl DirectoryReports {
     pub(super) fn new(log_dirs: usize) -> DirectoryReports {
         DirectoryReports {
             due: BTreeSet::new(),
+            to_repeat: BTreeSet::new(),
             in_flight: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
             repaired: BTreeSet::new(),
@@ -79,9 +84,13 @@ impl DirectoryReports {
 
     /// When the next request is due. An unregistered broker sends none, because it would be rejected.
     pub(super) fn next_deadline(&self, image: &Image, node: NodeId) -> Option<Instant> {
-        let can_send =
-            !self.due.is_empty() && self.in_flight.is_empty() && image.broker_epoch(node) >= 0;
-        can_send.then_some(self.next_at)
+        let can_send = self.in_flight.is_empty() && image.broker_epoch(node) >= 0;
+        match self.due.is_empty() {
+            false => can_send.then_some(self.next_at),
+            true => {
+                (can_send && !self.to_repeat.is_empty()).then(|| self.next_at + REPEAT_INTERVAL)
+            }
+        }
     }
 
     /// The request to send now, if any. [`DirectoryReports::on_response`] must follow.
@@ -93,6 +102,9 @@ impl DirectoryReports {
         let node = NodeId(logs.config.node_id());
         if self.next_deadline(logs.image, node)? > cx.now.mono {
             return None;
+        }
+        if self.due.is_empty() {
+            self.due.append(&mut self.to_repeat);
         }
         let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
         for _ in 0..CHUNK {
@@ -170,6 +182,9 @@ impl DirectoryReports {
                 && repair::is_counted_on(known, node);
             return awaits_election.then_some((assigned, topic, index));
         };
+        if reported == Uuid::LOST && !known.elr.is_empty() {
+            self.to_repeat.insert(log);
+        }
         match reported {
             Uuid::LOST => self.unconfirmed.remove(&log),
             _ => self.unconfirmed.insert(log, reported),
