@@ -108,6 +108,8 @@ struct Fetcher {
     in_flight: bool,
     /// The fetch session's id and next epoch; (0, 0) without a session.
     session: (i32, i32),
+    /// This broker's epoch in the last Fetch.
+    broker_epoch: i64,
     /// The partitions in the fetch session.
     partitions: BTreeMap<LogId, SessionPartition>,
     /// Replicas whose entry in the session is outdated.
@@ -475,6 +477,11 @@ impl Followers {
         if !fetcher.is_due(cx.now.mono) {
             return;
         }
+        // The leader admits a replica to the ISR only under its current broker epoch, and does not revisit the idle partitions of a session.
+        let broker_epoch = registration(image, self.node).map_or(-1, |(epoch, _)| epoch);
+        if std::mem::replace(&mut fetcher.broker_epoch, broker_epoch) != broker_epoch {
+            fetcher.changed.extend(fetcher.partitions.keys().copied());
+        }
         let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
         for log in std::mem::take(&mut fetcher.changed) {
             let replica = self
@@ -536,11 +543,10 @@ impl Followers {
             .set_address(cx, id, &endpoint.host, endpoint.port);
         self.registrations
             .insert(id, registration(image, id.leader));
-        let me = image.brokers.get(&self.node.0);
         let request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.node.0,
-                replica_epoch: me.map_or(-1, |broker| broker.broker_epoch),
+                replica_epoch: broker_epoch,
                 ..Default::default()
             },
             max_wait_ms: match fetcher.busy.is_empty() {

@@ -242,3 +242,26 @@ fn a_follower_reports_its_offset_again_after_a_late_fetch() {
         assert!(is_recorded, "{expected}: {:?}", recorded(&cluster));
     }
 }
+
+/// Its fetch session outlives the registration, and the leader must learn the new broker epoch for each partition.
+#[test]
+fn a_running_follower_that_registers_again_rejoins_an_idle_partition() {
+    let (mut cluster, topic) = replicated(&[]);
+    let leader = cluster.led(topic, None, 3);
+    cluster.until(Duration::from_secs(3), |_| false);
+    let follower = (0..3).find(|at| *at != leader && cluster.leader() != Some(*at));
+    let request = trialog_wire::UnregisterBrokerRequest {
+        broker_id: follower.expect("there are three") as i32 + 1,
+        ..Default::default()
+    };
+    let response = cluster.call(leader, 0, &request);
+    assert_eq!(response.error_code, ErrorCode::NONE);
+    for expected in [2, 3] {
+        let has_isr = cluster.until(Duration::from_secs(10), |cluster| {
+            let image = cluster.members[leader].node.as_ref().expect("runs").image();
+            let partition = image.topics.partition(topic, 0);
+            partition.is_some_and(|partition| partition.isr.len() == expected)
+        });
+        assert!(has_isr, "{expected}: {}", cluster.summary());
+    }
+}
