@@ -598,6 +598,10 @@ fn crashes_after_renaming_epochs(mutants: Mutants) {
     world.put(id, &batch(&values(0, 2), 1000, None));
     settle_without_directory_syncs(&mut world, id);
     assert_eq!(world.durable(id), 2);
+    // A later round proves that these records were synced, so the log opens without a round of its own.
+    let other = world.create("u", small_log());
+    world.put(other, &batch(&values(0, 2), 1000, None));
+    world.settle();
 
     world.crash(false);
     world.call(LogStore::start);
