@@ -198,7 +198,7 @@ impl Journal {
         self.ended.0 += 1;
         self.has_torn_record = !is_durable;
         if is_durable && let Some(current) = &mut self.files.current {
-            current.position += round.len;
+            current.add_record(round.len);
             self.last_record = (Lsn(self.last_record.0.0 + 1), current.salt);
         }
         round.entries

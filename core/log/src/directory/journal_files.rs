@@ -1,7 +1,8 @@
 //! The ring of a log directory's journal files.
 //!
 //! A file is *spare*, then *current*, then *full*. Once the segments have its batches, it gets a new header and is spare again. The ring
-//! grows on demand, up to the journal's capacity. A new file is filled with zeros first, so that a round changes no file system metadata.
+//! grows on demand, up to the journal's capacity. While rounds are small, a new file is filled with zeros first, so that they
+//! allocate no blocks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,6 +18,8 @@ use crate::instrumentation::Mark;
 
 /// The size of one write of zeros. A round may have to wait for it.
 const ZEROS_BYTES: usize = 256 << 10;
+/// Rounds of this average size gain less from the zeros than those cost.
+const LARGE_ROUND_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Debug)]
 pub struct JournalFiles {
@@ -27,7 +30,7 @@ pub struct JournalFiles {
     pub(super) current: Option<JournalFile>,
     /// The oldest first.
     full: VecDeque<JournalFile>,
-    /// The bytes that are used in `full`.
+    /// The sum of the lengths of `full`.
     full_bytes: u64,
     /// The files whose header is being written, by number.
     preparing: BTreeMap<u64, JournalFile>,
@@ -41,8 +44,20 @@ pub(super) struct JournalFile {
     number: u64,
     pub(super) file: FileId,
     pub(super) salt: u64,
-    /// The position of the next record. It passes the size of a file with the last record, and while no spare file is ready.
+    /// The position of the next record.
     pub(super) position: u64,
+    /// The number of records in this use.
+    records: u64,
+    /// The highest position of all uses. A file grows with its last record, and while no spare file is ready.
+    len: u64,
+}
+
+impl JournalFile {
+    pub(super) fn add_record(&mut self, len: u64) {
+        self.position += len;
+        self.records += 1;
+        self.len = self.len.max(self.position);
+    }
 }
 
 impl JournalFiles {
@@ -84,7 +99,7 @@ impl JournalFiles {
         );
         let mut stages = vec![
             vec![self.root.create(file_name(number), file)],
-            self.write_header(cx, io, number, file),
+            self.write_header(cx, io, number, file, 0),
         ];
         let end = zeroed_len.next_multiple_of(block);
         let zeros = Bytes::from(vec![0; end.min(ZEROS_BYTES)]);
@@ -100,7 +115,14 @@ impl JournalFiles {
     }
 
     /// The stage that starts a new use of a file, which voids its records.
-    fn write_header(&mut self, cx: &Cx<'_>, io: &mut Io, number: u64, file: FileId) -> Stage {
+    fn write_header(
+        &mut self,
+        cx: &Cx<'_>,
+        io: &mut Io,
+        number: u64,
+        file: FileId,
+        len: u64,
+    ) -> Stage {
         let salt =
             u128::from_be_bytes(cx.rng.bits(Purpose::JournalSalt, number, io.ops.new_id())) as u64;
         let header = journal::encode_header(self.incarnation, salt, io.config.journal_block());
@@ -112,6 +134,8 @@ impl JournalFiles {
                 file,
                 salt,
                 position,
+                records: 0,
+                len,
             },
         );
         vec![Step::write_synced(file, 0, header)]
@@ -148,24 +172,26 @@ impl JournalFiles {
             return;
         };
         let file_bytes = io.config.journal_file_bytes;
-        if current.position >= file_bytes
+        // A file that has grown is used nearly to its end. The margin keeps it from growing in every use.
+        if current.position >= file_bytes.max(current.len.saturating_sub(file_bytes))
             && let Some(next) = self.spare.pop_front()
         {
-            self.full_bytes += current.position;
+            self.full_bytes += current.len;
             self.full.push_back(std::mem::replace(current, next));
             cx.out.mark(Mark::FrontierRotated);
         }
         let needs_spare =
-            current.position > file_bytes / 2 && self.spare.is_empty() && self.preparing.is_empty();
+            current.position > file_bytes / 4 && self.spare.is_empty() && self.preparing.is_empty();
         self.is_overflowing = needs_spare && !has_disk_space;
         // Even a full disk gets a second file. With only one, the marks would use up the reserve.
         let may_grow = self.full.is_empty()
             || (has_disk_space && self.full_bytes + file_bytes < io.journal_bytes());
         if needs_spare && may_grow && !io.stopping {
+            let has_small_rounds = current.position < current.records * LARGE_ROUND_BYTES;
             let stages = self.create(
                 cx,
                 io,
-                if has_disk_space {
+                if has_disk_space && has_small_rounds {
                     file_bytes as usize
                 } else {
                     0
@@ -183,8 +209,8 @@ impl JournalFiles {
     /// Makes the oldest `count` full files spare. Recovery must not need them any more.
     pub(super) fn recycle(&mut self, cx: &mut Cx<'_>, io: &mut Io, count: usize) {
         for old in Vec::from_iter(self.full.drain(..count)) {
-            self.full_bytes -= old.position;
-            let stage = self.write_header(cx, io, old.number, old.file);
+            self.full_bytes -= old.len;
+            let stage = self.write_header(cx, io, old.number, old.file, old.len);
             io.run_for_directory(
                 cx,
                 self.root.dir,

@@ -110,6 +110,7 @@ impl LogStore {
                 log.on_entries_synced(cx, io, base);
                 self.dispatch_signals(cx);
                 self.with_log(cx, id, Log::poll_recovery);
+                self.with_log(cx, id, Log::poll_snapshot);
                 self.with_log(cx, id, Log::apply_retention);
             }
             LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
