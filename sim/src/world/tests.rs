@@ -89,7 +89,7 @@ fn a_panic_violates_the_node_invariant() {
         },
     );
     // A node checks its invariants only every few steps.
-    for _ in 0..4 {
+    for _ in 0..8 {
         world.env.step_node(0, Input::Wakeup);
     }
     assert_eq!(broken(&world), Some(Invariant::NodeInvariant));

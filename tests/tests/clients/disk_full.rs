@@ -17,7 +17,7 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 
 #[test]
 fn the_active_controller_hands_over_its_partitions_while_its_disk_is_full() {
-    fill_disk_of_controller(200_000);
+    fill_disk_of_controller(2_000_000);
 }
 
 #[test]
@@ -50,9 +50,9 @@ fn fill_disk_of_controller(reserve: u64) {
         .with_replication_factor(3);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     connect(0).call(7, &request).expect("a response");
-    let write = |via: usize, partition: i32| {
+    let write = |via: usize, partition: i32, bytes: usize| {
         let leader = *cluster.topics(via).get(TOPIC)?.get(partition as usize)?;
-        let records = batch(&[vec![7; 10]], PLAIN, Compression::None);
+        let records = batch(&[vec![7; bytes]], PLAIN, Compression::None);
         let mut client = connect(usize::try_from(leader - 1).ok()?);
         client
             .produce(TOPIC, partition, -1, records)
@@ -62,7 +62,7 @@ fn fill_disk_of_controller(reserve: u64) {
     let write_all = |via| {
         for partition in 0..3 {
             until("a write is acknowledged", || {
-                write(via, partition) == Some(0)
+                write(via, partition, 10) == Some(0)
             });
         }
     };
@@ -84,7 +84,8 @@ fn fill_disk_of_controller(reserve: u64) {
         .iter()
         .position(|leader| *leader == id);
     let led = led.expect("each node leads a partition") as i32;
-    assert_eq!(write(full, led), Some(KAFKA_STORAGE_ERROR));
+    // A batch in the journal would wait for the reserve instead.
+    assert_eq!(write(full, led, 300_000), Some(KAFKA_STORAGE_ERROR));
     // This file system does not account for the reserve file that the node deletes.
     disks[full].set_free_bytes(Some(reserve));
     write_all(other);

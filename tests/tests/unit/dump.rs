@@ -226,7 +226,7 @@ fn the_frontier_separates_a_torn_tail_from_corruption() {
     let (_home, setup, mut broker, cli) = node(&[]);
     // Batches of this size bypass the journal.
     for _ in 0..4 {
-        cli.pipe("produce orders", &"v".repeat(300_000));
+        cli.pipe("produce orders", "v".repeat(300_000));
     }
     broker.kill();
     let (data, segment) = (setup.data(), setup.data().join("orders-0").join(SEGMENT));

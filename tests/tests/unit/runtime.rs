@@ -5,11 +5,12 @@ use std::fs;
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
+use trialog_tests::cluster::until;
 
 const BATCHES: usize = 40;
-const RECORD_BYTES: usize = 200_000;
+const RECORD_BYTES: usize = 300_000;
 
-/// A node with 8 MB in `t-0`, whose reads show in `/proc`.
+/// A node with 12 MB in `t-0`, whose reads show in `/proc`.
 fn filled(home: &tempfile::TempDir, cache_bytes: &str) -> (Setup, Broker) {
     let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
         .with_second_driver()
@@ -50,6 +51,9 @@ fn recovery_skips_what_a_matching_snapshot_covers() {
     let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [(setup, intact), (_, of_another_log)] = homes.each_ref().map(|home| {
         let (setup, mut broker) = filled(home, "1048576");
+        until("a snapshot is begun", || {
+            setup.data().join("t-0/trialog-recovery").exists()
+        });
         // A clean shutdown waits for the snapshot.
         assert!(broker.stop().0.success());
         let snapshot = fs::read(setup.data().join("t-0/trialog-recovery")).unwrap();

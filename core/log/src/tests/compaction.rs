@@ -393,7 +393,9 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
             for _ in 0..steps {
                 log.world.step();
             }
-            if !log.world.disk.delay_reads() {
+            // After the read, only the read-ahead of another segment is in flight.
+            let is_done = |event| matches!(event, &LogEvent::ReadDone(..));
+            if log.world.reported.iter().any(is_done) || !log.world.disk.delay_reads() {
                 continue;
             }
             delayed += 1;

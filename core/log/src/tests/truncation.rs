@@ -521,6 +521,8 @@ fn corruption_in_the_remaining_records_takes_the_log_offline() {
     for steps in [0, 20, 40, 60, 80, 1000] {
         let (mut world, id) = with_log(2);
         world.bypass_journal();
+        // A full journal would advance the recovery point beyond the corruption.
+        world.store.io.config.journal_file_bytes = 500_000;
         for n in (0..60).step_by(2) {
             world.put(id, &batch(&values(n, 2), 1000, None));
             world.settle();

@@ -23,7 +23,7 @@ use trialog_wire::{
     OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse,
 };
 
-use super::world::{ROUND_PAUSE, World, batch};
+use super::world::{World, batch};
 use crate::instrumentation::Mark;
 
 pub fn topic_request(name: &str, partitions: i32) -> CreateTopicsRequest {
@@ -405,7 +405,7 @@ fn a_request_is_executed_though_its_client_hung_up() {
     world.send(conn, 13, &produce(0, topic, 0, &["b"]));
     world.hang_up(conn);
     world.settle();
-    world.pass(ROUND_PAUSE);
+    world.settle();
     let response = world.call(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
     // Kafka reads the next request once the previous response is sent, and this one cannot be sent.
@@ -438,7 +438,7 @@ fn acks_zero_produces_complete_in_any_order_though_the_client_hung_up() {
     world.send(conn, 13, &produce(0, topic, 0, &["b"]));
     world.hang_up(conn);
     world.settle();
-    world.pass(ROUND_PAUSE);
+    world.settle();
     let response = world.call(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
 }

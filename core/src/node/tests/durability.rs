@@ -7,15 +7,12 @@ use trialog_base::io::{Halt, Input};
 use trialog_log::Sizes;
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::ids::{PartitionIndex, ProducerId, Uuid};
-use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+
 use trialog_wire::metadata_request::MetadataRequestTopic;
-use trialog_wire::{
-    CreateTopicsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, MetadataRequest,
-    ProduceRequest,
-};
+use trialog_wire::{CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest};
 
 use super::clients::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
-use super::world::{ROUND_PAUSE, World, batch};
+use super::world::{World, batch};
 
 /// A batch of an idempotent producer.
 pub fn sequenced(topic: Uuid, sequence: i32, value: &'static str) -> ProduceRequest {
@@ -65,89 +62,31 @@ fn acks_all_waits_for_the_sync_and_acks_one_for_the_write() {
     );
 }
 
-/// Writes a second record with `acks=1` during the sync round of a first one. Returns the topic after that round.
-fn write_during_a_round(world: &mut World) -> Uuid {
-    let producer = world.connect();
-    let topic = create_topic(world, producer, "t", 1);
-    world.hold_syncs = true;
-    for value in ["a", "b"] {
-        world.call(producer, 13, &produce(1, topic, 0, &[value]));
+#[test]
+fn a_round_starts_as_soon_as_the_previous_one_ends() {
+    for journal_bypass_bytes in [0, 1000] {
+        let mut world = World::sized(
+            &[],
+            Sizes {
+                journal_bypass_bytes,
+                ..Sizes::default()
+            },
+        );
+        let (producer, consumer) = (world.connect(), world.connect());
+        let topic = create_topic(&mut world, producer, "t", 1);
+        world.call(producer, 13, &produce(-1, topic, 0, &["a"]));
+        world.hold_syncs = true;
+        for value in ["b", "c"] {
+            world.send(producer, 13, &produce(1, topic, 0, &[value]));
+            world.settle();
+        }
+        world.hold_syncs = false;
+        world.settle();
+        assert_eq!(
+            fetched(&world.call(consumer, 17, &fetch(topic, 0))).high_watermark,
+            3
+        );
     }
-    world.hold_syncs = false;
-    world.settle();
-    topic
-}
-
-fn high_watermark(world: &mut World, topic: Uuid) -> i64 {
-    let consumer = world.connect();
-    fetched(&world.call(consumer, 17, &fetch(topic, 0))).high_watermark
-}
-
-#[test]
-fn sync_rounds_pause_briefly_if_nothing_waits_for_them() {
-    let mut world = World::ready();
-    let topic = write_during_a_round(&mut world);
-    world.pass(ROUND_PAUSE);
-    assert_eq!(high_watermark(&mut world, topic), 2);
-}
-
-#[test]
-fn a_fetch_that_does_not_wait_ends_a_pause_of_the_sync_rounds() {
-    let mut world = World::ready();
-    let topic = write_during_a_round(&mut world);
-    assert_eq!(high_watermark(&mut world, topic), 1);
-    assert_eq!(high_watermark(&mut world, topic), 2);
-}
-
-#[test]
-fn sync_rounds_do_not_pause_if_unsynced_batches_fill_the_cache() {
-    let sizes = Sizes {
-        hot_bytes: 100,
-        ..Default::default()
-    };
-    let mut world = World::sized(&[], sizes);
-    let topic = write_during_a_round(&mut world);
-    assert_eq!(high_watermark(&mut world, topic), 2);
-}
-
-#[test]
-fn acks_all_ends_a_pause_of_the_sync_rounds() {
-    let mut world = World::ready();
-    let (topic, producer) = (write_during_a_round(&mut world), world.connect());
-    let request = world.send(producer, 13, &produce(-1, topic, 0, &["c"]));
-    world.settle();
-    let response = world.receive::<ProduceRequest>(producer, request);
-    assert_eq!(produced(&response).base_offset, 2);
-}
-
-#[test]
-fn a_waiting_consumer_ends_a_pause_of_the_sync_rounds() {
-    let mut world = World::ready();
-    let (topic, consumer) = (write_during_a_round(&mut world), world.connect());
-    let response = world.call(consumer, 17, &fetch(topic, 1));
-    assert_eq!(fetched(&response).high_watermark, 2);
-}
-
-#[test]
-fn list_offsets_ends_a_pause_of_the_sync_rounds() {
-    let mut world = World::ready();
-    write_during_a_round(&mut world);
-    let latest = ListOffsetsPartition {
-        timestamp: -1,
-        ..Default::default()
-    };
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: "t".into(),
-            partitions: vec![latest],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let client = world.connect();
-    let response = world.call(client, 7, &request);
-    assert_eq!(response.topics[0].partitions[0].offset, 2);
 }
 
 #[test]

@@ -299,7 +299,11 @@ fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
 
 #[test]
 fn one_response_has_all_partitions_of_a_sync_round() {
-    let mut world = World::ready();
+    let sizes = trialog_log::Sizes {
+        journal_bypass_bytes: 0,
+        ..Default::default()
+    };
+    let mut world = World::sized(&[], sizes);
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 3);
     let unread = create_topic(&mut world, conn, "unread", 1);

@@ -235,6 +235,8 @@ fn a_full_disk_rejects_commits_and_keeps_the_offsets() {
     let (mut world, conn) = world(&[], Sizes::default());
     commits(&mut world, conn, 0..40, 3);
     world.full = true;
+    // The writeback of the journal finds the disk full.
+    world.pass(Duration::from_secs(6));
     for _ in 0..3 {
         let response = world.call(conn, 8, &commit(41, 3));
         let code = response.topics[0].partitions[0].error_code;

@@ -7,7 +7,7 @@ use trialog_wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_wire::{ErrorCode, ProduceRequest};
 
 use super::clients::{create_topic, fetch, fetched};
-use super::world::{ROUND_PAUSE, World, batch};
+use super::world::{World, batch};
 
 const PARTITIONS: i32 = 7;
 
@@ -57,7 +57,7 @@ fn requests_of_a_connection_are_appended_one_after_the_other() {
                 assert!(results.iter().all(|one| one.base_offset >= 1));
             }
         }
-        world.pass(ROUND_PAUSE);
+        world.settle();
         for partition in 0..PARTITIONS {
             let mut request = fetch(topic, 0);
             request.topics[0].partitions[0].partition = partition;

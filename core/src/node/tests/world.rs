@@ -21,9 +21,6 @@ use trialog_wire::{FetchRequest, FrameDecoder, Request, decode_response, request
 use super::disk::Disk;
 use crate::node::{Comparison, Node};
 
-/// The one log directory.
-/// A sync that nothing waits for may start this much later.
-pub const ROUND_PAUSE: Duration = Duration::from_millis(25);
 const ROOT: DirId = DirId(1);
 
 /// A node and its environment.
