@@ -16,7 +16,8 @@ use super::rounds::Rounds;
 use super::startup::Startup;
 use super::writeback::Writeback;
 use crate::disk::{
-    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, StartFile, Task, Waiter, files,
+    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, LogPlan, Purpose, StartFile, Task,
+    Waiter, files,
 };
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::format::frontier;
@@ -45,6 +46,8 @@ pub struct Directory {
     inherited: Vec<Name>,
     /// Those that stay until a clean shutdown instead, for a log that went offline at startup.
     evidence: Vec<Name>,
+    /// The retired files wait for a checkpoint that has not been requested.
+    owes_checkpoint: bool,
     /// A file that a clean shutdown needs did not fit on the disk, or the journal must stay.
     needs_recovery: bool,
 }
@@ -66,6 +69,7 @@ impl Directory {
             index_intervals: IndexIntervals::default(),
             inherited: Vec::new(),
             evidence: Vec::new(),
+            owes_checkpoint: false,
             needs_recovery: false,
         }
     }
@@ -328,7 +332,7 @@ impl Directory {
     }
 
     /// Every log is open or offline: determines whether records may have been lost.
-    pub fn finish_startup(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+    pub fn finish_startup(&mut self, io: &Io, logs: &mut Logs) {
         let Some(startup) = self.startup.take() else {
             return;
         };
@@ -351,19 +355,43 @@ impl Directory {
             .assess(is_intact, startup.was_clean, missing);
         (self.evidence, self.inherited) = startup.inherited_files();
         if !self.incarnations.is_doubted() {
-            self.retire_inherited(cx, io, logs);
+            self.retire_inherited();
         }
     }
 
-    fn retire_inherited(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+    fn retire_inherited(&mut self) {
         self.checkpoints.retire(self.inherited.drain(..));
-        self.write_checkpoint(cx, io, logs, CheckpointKind::RecoveryPoints, None);
+        self.owes_checkpoint = true;
     }
 
-    pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
+    /// A recovered log serves before its indexes, epochs and directory entries are durable, and its recovery point lags until then.
+    fn checkpoint_recovered_logs(&mut self, io: &mut Io) {
+        let dir = self.root.dir;
+        let holds_back = |purpose| {
+            matches!(
+                purpose,
+                Purpose::Log(
+                    _,
+                    LogPlan::EntriesSynced(_) | LogPlan::EpochsSynced(_) | LogPlan::Sealed(_)
+                )
+            )
+        };
+        if self.owes_checkpoint
+            && !io
+                .plans()
+                .any(|plan| plan.dir == dir && holds_back(plan.purpose))
+        {
+            self.owes_checkpoint = false;
+            self.checkpoints
+                .request(CheckpointKind::RecoveryPoints, None);
+            io.schedule.resume(Task::BuildCheckpoints(dir));
+        }
+    }
+
+    pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
-            self.retire_inherited(cx, io, logs);
+            self.retire_inherited();
         }
         self.incarnations.write(cx, io);
     }
@@ -417,6 +445,7 @@ impl Directory {
                 && cx.mutants.has(Mutant::JournalWithoutLock));
         loop {
             if self.startup.is_none() && !io.stopping {
+                self.checkpoint_recovered_logs(io);
                 self.writeback
                     .advance(cx, io, logs, dir, &mut self.journal, &mut self.checkpoints);
             }

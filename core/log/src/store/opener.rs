@@ -113,7 +113,7 @@ impl Opener {
         if *count == 0 {
             *self = Opener::Done;
             for directory in dirs.iter_mut() {
-                directory.finish_startup(cx, io, logs);
+                directory.finish_startup(io, logs);
             }
             for directory in dirs {
                 directory.reserve.acquire(cx, io);

@@ -248,7 +248,7 @@ impl LogStore {
                 }
                 self.dirs[dir].build_checkpoints(cx, &mut self.io, &mut self.logs);
             }
-            DirectoryPlan::IncarnationsWritten => directory.on_incarnations_written(cx, io, logs),
+            DirectoryPlan::IncarnationsWritten => directory.on_incarnations_written(cx, io),
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
