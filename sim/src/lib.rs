@@ -22,6 +22,7 @@ pub mod plan;
 pub mod report;
 pub mod script;
 pub mod shrink;
+pub mod storage;
 mod text;
 pub mod trace;
 mod users;

@@ -67,7 +67,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sim/src/",
         &[
-            &["script", "shrink", "capture", "mutants"],
+            &["script", "shrink", "capture", "mutants", "storage"],
             &["world"],
             &["trace"],
             &["report"],

@@ -16,6 +16,7 @@ mod run;
 mod script;
 mod shrink;
 mod source;
+mod storage;
 mod summary;
 
 use std::fmt::Display;
@@ -49,6 +50,8 @@ pub enum Command {
     Script(script::Args),
     /// Enable known bugs (mutants) one at a time, and count the seeds needed to find each.
     Mutants(mutants::Args),
+    /// Run the log store alone, and crash and recover it after every disk operation.
+    Storage(storage::Args),
 }
 
 /// Runs one of them.
@@ -63,6 +66,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Faults(args) => faults::run(&args),
         Command::Script(args) => script::run(&args),
         Command::Mutants(args) => mutants::run(&args),
+        Command::Storage(args) => storage::run(&args),
     };
     outcome.map_err(|Failure { code, message }| Failure {
         code,

@@ -5,11 +5,11 @@ use std::sync::Mutex;
 
 use comfy_table::{Table, presets};
 use trialog_core::mutant::{self, Mutant};
-use trialog_sim::{Options, Report, Verdict, mutants};
+use trialog_sim::{Options, Report, Verdict, Violation, mutants};
 
-use super::Span;
 use super::pool::{self, Timed};
 use super::record::ViolationRecord;
+use super::{Span, storage};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim mutants`.
@@ -63,12 +63,25 @@ fn starts(text: &str) -> Result<usize, String> {
 }
 
 /// The result of the search from one starting point.
+#[derive(Default)]
 struct Search {
     seeds: u64,
     /// The seeds in which it mattered that the rule was broken, and how often it did in all of them.
     mattered: (u64, u64),
     wall_ms: f64,
-    found: Option<Report>,
+    /// The violation, and the command that replays it.
+    found: Option<(Violation, String)>,
+    /// The commands that replay the storage seeds which fail without the mutant too.
+    alarms: Vec<String>,
+}
+
+impl Search {
+    fn count(&mut self, mattered: u64, wall_ms: f64) {
+        self.seeds += 1;
+        self.mattered.0 += u64::from(mattered > 0);
+        self.mattered.1 += mattered;
+        self.wall_ms += wall_ms;
+    }
 }
 
 /// Searches for the mutants. Fails if one survives, or if the unmodified node fails on one of the same seeds.
@@ -88,6 +101,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let healthy = Healthy::default();
     // The seeds that were searched, each with the number of nodes in its world.
     let mut seen = BTreeSet::new();
+    let mut storage_alarms = BTreeSet::new();
     for mutant in mutant::ALL {
         let is_selected = match args.only.as_slice() {
             [] => mutants::why_missed(mutant).is_none(),
@@ -98,16 +112,20 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
         let searches: Vec<Search> = STARTS[..args.starts]
             .iter()
-            .map(|start| search(*start, args, jobs, mutant, &healthy))
+            .map(|start| match mutants::nodes(mutant) {
+                Some(nodes) => search(*start, args, jobs, (mutant, nodes), &healthy),
+                None => search_storage(*start, args, jobs, mutant),
+            })
             .collect();
         for (start, search) in STARTS.iter().zip(&searches) {
             let seeds = *start..*start + search.seeds;
-            seen.extend(seeds.map(|seed| (mutants::nodes(mutant), seed)));
+            seen.extend(seeds.filter_map(|seed| Some((mutants::nodes(mutant)?, seed))));
+            storage_alarms.extend(search.alarms.iter().cloned());
         }
         if searches.iter().any(|search| search.found.is_none()) {
             alive.push(mutant.name());
         }
-        let line = Line::of(mutant, &searches, args.duration);
+        let line = Line::of(mutant, &searches);
         match args.json {
             true => exit::print(line.json())?,
             false => {
@@ -128,14 +146,15 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         let is_alarm = healthy.run(seed, &options).verdict == Verdict::Violated;
         is_alarm.then(|| replay_line(seed, &options))
     });
-    let alarms: Vec<String> = alarms.collect();
-    if !args.json {
+    let mut alarms: Vec<String> = alarms.collect();
+    if !args.json && !seen.is_empty() {
         exit::print(format_args!(
             "without a mutant, the same {} seeds: {} violated",
             seen.len(),
             alarms.len()
         ))?;
     }
+    alarms.extend(storage_alarms);
     match (alive.as_slice(), alarms.as_slice()) {
         ([], []) => Ok(()),
         (alive, []) => Err(Failure::failed(format!(
@@ -165,16 +184,6 @@ fn replay_line(seed: u64, options: &Options) -> String {
     )
 }
 
-/// The worlds in which a mutant is searched for.
-fn options(mutant: Mutant, duration: Span) -> Options {
-    Options {
-        duration_ms: duration.ms,
-        mutant: Some(mutant),
-        nodes: mutants::nodes(mutant),
-        ..Options::default()
-    }
-}
-
 /// The runs of healthy nodes, by number of nodes and seed. All searches share them.
 #[derive(Default)]
 struct Healthy(Mutex<BTreeMap<(usize, u64), Report>>);
@@ -197,14 +206,20 @@ impl Healthy {
     }
 }
 
-fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Healthy) -> Search {
-    let options = options(mutant, args.duration);
-    let mut search = Search {
-        seeds: 0,
-        mattered: (0, 0),
-        wall_ms: 0.0,
-        found: None,
+fn search(
+    start: u64,
+    args: &Args,
+    jobs: usize,
+    (mutant, nodes): (Mutant, usize),
+    healthy: &Healthy,
+) -> Search {
+    let options = Options {
+        duration_ms: args.duration.ms,
+        mutant: Some(mutant),
+        nodes,
+        ..Options::default()
     };
+    let mut search = Search::default();
     // A seed says nothing of the mutant if healthy nodes never reach its line, or fail there too.
     let run = |seed| {
         let report = healthy.run(seed, &options);
@@ -218,13 +233,33 @@ fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Health
     };
     let last = start.saturating_add(args.seeds - 1);
     pool::ordered(start..=last, jobs, run, |Timed { report, wall_ms }| {
-        search.seeds += 1;
-        search.mattered.0 += u64::from(report.mattered > 0);
-        search.mattered.1 += report.mattered;
-        search.wall_ms += wall_ms;
+        search.count(report.mattered, wall_ms);
         let is_violated = |report: &Report| report.verdict == Verdict::Violated;
         if is_violated(&report) && !is_violated(&healthy.run(report.seed, &options)) {
-            search.found = Some(report);
+            search.found = report
+                .violation
+                .zip(Some(replay_line(report.seed, &options)));
+        }
+        search.found.is_none()
+    });
+    search
+}
+
+/// A storage seed is much cheaper with a mutant than without, so only the failing ones run without it too.
+fn search_storage(start: u64, args: &Args, jobs: usize, mutant: Mutant) -> Search {
+    let mut search = Search::default();
+    let run = |seed| storage::timed(seed, Some(mutant));
+    let last = start.saturating_add(args.seeds - 1);
+    pool::ordered(start..=last, jobs, run, |(report, wall_ms)| {
+        search.count(report.mattered, wall_ms);
+        if let Some(violation) = report.violation {
+            match storage::timed(report.seed, None).0.violation {
+                Some(_) => search.alarms.push(storage::replay_line(report.seed, None)),
+                None => {
+                    search.found =
+                        Some((violation, storage::replay_line(report.seed, Some(mutant))))
+                }
+            }
         }
         search.found.is_none()
     });
@@ -245,7 +280,7 @@ struct Line {
 }
 
 impl Line {
-    fn of(mutant: Mutant, searches: &[Search], duration: Span) -> Line {
+    fn of(mutant: Mutant, searches: &[Search]) -> Line {
         let seeds: Vec<Option<u64>> = searches
             .iter()
             .map(|search| search.found.as_ref().map(|_| search.seeds))
@@ -256,15 +291,15 @@ impl Line {
             .collect();
         sorted.sort_unstable();
         let median = sorted.get(sorted.len() / 2).copied();
-        let found: Vec<&Report> = searches
+        let found: Vec<&(Violation, String)> = searches
             .iter()
             .filter_map(|search| search.found.as_ref())
             .collect();
         let broken: Vec<trialog_sim::Invariant> = found
             .iter()
-            .filter_map(|report| Some(report.violation.as_ref()?.invariant))
+            .map(|(violation, _)| violation.invariant)
             .collect();
-        let options = options(mutant, duration);
+
         Line {
             mutant,
             seeds,
@@ -277,15 +312,10 @@ impl Line {
             expected: broken
                 .iter()
                 .all(|invariant| mutants::expected(mutant).contains(invariant)),
-            replay: found
+            replay: found.first().map(|(_, replay)| replay.clone()),
+            violation: found
                 .first()
-                .map(|report| replay_line(report.seed, &options)),
-            violation: found.first().and_then(|report| {
-                Some(ViolationRecord::new(
-                    report.violation.as_ref()?,
-                    replay_line(report.seed, &options),
-                ))
-            }),
+                .map(|(violation, replay)| ViolationRecord::new(violation, replay.clone())),
         }
     }
 

@@ -30,7 +30,7 @@ bank! {
     DropFirstBatchOfEpoch: on 1 [Derived, InconsistentOffset],
 
     /// An aborted record enters the key map, and replaces a committed value.
-    MapAbortedRecords: on 1 [Lost] missed "simulated transactions never write a key twice; the log's unit tests catch it",
+    MapAbortedRecords: on storage [Lost] missed "a pass must map an aborted record after the last committed one of its key; the log's unit tests catch it",
 
     /// A transaction marker and its index entry are removed while its records stay. (KAFKA-13727, KAFKA-14055.)
     RemoveMarkerBeforeRecords: on 1 [Atomicity, ExactlyOnce, Progress, Replay, GroupModel],
@@ -42,13 +42,13 @@ bank! {
     CleanBeforeGapsRecorded: on 1 [Derived, Lost, Progress],
 
     /// A pass does not wait for a checkpoint of the high watermark. After a crash, a leader's high watermark lies in a gap.
-    CleanAboveCheckpoint: on 3 [Late] missed "it takes over a hundred seeds; the log's unit tests crash after each step of a pass",
+    CleanAboveCheckpoint: on storage [Late, Lost],
 
     /// The new segment replaces the old ones before its contents are synced.
     SwapUnsyncedSegment: on 1 [Derived, Damaged, Lost, Unsynced, Progress],
 
     /// The merged segments are removed before the rename of the new one is durable.
-    RemoveSegmentsBeforeSwap: on 1 [Damaged, Lost] missed "it needs a power loss within one directory sync; the log's unit tests try each step",
+    RemoveSegmentsBeforeSwap: on storage [Damaged, Lost] missed "it needs a power loss within one directory sync; the log's unit tests try each step",
 
     /// Recovery keeps the segments that an interrupted swap had already replaced.
     KeepSegmentsOfInterruptedSwap: on 1 [InconsistentOffset, Damaged, Lost, Progress],
@@ -57,7 +57,7 @@ bank! {
     KeepCacheAfterSwap: on 1 [Lost, Progress, Late, Protocol, TimestampLookup],
 
     /// A swap does not wait for the reads in progress, which continue at their old positions.
-    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary] missed "a read from disk must be in flight for the whole swap; the log's unit tests catch it",
+    SwapUnderReaders: on storage [Lost, Progress, Late, Protocol, Boundary, Damaged],
 
     /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
     ServeOnlyEmptyBatches: on 1 [Compaction],

@@ -24,11 +24,10 @@ bank! {
     TrustNameOfMovedLog: on 1 [Unsynced],
 
     /// A move keeps the records that it copied before a truncation.
-    MoveTruncatedRecords: on 3 [Unsynced]
-        missed "needs a follower that truncates records which its move has already copied: see sim/examples/truncation-during-move.json",
+    MoveTruncatedRecords: on storage [Unsynced, Damaged],
 
     /// A move keeps an index that it copied before the log rewrote it.
-    MoveOutdatedIndex: on 1 [Unsynced]
+    MoveOutdatedIndex: on storage [Unsynced]
         missed "a log must seal or rebuild an index after a move has copied that file, and before the move ends",
 
     /// The cleaner replaces segments that a move has already copied.

@@ -2,38 +2,39 @@
 
 bank! {
     /// A journal file is reused once its batches are written to their segments, before those are synced. A power loss takes them.
-    ReuseJournalBeforeSync: on 1 [Lost, Damaged, Progress],
+    ReuseJournalBeforeSync: on storage [Lost, Damaged, Progress, Boundary],
 
     /// The recovery point includes batches that only the journal has, so the replay skips them.
-    CheckpointDurableOffset: on 1 [Lost, Damaged, Progress],
+    CheckpointDurableOffset: on storage [Lost, Damaged, Progress],
 
     /// A truncation voids a log's journal entries before the segments are synced. A power loss takes records below the truncation offset.
-    TruncateBeforeDrain: on 3 [Lost, Unsynced],
+    TruncateBeforeDrain: on storage [Lost, Unsynced],
 
     /// Entries from before a truncation are replayed, over the batches that have replaced them.
-    ReplayTruncatedEntries: on 3 [Lost, Damaged],
+    ReplayTruncatedEntries: on storage [Lost, Damaged, Undeleted],
 
     /// The journal commits a batch while the segment sync of the previous one is in flight. A power loss leaves a gap before it.
-    JournalPastUnsyncedBatch: on 1 [Unsynced, Lost],
+    JournalPastUnsyncedBatch: on storage [Unsynced, Lost, Damaged],
 
     /// The replay writes an entry into the compacted segment that has replaced its own.
-    ReplayOverCleanedSegment: on 1 [Lost, Damaged],
+    ReplayOverCleanedSegment: on storage [Lost, Damaged]
+        missed "a whole cleaning pass must end before any mark or recovery point covers the entry",
 
     /// A replica that is deleted and created again gets the journal entries of its predecessor.
-    ReplayIntoReturnedLog: on 3 [Lost, Damaged, Progress],
+    ReplayIntoReturnedLog: on storage [Lost, Damaged, Progress],
 
     /// A log moves to another directory while the journal that it leaves has the only durable copy of its newest batches.
-    MoveBeforeDrain: on 1 [Unsynced, Lost],
+    MoveBeforeDrain: on storage [Unsynced, Lost],
 
     /// A journaled batch whose segment finds the disk full is rolled back, although it was acknowledged.
-    RollBackJournaledBatch: on 1 [Lost, NodeInvariant],
+    RollBackJournaledBatch: on storage [Lost, NodeInvariant],
 
     /// Recovery takes the replayed batches for synced, and frees the journal while they are in the page cache.
-    TrustReplayedPageCache: on 1 [Lost, Damaged, Progress],
+    TrustReplayedPageCache: on storage [Lost, Damaged, Progress],
 
     /// A corrupt batch in the middle of the journal passes for a torn tail, and the broker stays eligible to lead.
-    StopAtJournalDamage: on 1 [Lost],
+    StopAtJournalDamage: on storage [Lost],
 
     /// The journal takes batches while `meta.properties` lets Apache Kafka open the directory, which would ignore them.
-    JournalWithoutLock: on 1 [Lost],
+    JournalWithoutLock: on storage [Lost],
 }

@@ -28,19 +28,19 @@ bank! {
     TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost],
 
     /// Index entries leave memory before their batches are synced. After a rollback, the files keep those of the removed batches.
-    FlushIndexOfUnsyncedBatches: on 1 [Derived, TimestampLookup]
+    FlushIndexOfUnsyncedBatches: on storage [Derived, TimestampLookup]
         missed "the write of a batch must outlast an index flush and then find the disk full; a unit test does that",
 
     /// Index entries leave memory without a sync. After a power loss, a recovery snapshot relies on files that have holes.
-    OmitUnsyncedIndexEntries: on 1 [Derived, TimestampLookup]
+    OmitUnsyncedIndexEntries: on storage [Derived, TimestampLookup]
         missed "a power loss must keep the snapshot and the last entries, and lose earlier ones; a unit test does that",
 
     /// A write to an index file keeps what follows it. The sealed index ends with entries of truncated batches.
-    KeepOutdatedIndexEntries: on 3 [Derived, TimestampLookup]
+    KeepOutdatedIndexEntries: on storage [Derived, TimestampLookup]
         missed "a truncated segment must roll with fewer entries than it had flushed; a unit test does that",
 
     /// A seal does not wait for the index flush in progress, which then removes the last entries from the files.
-    SealDuringIndexFlush: on 1 [Derived, TimestampLookup]
+    SealDuringIndexFlush: on storage [Derived, TimestampLookup]
         missed "the seal must overtake the flush; a unit test does that",
 
     /// Recovery does not check that the index files have the entries which its snapshot omits.
@@ -60,13 +60,12 @@ bank! {
 
     /// The recovery point falls back to the base offset of a segment that is being sealed. Recovery takes corruption for a torn tail or for the
     /// log end.
-    LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+    LowerRecoveryPoint: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "corruption must hit the one segment that was being sealed at the last checkpoint before a crash",
 
     /// `partition.metadata` gets its name before its content is durable, and the next incarnation trusts it. After a power loss the log belongs
     /// to no topic.
-    TrustUnsyncedPartitionMetadata: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Progress]
-        missed "a crash must fall between two operations of a log's creation, and a later power cut lose that file",
+    TrustUnsyncedPartitionMetadata: on storage [Lost, InconsistentOffset, HighWatermarkRegressed, Progress],
 
     /// A flipped bit in `partition.metadata` changes the topic id. The log is set aside as a stray, and the partition restarts empty.
     TrustPartitionMetadata: on 1 [Lost, InconsistentOffset],
@@ -76,57 +75,49 @@ bank! {
         missed "the metadata log must use up its reserve on a full disk during a stop",
 
     /// The clean shutdown marker is written although `leader-epoch-checkpoint` or an index could not be written to a full disk.
-    MarkCleanWithoutEpochs: on 1 []
-        missed "the disk must be full for exactly these files during a stop",
+    MarkCleanWithoutEpochs: on storage [Derived],
 
     /// Recovery trusts the indexes of the segment that ends at the recovery point.
-    TrustIndexesAtRecoveryPoint: on 1 [TimestampLookup]
-        missed "the power must fail after a checkpoint at a segment's exact end, and before its indexes are synced",
+    TrustIndexesAtRecoveryPoint: on storage [TimestampLookup],
 
     /// A lookup that waits for an index keeps the bound of its request.
-    KeepLookupBound: on 1 [TimestampLookup]
-        missed "batches must be committed and leave memory while one lookup waits for the disk",
+    KeepLookupBound: on storage [TimestampLookup, Damaged],
 
     /// A log in a failed directory accepts appends until it is itself taken offline.
     AppendToFailedDirectory: on 1 [Boundary],
 
     /// A shutdown waits for ever for the logs of a failed directory that are not offline yet.
-    StopWaitsForFailedDirectory: on 1 [Progress]
+    StopWaitsForFailedDirectory: on storage [Progress]
         missed "a stop must arrive within the few steps in which a failed directory's logs go offline",
 
     /// A deletion in progress continues in a directory that has failed.
-    DeleteInFailedDirectory: on 1 [Boundary]
+    DeleteInFailedDirectory: on storage [Boundary]
         missed "a directory must fail between two operations of a deletion",
 
     /// An operation keeps waiting for disk space after its directory has failed, and blocks the shutdown for ever.
-    WaitForRoomInFailedDirectory: on 1 [Progress]
+    WaitForRoomInFailedDirectory: on storage [Progress]
         missed "a directory must be full, then fail, and the node be stopped before an operator restarts it",
 
     /// A checkpoint repeats the old recovery point of an offline log, while the frontier files that prove a later one are retired. Recovery
     /// silently truncates corruption as a torn tail.
-    ForgetSyncedWhenOffline: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+    ForgetSyncedWhenOffline: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
 
     /// The operations of a segment roll continue after a full disk has undone the roll, and collide with the next roll. The node treats a full
     /// disk as failed.
-    SealTwiceAtOnce: on 1 [NodeInvariant]
-        missed "a full disk must undo a roll, and have space for the next one before the first one's operations end",
+    SealTwiceAtOnce: on storage [NodeInvariant, Derived],
 
     /// Recovery without a snapshot forgets the producers of batches below the log start offset.
-    ForgetProducersBelowStart: on 1 [Duplicate, Order]
-        missed "a producer must retry a batch that was deleted meanwhile, across a crash without a snapshot",
+    ForgetProducersBelowStart: on storage [Duplicate, Order, Derived],
 
     /// A clean start forgets the producers whose snapshot is damaged.
-    ForgetProducersOfLostSnapshot: on 1 [Duplicate, Order]
-        missed "corruption must hit the snapshot of a clean shutdown, and a producer retry across that shutdown",
+    ForgetProducersOfLostSnapshot: on storage [Duplicate, Order, Derived],
 
     /// A start after a clean shutdown treats a log as intact although it ends below its recovery point.
-    TrustMarkerOfShorterLog: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "no fault removes segments while a node is stopped",
+    TrustMarkerOfShorterLog: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// A log whose topic is not in the metadata is deleted instead of set aside, even if the metadata was replaced.
-    DeleteStray: on 1 []
-        missed "no fault replaces the metadata log by that of another cluster",
+    DeleteStray: on storage [Lost],
 
     /// DeleteRecords is acknowledged when any checkpoint or segment removal completes, not only its own. The deleted records return after a
     /// power loss.
@@ -134,7 +125,7 @@ bank! {
 
     /// A checkpoint omits a log start offset that equals a segment's base offset, although the removal of the previous segment is not durable
     /// yet.
-    ForgetStartWhileRemoving: on 1 [Undeleted]
+    ForgetStartWhileRemoving: on storage [Undeleted]
         missed "a checkpoint and then a power cut must both fall before the sync of one segment's removal",
 
     /// A log is created while a checkpoint still has the offsets of an earlier log with its name. After a crash, recovery checks it against
@@ -143,20 +134,18 @@ bank! {
 
     /// The removal of a segment that a full disk rolled back is not synced. After a power loss the segment returns, in front of acknowledged
     /// records.
-    KeepRolledBackSegment: on 1 [Lost, Damaged, PollSkip, Progress]
+    KeepRolledBackSegment: on storage [Lost, Damaged, PollSkip, Progress]
         missed "a full disk must undo a roll, and the power fail before anything else syncs that directory",
 
     /// A frontier file is deleted after a checkpoint that was built before the file was retired. Recovery silently truncates corruption as a
     /// torn tail.
-    RetireFrontierTooSoon: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "corruption must hit the few records between one checkpoint and the end of a frontier file, before the next checkpoint",
+    RetireFrontierTooSoon: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// A log accepts appends while its `leader-epoch-checkpoint` still lists epochs that recovery has truncated.
-    OpenOverLostEpochs: on 1 []
-        missed "a power cut must take a whole leader epoch of a loosely flushed log, and a second one the checkpoint that the next start writes",
+    OpenOverLostEpochs: on storage [Damaged],
 
     /// After a crash, the recovery point advances before the name of `leader-epoch-checkpoint` is durable. A power loss then takes epochs.
-    TrustRenamedEpochs: on 3 [Derived]
+    TrustRenamedEpochs: on storage [Derived]
         missed "a crash must follow the file's rename, and a checkpoint overtake recovery's directory sync; a unit test covers it",
 
     /// Recovery truncates messages of versions 0 and 1 as a torn tail.
@@ -248,8 +237,7 @@ bank! {
     ExpireByFirstTimestamp: on 1 [Lost],
 
     /// The retention check stops at a deleted log. The logs after it keep expired records for as long as they get no writes.
-    StopRetentionAtDeletedLog: on 1 [Retained]
-        missed "a topic with retention must be opened after one that is deleted, and then get no writes",
+    StopRetentionAtDeletedLog: on storage [Retained, Progress],
 
     /// A fetch below the log start offset is served as long as the segment exists, so deleted records can be read.
     ServeDeletedRecords: on 1 [Undeleted],
@@ -265,8 +253,7 @@ bank! {
     BelieveProofOfCut: on 3 [Progress],
 
     /// A sync that began before a truncation marks the records appended since as durable. A power loss removes them.
-    VouchForLaterAppends: on 3 []
-        missed "one sync must outlast a whole truncation, which has several syncs of its own",
+    VouchForLaterAppends: on storage [Damaged],
 
     /// A truncation does not roll back the producer state. The retry of a truncated batch is taken for a duplicate.
     KeepProducersOfCut: on 3 [Derived],

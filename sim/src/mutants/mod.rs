@@ -1,7 +1,8 @@
 //! The bank of mutants: known bugs that the simulator must find, and the invariants that each one violates.
 //!
-//! An entry describes the bug, says `on` how many nodes the simulator searches for it, and lists the expected invariants. Another
-//! violation counts too, but is reported as unexpected. The default search must find every mutant, unless `missed` gives the reason why it cannot.
+//! An entry describes the bug, says `on` how many nodes the simulator searches for it, or `on storage` for the storage world, and lists the
+//! expected invariants. Another violation counts too, but is reported as unexpected.
+//! The default search must find every mutant, unless `missed` gives the reason why it cannot.
 
 use trialog_core::mutant::Mutant;
 
@@ -13,9 +14,9 @@ pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
     entry(mutant).missed
 }
 
-/// The number of nodes in the runs that search for the mutant.
+/// The number of nodes in the runs that search for the mutant; `None` if the [storage world](crate::storage) does.
 #[must_use]
-pub fn nodes(mutant: Mutant) -> usize {
+pub fn nodes(mutant: Mutant) -> Option<usize> {
     entry(mutant).nodes
 }
 
@@ -34,17 +35,26 @@ pub(crate) fn notice(mutant: Mutant) -> String {
 struct Entry {
     mutant: Mutant,
     description: &'static str,
-    nodes: usize,
+    nodes: Option<usize>,
     expected: &'static [Invariant],
     missed: Option<&'static str>,
 }
 
+macro_rules! nodes {
+    (storage) => {
+        None
+    };
+    ($count:literal) => {
+        Some($count)
+    };
+}
+
 macro_rules! bank {
-    ($($(#[doc = $doc:literal])+ $name:ident: on $nodes:literal [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident: on $nodes:tt [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
         pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
             mutant: trialog_core::mutant::named(stringify!($name)),
             description: concat!($($doc),+),
-            nodes: $nodes,
+            nodes: nodes!($nodes),
             expected: &[$(super::Invariant::$invariant),*],
             missed: [$($why)?].first().copied(),
         },)+];

@@ -520,5 +520,5 @@ fn the_help_of_mutants_shows_the_default_set() {
     assert_eq!(code, 0, "{err}");
     let (hunted, others) = help.split_once("Run the others").expect("two kinds");
     assert!(hunted.contains(":\n  AckBeforeSync, "), "{help}");
-    assert!(others.contains(" DeleteStray"), "{help}");
+    assert!(others.contains(" CutOldMessages"), "{help}");
 }

@@ -172,6 +172,45 @@ fn mutants_are_found_and_replayed() {
 }
 
 #[test]
+fn the_store_survives_a_crash_after_every_disk_operation() {
+    let run = trialog(&["sim", "storage", "--seeds", "1..4", "--json"]);
+    let seeds = objects(&run);
+    assert_eq!((run.status.code(), seeds.len()), (Some(0), 4), "{seeds:?}");
+    for mark in ["TornTailCut", "JournalReplayed", "JournalFileRecycled"] {
+        assert!(
+            seeds.iter().any(|seed| seed["marks"][mark].is_u64()),
+            "{mark}"
+        );
+    }
+}
+
+#[test]
+fn a_storage_mutant_is_found_and_replayed() {
+    let found = trialog(&[
+        "sim",
+        "mutants",
+        "--starts",
+        "1",
+        "--only",
+        "JournalWithoutLock",
+        "--json",
+    ]);
+    let violation = &objects(&found)[0]["violation"];
+    let line = violation["replay"].as_str().expect("a replay line");
+    let again = trialog(&Vec::from_iter(line.split_whitespace().skip(1)));
+    assert_eq!(again.status.code(), Some(1), "{line}");
+    let trace = String::from_utf8(again.stdout).expect("text");
+    assert!(
+        trace.contains(violation["message"].as_str().expect("a message")),
+        "{trace}"
+    );
+    assert!(
+        trace.contains("is ignored, because meta.properties has version=1"),
+        "{trace}"
+    );
+}
+
+#[test]
 fn wrong_usage_is_code_64() {
     for wrong in [
         vec!["sim", "run", "--seeds", "9..1"],
