@@ -111,6 +111,8 @@ trialog_base::mutants! {
     TrustReplayedPageCache = 409,
     StopAtJournalDamage = 410,
     JournalWithoutLock = 411,
+    CleanWithoutSyncedOffset = 412,
+    AppendOverRolledBackEpochs = 413,
     FlushIndexOfUnsyncedBatches = 420,
     OmitUnsyncedIndexEntries = 421,
     KeepOutdatedIndexEntries = 422,

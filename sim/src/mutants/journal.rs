@@ -16,8 +16,11 @@ bank! {
     /// The journal commits a batch while the segment sync of the previous one is in flight. A power loss leaves a gap before it.
     JournalPastUnsyncedBatch: on storage [Unsynced, Lost, Damaged],
 
-    /// The replay writes an entry into the compacted segment that has replaced its own.
-    ReplayOverCleanedSegment: on storage [Lost, Damaged]
+    /// The replay includes entries that are known to be synced, and writes one into the compacted segment that has replaced its own.
+    ReplayOverCleanedSegment: on storage [Lost, Damaged],
+
+    /// Compaction does not record that the segments which it replaces were synced, with the same result.
+    CleanWithoutSyncedOffset: on storage [Lost, Damaged]
         missed "a whole cleaning pass must end before any mark or recovery point covers the entry",
 
     /// A replica that is deleted and created again gets the journal entries of its predecessor.

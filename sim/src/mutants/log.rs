@@ -98,7 +98,7 @@ bank! {
     WaitForRoomInFailedDirectory: on storage [Progress]
         missed "a directory must be full, then fail, and the node be stopped before an operator restarts it",
 
-    /// A checkpoint repeats the old recovery point of an offline log, while the frontier files that prove a later one are retired. Recovery
+    /// A checkpoint repeats the old recovery point of an offline log, while the journal files that prove a later one are retired. Recovery
     /// silently truncates corruption as a torn tail.
     ForgetSyncedWhenOffline: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
@@ -137,9 +137,13 @@ bank! {
     KeepRolledBackSegment: on storage [Lost, Damaged, PollSkip, Progress]
         missed "a full disk must undo a roll, and the power fail before anything else syncs that directory",
 
-    /// A frontier file is deleted after a checkpoint that was built before the file was retired. Recovery silently truncates corruption as a
+    /// A journal file is reused before the recovery points that replace its marks are durable. Recovery silently truncates corruption as a
     /// torn tail.
     RetireFrontierTooSoon: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
+
+    /// A full disk rolls back the start of a leader epoch, and appends resume while `leader-epoch-checkpoint` still lists it. After a crash,
+    /// recovery rejects them.
+    AppendOverRolledBackEpochs: on storage [Lost, Damaged],
 
     /// A log accepts appends while its `leader-epoch-checkpoint` still lists epochs that recovery has truncated.
     OpenOverLostEpochs: on storage [Damaged],
@@ -176,7 +180,7 @@ bank! {
     /// lost, and deleted records return.
     RenameCheckpointBeforeSync: on 1 [Unsynced],
 
-    /// A frontier record marks a sync round as complete while it is in flight. After a power loss, recovery takes a torn tail for corruption,
+    /// The journal marks a sync round as complete while it is in flight. After a power loss, recovery takes a torn tail for corruption,
     /// and a partition that has lost nothing goes offline.
     ClaimRoundUnderWay: on 1 [Progress],
 
@@ -249,7 +253,7 @@ bank! {
     /// goes offline.
     CutBeforeNoted: on 3 [Progress],
 
-    /// Frontier records from before a truncation still count. After a crash the truncated records seem lost, and the log goes offline.
+    /// Marks in the journal from before a truncation still count. After a crash the truncated records seem lost, and the log goes offline.
     BelieveProofOfCut: on 3 [Progress],
 
     /// A sync that began before a truncation marks the records appended since as durable. A power loss removes them.

@@ -123,6 +123,7 @@ impl Startup {
         number: u64,
         content: &Bytes,
     ) -> Result<(), String> {
+        self.journal.keeps_synced_entries = cx.mutants.has(Mutant::ReplayOverCleanedSegment);
         self.journal.add_file(number, content)?;
         let Some(next) = self.journal_numbers.iter().find(|next| **next > number) else {
             return self.journal.check_continuity();

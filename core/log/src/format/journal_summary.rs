@@ -16,6 +16,8 @@ pub struct JournalSummary {
     files: BTreeMap<u64, FileRounds>,
     /// By incarnation. Only this round can be torn.
     last_rounds: BTreeMap<u64, Lsn>,
+    /// Set only by a mutant.
+    pub(crate) keeps_synced_entries: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,9 +77,10 @@ impl JournalSummary {
                 self.add_mark(file.incarnation, *mark);
             }
             for (entry, range) in record.entries() {
+                let keeps_synced = self.keeps_synced_entries;
                 let log = self.update(file.incarnation, entry.log);
                 if (log.incarnation, log.truncations) == (file.incarnation, entry.log.truncations)
-                    && log.synced < Some(entry.log.end)
+                    && (log.synced < Some(entry.log.end) || keeps_synced)
                 {
                     let batches = content
                         .get(range)
@@ -111,13 +114,14 @@ impl JournalSummary {
     }
 
     fn add_mark(&mut self, incarnation: u64, mark: LogEnd) {
+        let keeps_synced = self.keeps_synced_entries;
         let log = self.update(incarnation, mark);
         if log.truncations == mark.truncations {
             log.synced = log.synced.max(Some(mark.end));
             while let Some(entry) = log
                 .entries
                 .first_entry()
-                .filter(|entry| *entry.key() <= mark.end)
+                .filter(|entry| *entry.key() <= mark.end && !keeps_synced)
             {
                 entry.remove();
             }

@@ -37,6 +37,8 @@ pub struct Writer {
     rejected: Rejected,
     /// Set from the write that finds the disk full until the rollback is complete. Holds the error message.
     disk_full: Option<String>,
+    /// The rollback has removed a leader epoch that starts above the new end. While the file names it, new batches would look corrupt.
+    pub has_lost_epochs: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -470,6 +472,9 @@ impl Writer {
             data.offsets.reset_end(end, data.offsets.synced);
         }
         data.aborted.truncate_end(end);
+        let last_epoch = data.epochs.entries().last();
+        self.has_lost_epochs |= last_epoch.is_some_and(|(_, start)| *start > end)
+            && !cx.mutants.has(Mutant::AppendOverRolledBackEpochs);
         data.epochs.truncate_end(end);
         let stages = roll_back_segments(cx, io, data, base, position);
         data.run(cx, io, stages, LogPlan::RolledBack);

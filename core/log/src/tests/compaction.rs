@@ -673,3 +673,29 @@ fn a_swap_that_kafka_began_is_completed_unless_a_cleaned_file_remains() {
         assert_eq!(log.check(), expected);
     }
 }
+
+/// The mark of a sync is written with the next round, and an idle directory has none.
+#[test]
+fn the_journal_is_not_replayed_into_a_cleaned_segment() {
+    let scenario = |mutants| {
+        for seed in (0..40).step_by(2) {
+            let mut log = Fixture::new(seed, mutants);
+            log.world.store.io.config.journal_file_bytes = 500_000;
+
+            for n in 0.. {
+                log.put(None, &[(format!("key {}", n % 3), false)]);
+                if log.world.contents(log.id).segments.len() > 1 {
+                    break;
+                }
+                log.commit();
+            }
+            log.commit();
+            log.clean();
+            log.restart(true);
+            assert!(log.read().len() <= 4, "seed {seed}");
+            log.check();
+        }
+    };
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::CleanWithoutSyncedOffset, scenario));
+}

@@ -232,7 +232,7 @@ impl Output {
             stages.push(vec![data.folder().sync_files(vec![file])]);
         }
         // The journal may still have batches of the group, with their positions in the old segment.
-        if !cx.mutants.has(Mutant::ReplayOverCleanedSegment) {
+        if !cx.mutants.has(Mutant::CleanWithoutSyncedOffset) {
             stages.extend(data.write_truncation_file(cx, io, None, data.offsets.synced));
         }
         self.run(cx, io, data, stages);

@@ -292,6 +292,14 @@ impl Log {
 
     /// A plan of a rollback has ended. Returns true if that completes the rollback.
     pub fn finish_rollback(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        if self.writer.has_lost_epochs
+            && self.is_serving()
+            && self.data.epochs.unsynced_from().is_some()
+        {
+            self.write_epochs(cx, io);
+            return false;
+        }
+        self.writer.has_lost_epochs = false;
         if matches!(self.state, State::Closed | State::Offline { .. })
             || !self.writer.finish_rollback(io, self.data.id())
         {
@@ -340,9 +348,15 @@ impl Log {
         self.data.epochs.end_write(Some(version));
         self.write_epochs(cx, io);
         self.poll_recovery(cx, io);
+        if self.writer.has_lost_epochs {
+            self.finish_rollback(cx, io);
+        }
     }
 
     pub fn on_epochs_not_written(&mut self) {
         self.data.epochs.end_write(None);
+        if self.writer.has_lost_epochs {
+            self.close_uncleanly();
+        }
     }
 }

@@ -40,7 +40,7 @@ impl Replay {
         // Compaction may have replaced a synced segment.
         let synced = evidence.synced.max(evidence.synced_at_truncation);
         entries.retain(|(entry, batches)| {
-            entry.log.end > synced
+            (entry.log.end > synced || cx.mutants.has(Mutant::ReplayOverCleanedSegment))
                 && batches.len() == entry.len as usize
                 && (log.truncations == data.offsets.truncations
                     || cx.mutants.has(Mutant::ReplayTruncatedEntries))
