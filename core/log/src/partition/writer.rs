@@ -226,6 +226,8 @@ impl Writer {
             self.roll(cx, io, data);
         }
 
+        // An epoch in which this node led without appending must not claim the offsets in a gap.
+        starts_epoch |= base > end && data.epochs.truncate_end(end);
         starts_epoch |= data.epochs.assign(epoch, base);
         if let Some((_, epoch_start)) = data.epochs.entries().last() {
             data.producers

@@ -699,3 +699,25 @@ fn the_journal_is_not_replayed_into_a_cleaned_segment() {
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::CleanWithoutSyncedOffset, scenario));
 }
+
+#[test]
+fn an_epoch_without_records_does_not_claim_a_replicated_gap() {
+    let mut log = Fixture::new(0, Mutants::NONE);
+    log.roll();
+    let (id, base) = (log.id, log.end().next());
+    let bytes = encode_batch(BatchOptions::default(), &[RecordToWrite::default()]);
+    let mut append = Append {
+        batch: ValidBatch::trusted(&bytes).expect("a batch"),
+        epoch: LeaderEpoch(2),
+        origin: Origin::Leader,
+    };
+    append.batch.header.base_offset = base;
+    log.world.call(|store, cx| {
+        store.begin_epoch(cx, id, LeaderEpoch(1));
+        store.append(cx, id, append).expect("appended");
+    });
+    assert_eq!(
+        log.world.store.epoch_end_offset(id, LeaderEpoch(0)),
+        (LeaderEpoch(0), base)
+    );
+}
