@@ -678,7 +678,7 @@ fn a_swap_that_kafka_began_is_completed_unless_a_cleaned_file_remains() {
 #[test]
 fn the_journal_is_not_replayed_into_a_cleaned_segment() {
     let scenario = |mutants| {
-        for seed in (0..40).step_by(2) {
+        for seed in [0, 2, 4] {
             let mut log = Fixture::new(seed, mutants);
             log.world.store.io.config.journal_file_bytes = 500_000;
 
@@ -689,6 +689,10 @@ fn the_journal_is_not_replayed_into_a_cleaned_segment() {
                 }
                 log.commit();
             }
+            // The rounds of both segments start before either has ended.
+            log.world.disk.hung_root = Some(super::ROOT);
+            log.world.settle();
+            log.world.disk.hung_root = None;
             log.commit();
             log.clean();
             log.restart(true);

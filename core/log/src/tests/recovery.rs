@@ -226,7 +226,16 @@ fn loses_an_index(mutants: Mutants) {
     world.mutants = mutants;
     world.stop();
     world.disk.remove("t-0", "00000000000000000000.index");
-    world.start();
+    world.call(LogStore::start);
+    while !world.reported.contains(&LogEvent::AllOpened) {
+        assert!(world.step());
+    }
+    // The power fails after a checkpoint that is built while the index is being written.
+    let handle = world.contents(world.find("t")).folder().handle;
+    while !world.disk.delay_sync_of(handle) {
+        assert!(world.step());
+    }
+    world.sleep(world.config.checkpoint_interval_ms);
     world.crash(true);
     let tree = world.disk.tree();
     let is_log = |file: &&String| file.starts_with("t-0/") && file.ends_with(".log");
