@@ -1,7 +1,6 @@
 //! The model of one partition: the batches that it was given, and the bounds that the store has guaranteed for them.
 
 use std::fmt;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId, Uuid};
@@ -10,7 +9,7 @@ use trialog_core::wire::batch::BatchHeader;
 
 use super::{Checked, require};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Batch {
     /// With the offset and leader epoch that the store has assigned.
     pub header: BatchHeader,
@@ -60,7 +59,7 @@ pub struct Partition {
     pub is_taken_offline: bool,
     pub epoch: LeaderEpoch,
     /// Includes deleted batches. Those from `end` on were rolled back; a crash may restore them until the next append.
-    pub batches: Vec<Rc<Batch>>,
+    pub batches: Vec<Batch>,
     pub truncation: Option<Truncation>,
     pub durable_start: Offset,
     pub start: Offset,
@@ -107,7 +106,7 @@ impl Partition {
 
     /// The batches with a record from `from` up to the log end.
     pub fn batches_from(&self, from: Offset) -> impl DoubleEndedIterator<Item = &Batch> {
-        let all = self.batches.iter().map(Rc::as_ref);
+        let all = self.batches.iter();
         all.filter(move |batch| (from..self.end).contains(&batch.header.last_offset()))
     }
 
@@ -164,7 +163,7 @@ impl Partition {
         self.batches.retain(|old| old.header.base_offset < end);
         self.end = batch.header.next_offset();
         self.next_commit.get_or_insert(base);
-        self.batches.push(Rc::new(batch));
+        self.batches.push(batch);
         Ok(())
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
 use std::time::Duration;
 
 use trialog_core::event::Event;
@@ -75,7 +74,7 @@ pub struct Process {
     pub was_full: bool,
     /// New operations may be held back.
     pub may_hold: bool,
-    setup: Rc<Setup>,
+    setup: Setup,
     rng: Rng,
     boot_id: u8,
     in_flight: Vec<InFlight>,
@@ -83,7 +82,7 @@ pub struct Process {
 
 impl Process {
     /// A process with formatted log directories, which has not started.
-    pub fn new(setup: Rc<Setup>, mutants: Mutants) -> Process {
+    pub fn new(setup: Setup, mutants: Mutants) -> Process {
         let mut disk = Disk::new(setup.dirs as u64);
         let name = Name::new("meta.properties").expect("a valid name");
         for dir in 0..setup.dirs {

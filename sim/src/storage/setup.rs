@@ -9,7 +9,7 @@ use crate::choice::Draws;
 /// `retention.ms` of the topics that have it.
 pub const RETENTION_MS: u64 = 1_000;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Setup {
     pub seed: u64,
     pub dirs: usize,

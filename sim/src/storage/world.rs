@@ -1,7 +1,6 @@
 //! Steps the store, and keeps the model up to date with the events that it reports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use trialog_core::ids::{LogId, Offset, Uuid};
@@ -34,7 +33,7 @@ pub enum Phase {
 
 #[derive(Clone, Debug)]
 pub struct World {
-    pub setup: Rc<Setup>,
+    pub setup: Setup,
     pub process: Process,
     pub phase: Phase,
     /// The metadata log, and then one partition for each topic.
@@ -59,7 +58,7 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, mutant: Option<Mutant>) -> World {
-        let setup = Rc::new(Setup::draw(seed));
+        let setup = Setup::draw(seed);
         let config = setup.store.metadata_config.clone();
         let metadata = Partition::new(
             "__cluster_metadata",
