@@ -8,9 +8,44 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use trialog_core::ids::Uuid;
-use trialog_core::io::DiskOp;
+use trialog_core::io::{DiskOp, Parts};
 
 use super::{Breach, Disk, File, Inode, InodeId};
+
+/// Batches for the segment `base` of a partition.
+pub(crate) struct Entry {
+    pub topic_id: Uuid,
+    pub partition: i32,
+    base: i64,
+    position: usize,
+    pub batches: Bytes,
+}
+
+/// The entries of a synced write, if it is a journal record.
+pub(crate) fn entries(data: &Parts) -> Vec<Entry> {
+    if !data
+        .slices()
+        .first()
+        .is_some_and(|table| table.starts_with(b"TLJR"))
+    {
+        return Vec::new();
+    }
+    let mut record = data.to_bytes().slice(44..);
+    let (marks, entries) = (record.get_u32() as usize, record.get_u32() as usize);
+    record.advance(32 * marks);
+    let table = record.split_to(64 * entries);
+    Vec::from_iter(table.chunks(64).map(|mut entry| {
+        let (topic_id, partition) = (Uuid(entry.get_u128().to_be_bytes()), entry.get_i32());
+        entry.advance(20);
+        Entry {
+            topic_id,
+            partition,
+            base: entry.get_i64(),
+            position: entry.get_u32() as usize,
+            batches: record.split_to(entry.get_u32() as usize),
+        }
+    }))
+}
 
 /// The journal's batches for one segment.
 #[derive(Clone, Debug, Default)]
@@ -94,24 +129,18 @@ impl Disk {
         let DiskOp::WriteSynced { file, data, .. } = op else {
             return Vec::new();
         };
-        if !data
-            .slices()
-            .first()
-            .is_some_and(|table| table.starts_with(b"TLJR"))
-        {
-            return Vec::new();
-        }
+
         let journal = self.files[file];
         let root = self.root_of_inode(journal);
-        let mut record = data.to_bytes().slice(44..);
-        let (marks, entries) = (record.get_u32() as usize, record.get_u32() as usize);
-        record.advance(32 * marks);
         let mut segments = Vec::new();
-        for mut entry in record.split_to(64 * entries).chunks(64) {
-            let (topic_id, partition) = (Uuid(entry.get_u128().to_be_bytes()), entry.get_i32());
-            entry.advance(20);
-            let (base, position) = (entry.get_i64(), entry.get_u32() as usize);
-            let batches = record.split_to(entry.get_u32() as usize);
+        for Entry {
+            topic_id,
+            partition,
+            base,
+            position,
+            batches,
+        } in entries(data)
+        {
             if let Ok(file) = self.open_file(*file) {
                 file.has_entries_for.insert((topic_id, partition, base));
             }

@@ -8,7 +8,7 @@
 pub mod conformance;
 mod contract;
 mod decay;
-mod journal;
+pub(crate) mod journal;
 mod loss;
 mod misdirected;
 pub mod stall;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde_json::Value;
 use trialog_core::io::DiskOp;
 use trialog_core::log::format::names::{LOG, parse_log_name};
@@ -16,6 +17,7 @@ use super::event::{Event, Kind, topic_of};
 use super::files::Files;
 use super::transaction_event::{Batch, Step, Transaction};
 use crate::client::MILLISECOND;
+use crate::disk::journal;
 
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
@@ -27,6 +29,8 @@ pub struct Transactions {
     timeouts: BTreeMap<String, Event>,
     /// The requests without a response that can end a transaction: node, transactional id, API and client.
     requests: BTreeSet<(i32, String, &'static str, Option<String>)>,
+    /// The partition, offset, leader epoch and CRC of each reported batch. Most are written twice: to the journal and to their segment.
+    reported: BTreeSet<(String, i64, i32, u32)>,
     is_simulated: bool,
 }
 
@@ -81,20 +85,33 @@ impl Transactions {
         files: &Files,
         out: &mut Vec<Event>,
     ) {
-        let DiskOp::Write { file, data, .. } = op else {
+        if let DiskOp::WriteSynced { data, .. } = op {
+            for entry in journal::entries(data) {
+                if let Some(topic) = node.image().topics.by_id(entry.topic_id) {
+                    let log = format!("{}-{}", topic.name, entry.partition);
+                    self.written(at, node, &log, &entry.batches, out);
+                }
+            }
+        } else if let DiskOp::Write { file, data, .. } = op
+            && let Some(segment) = files.opened(*file).filter(|file| file.suffix == LOG)
+        {
+            self.written(at, node, segment.log, &data.to_bytes(), out);
+        }
+    }
+
+    fn written(&mut self, at: u64, node: &Node, log: &str, batches: &Bytes, out: &mut Vec<Event>) {
+        let Some(epoch) = leader_epoch(node, log) else {
             return;
         };
-        let Some(file) = files.opened(*file).filter(|file| file.suffix == LOG) else {
-            return;
-        };
-        let Some(epoch) = leader_epoch(node, file.log) else {
-            return;
-        };
-        let event =
-            |kind| Event::new(at, Some(node.config().node_id()), kind).in_partition(file.log);
-        let batches = batch::batches(&data.to_bytes()).flatten();
+        let event = |kind| Event::new(at, Some(node.config().node_id()), kind).in_partition(log);
+        let batches = batch::batches(batches).flatten();
         for view in batches.filter(|view| view.header.leader_epoch.0 == epoch) {
-            if topic_of(file.log) == TRANSACTIONS_TOPIC {
+            let (header, is_state) = (&view.header, topic_of(log) == TRANSACTIONS_TOPIC);
+            let is_new = (is_state || header.is_transactional())
+                && self
+                    .reported
+                    .insert((log.to_owned(), header.base_offset.0, epoch, header.crc));
+            if is_new && is_state {
                 for record in unpack(&view).into_iter().flat_map(|batch| batch.records) {
                     if let Some((id, now)) = self.decided(node.config().node_id(), record) {
                         let event = Event {
@@ -105,7 +122,7 @@ impl Transactions {
                         out.push(event);
                     }
                 }
-            } else if view.header.is_transactional() {
+            } else if is_new {
                 out.push(Event {
                     transactional_id: self.ids.get(&view.header.producer_id.0).cloned(),
                     ..event(Kind::Batch(self.batch(&view)))
