@@ -118,7 +118,11 @@ impl Process {
         self.trace.note(|| "start".to_owned());
         self.store = new_store(&self.setup, &mut self.disk, self.boot_id);
         let key = self.draws.word().to_le_bytes();
-        self.rng = Rng::new(std::array::from_fn(|index| key[index % 8] ^ index as u8));
+        let mut seed = [0; 32];
+        for (index, byte) in seed.iter_mut().enumerate() {
+            *byte = key[index % 8] ^ index as u8;
+        }
+        self.rng = Rng::new(seed);
         (self.next_failure, self.has_failed, self.was_full) = (None, false, false);
         self.starts += 1;
         self.call(LogStore::start)

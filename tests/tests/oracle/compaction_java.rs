@@ -103,6 +103,11 @@ fn hand_over(first: Kind, second: Kind) {
     produce_and_clean(&broker, &data, &mut topics);
     let before = contents(&broker, second, &topics);
     broker.kill();
+    if first == Kind::Kafka {
+        // Kafka rejects a directory with a journal. Without the marker, it still recovers the logs.
+        setup(second).start().stop();
+        std::fs::remove_file(data.join(".kafka_cleanshutdown")).expect("a clean stop");
+    }
 
     // Without snapshots, a broker must find each producer's sequence in the batches that the cleaner has kept.
     for topic in &topics {

@@ -35,6 +35,8 @@ pub struct Segment {
     pub creating: Option<Vec<QueuedWrite>>,
     /// Its directory entry survives power loss.
     pub entry_synced: bool,
+    /// Its file was created after that of a later segment, whose directory sync therefore does not cover it.
+    pub is_created_late: bool,
     /// The segment is rolled, and its index files and the producer snapshot at its end are durable.
     pub sealed: bool,
     /// In memory until the segment is sealed and synced. It becomes partial as it grows.
@@ -72,6 +74,7 @@ impl Segment {
             file: Some(file),
             creating: Some(Vec::new()),
             entry_synced: false,
+            is_created_late: false,
             sealed: false,
             index: Some(SegmentIndex::default()),
             has_aborted: false,

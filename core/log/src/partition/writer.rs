@@ -86,6 +86,13 @@ impl Writer {
         Some((first.segment, first.position))
     }
 
+    /// Whether a write has completed before an earlier one.
+    pub fn has_overtaken_write(&self) -> bool {
+        self.in_flight
+            .iter()
+            .any(|batch| batch.state == WriteState::Done)
+    }
+
     /// The log end before the first batch whose write has not been issued.
     pub fn first_buffered(&self) -> Option<Offset> {
         Some(

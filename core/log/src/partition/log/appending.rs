@@ -227,9 +227,18 @@ impl Log {
 
     /// Issues the writes that waited for the segment's file, and syncs its directory entry.
     pub fn on_segment_created(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        // Only a segment of the metadata log waits for disk space, so only there can a later one overtake it.
+        let mut later = self
+            .data
+            .segments
+            .iter()
+            .filter(|segment| segment.base > base);
+        let is_late =
+            self.data.identity.is_metadata() && later.any(|segment| segment.creating.is_none());
         let Some(segment) = self.data.segment_mut(base) else {
             return;
         };
+        segment.is_created_late = is_late;
         let (queue, file) = (segment.creating.take().unwrap_or_default(), segment.file);
         let Some(file) = file.filter(|_| !self.is_deleted()) else {
             return;
@@ -257,7 +266,9 @@ impl Log {
     pub fn on_entries_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, up_to: Offset) {
         self.data.epochs.on_directory_synced();
         for segment in &mut self.data.segments {
-            segment.entry_synced |= segment.base <= up_to && segment.creating.is_none();
+            segment.is_created_late &= segment.base != up_to;
+            segment.entry_synced |=
+                segment.base <= up_to && segment.creating.is_none() && !segment.is_created_late;
         }
         let before = self.data.offsets.durable_start;
         if !matches!(self.maintenance, Maintenance::DeletingSegment) {

@@ -88,6 +88,8 @@ impl Log {
         self.flush(io);
         !io.ops.is_busy(self.data.id())
             && self.reads.are_all_parked()
+// The copy ends at the first held write, and nothing would repeat a later one.
+&& !self.writer.has_overtaken_write()
             && self.data.syncable_end() <= self.data.offsets.synced
             && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::MoveBeforeDrain))
     }

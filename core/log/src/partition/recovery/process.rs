@@ -404,6 +404,10 @@ impl Recovery {
         self.removed_bytes = size_before - data.size_bytes();
         // A truncation inside a batch removes the whole batch.
         self.evidence.synced = self.evidence.synced.min(end);
+        // An opening log may serve before its directory is synced, and a removed segment must not come back among its new records.
+        if !unlink.is_empty() && self.evidence.truncation.is_none() {
+            truncate.extend(folder.sync(cx.mutants));
+        }
         self.run_removal(cx, io, data, Target::To(end), vec![unlink, truncate]);
     }
 
