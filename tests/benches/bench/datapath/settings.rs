@@ -22,7 +22,7 @@ pub struct Settings {
     #[arg(long, default_value_t = 1.0)]
     size: f64,
     /// Skip what is left after this many seconds.
-    #[arg(long, default_value_t = 635)]
+    #[arg(long, default_value_t = 1500)]
     limit: u64,
     #[arg(skip)]
     started: OnceLock<Instant>,
