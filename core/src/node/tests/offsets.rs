@@ -231,12 +231,41 @@ fn a_restarted_load_leaves_nothing_out() {
 
 /// No offset is lost, and the node becomes idle.
 #[test]
-fn a_full_disk_rejects_commits_and_keeps_the_offsets() {
+fn commits_through_the_journal_fail_within_their_timeout_on_a_full_disk() {
     let (mut world, conn) = world(&[], Sizes::default());
     commits(&mut world, conn, 0..40, 3);
     world.full = true;
-    // The writeback of the journal finds the disk full.
     world.pass(Duration::from_secs(6));
+    // The first commit times out. The second is rejected, which starts a reload that waits for the first.
+    for expected in [
+        ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    ] {
+        let id = world.send(conn, 8, &commit(41, 3));
+        world.settle();
+        world.pass(Duration::from_secs(6));
+        let response = world.receive::<OffsetCommitRequest>(conn, id);
+        let code = response.topics[0].partitions[0].error_code;
+        assert_eq!(code, expected);
+        assert_eq!(committed(&mut world, 2), [38; PARTITIONS as usize]);
+        world.pass(Duration::from_secs(60));
+    }
+    world.full = false;
+    world.pass(Duration::from_secs(60));
+    commits(&mut world, conn, 44..45, 3);
+    assert_eq!(committed(&mut world, 2), [44; PARTITIONS as usize]);
+}
+
+#[test]
+fn a_full_disk_rejects_commits_and_keeps_the_offsets() {
+    let sizes = Sizes {
+        journal_bypass_bytes: 0,
+        ..Sizes::default()
+    };
+    let (mut world, conn) = world(&[], sizes);
+    commits(&mut world, conn, 0..40, 3);
+    world.full = true;
     for _ in 0..3 {
         let response = world.call(conn, 8, &commit(41, 3));
         let code = response.topics[0].partitions[0].error_code;
