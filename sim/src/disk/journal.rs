@@ -191,13 +191,18 @@ impl Disk {
         }
     }
 
-    /// Finds a log by its topic marker, because a fault may have corrupted `partition.metadata`.
+    /// Finds a log by its topic marker or its `partition.metadata`: a power loss can undo the first, and a fault can corrupt the second.
     fn segment(&self, root: usize, topic_id: Uuid, partition: i32, base: i64) -> Option<InodeId> {
-        let (suffix, marker) = (format!("-{partition}"), format!("trialog-topic-{topic_id}"));
+        let id = topic_id.to_string();
+        let (suffix, marker) = (format!("-{partition}"), format!("trialog-topic-{id}"));
         let logs = self.walk(root, &[])?.now.keys().map(|name| name.as_str());
+        let has_id = |log: &str| {
+            self.durable_content(root, log, "partition.metadata")
+                .is_some_and(|text| text.trim_ascii_end().ends_with(id.as_bytes()))
+        };
         let log = logs
             .filter(|log| log.ends_with(&suffix))
-            .find(|log| self.inode(root, &[log], &marker).is_some())?;
+            .find(|log| self.inode(root, &[log], &marker).is_some() || has_id(log))?;
         self.inode(root, &[log], &format!("{base:020}.log"))
     }
 }
