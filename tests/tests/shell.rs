@@ -114,6 +114,8 @@ struct Ledger {
     left: BTreeSet<u64>,
     /// How often the connections of each client were reset.
     resets: BTreeMap<u8, u32>,
+    /// How often the link from each client to the server was clogged.
+    uplink_clogs: [u32; CLIENTS as usize],
     kills: u32,
     stops: u32,
     clogs: u32,
@@ -339,7 +341,7 @@ impl Machine for Script {
             "Start comes first, once"
         );
         if let Some((ending, _)) = self.sessions.iter().find(|(_, session)| session.ending) {
-            let follows = matches!(&input, Input::Frame { conn, .. } | Input::Closed { conn, .. } if conn == ending);
+            let follows = matches!(&input, Input::Frame { conn, .. } | Input::Produce { conn, .. } | Input::Closed { conn, .. } if conn == ending);
             assert!(follows, "a frame of a paused connection");
         }
         match input {
@@ -447,6 +449,7 @@ enum Outcome {
 /// One connection: sends requests in odd chunks, and checks each response.
 async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, String> {
     let before = lock(shared).excuses(client);
+    let clogs_before = lock(shared).uplink_clogs[usize::from(client)];
     let Ok(Ok(stream)) = timeout(Duration::from_secs(5), TcpStream::connect((SERVER, PORT))).await
     else {
         return Ok(Outcome::Interrupted);
@@ -571,7 +574,12 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
             ));
         }
     }
-    if interrupted && !ended_meanwhile && !greedy {
+    // `frame_memory` closes a connection that stalls inside a large frame while others wait for memory.
+    let stalled = lock(shared).uplink_clogs[usize::from(client)] > clogs_before
+        && requests[responses.len()..]
+            .iter()
+            .any(|request| request.len() > frame_memory::FREE);
+    if interrupted && !ended_meanwhile && !greedy && !stalled {
         return Err(format!(
             "closed after {} of {} answers",
             responses.len(),
@@ -721,6 +729,7 @@ async fn torment(
                 let (from, to) = if thread_rng().gen_bool(0.5) {
                     (server.id(), client.id())
                 } else {
+                    lock(&shared).uplink_clogs[usize::from(n)] += 1;
                     (client.id(), server.id())
                 };
                 lock(&shared).clogs += 1;
