@@ -38,6 +38,7 @@ macro_rules! one {
             | Component::Api
             | Component::Broker
             | Component::Forward
+            | Component::Producer
             | Component::Follow) => unreachable!("{other:?} is not a coordinator"),
         }
     };

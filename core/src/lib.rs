@@ -24,6 +24,7 @@ pub use trialog_log as log;
 pub use trialog_metadata as metadata;
 pub use trialog_partition as partition;
 pub use trialog_partition::fetch;
+pub use trialog_producer as producer;
 pub use trialog_quorum as quorum;
 pub use trialog_quota as quota;
 pub use trialog_sasl as sasl;

@@ -100,6 +100,7 @@ use trialog_log::{DiskUsage, LogStore, Sizes};
 use trialog_metadata::{ChangeReporter, Image};
 use trialog_partition::follower::Followers;
 use trialog_partition::{Partitions, Replicas};
+use trialog_producer::InternalProducer;
 use trialog_quorum::{Outage, Quorum, QuorumConfig};
 use trialog_wire::ids::{ConnId, NodeId};
 
@@ -152,6 +153,7 @@ pub struct Node {
     followers: Followers,
     coordinators: Coordinators,
     outbound: transactions::Outbound,
+    producer: InternalProducer,
 
     conns: Connections,
     api: Handlers,
@@ -204,6 +206,7 @@ impl Node {
             partitions: Partitions::default(),
             coordinators: Coordinators::new(),
             outbound: transactions::Outbound::new(&config),
+            producer: InternalProducer::new(&config),
             outage: Outage::default(),
             has_loaded_acls: false,
             acl_cache: AclCache::default(),
@@ -314,6 +317,7 @@ impl Node {
                 | Component::Broker
                 | Component::Forward
                 | Component::Follow
+                | Component::Producer
                 | Component::Transaction => {}
             },
             Input::Worked { token, result } => match token.component {
@@ -329,6 +333,7 @@ impl Node {
                 Component::Group | Component::Transaction => {
                     self.coordinators.on_worked(cx, token, result)
                 }
+                Component::Producer => self.producer.on_worked(cx, &mut logs!(self), token, result),
                 // The logs accept no more appends. The replica fetches these records again after its restart.
                 Component::Follow if self.phase == Phase::Stopping => {}
                 Component::Follow => {
@@ -367,6 +372,8 @@ impl Node {
             Some(Component::Broker)
         } else if self.outbound.channels.peers.has(conn) {
             Some(Component::Transaction)
+        } else if self.producer.peers.has(conn) {
+            Some(Component::Producer)
         } else {
             self.forwarding
                 .peers
@@ -384,6 +391,7 @@ impl Node {
             Component::Broker => self.broker.client.peers.on_input(cx, input),
             Component::Forward => self.forwarding.peers.on_input(cx, input),
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
+            Component::Producer => self.producer.peers.on_input(cx, input),
             Component::Log | Component::Api | Component::Group => {}
         }
     }

@@ -206,6 +206,7 @@ const NEED_LOG: &[&str] = &[
     "trialog-quorum",
     "trialog-partition",
     "trialog-coordinator",
+    "trialog-producer",
     "trialog-txn",
 ];
 

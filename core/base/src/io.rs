@@ -84,6 +84,8 @@ pub enum Component {
     Follow,
     /// The transaction coordinator, and requests to other brokers for transactions.
     Transaction,
+    /// The broker's own producer.
+    Producer,
 }
 
 impl Component {
@@ -91,7 +93,9 @@ impl Component {
     #[must_use]
     pub fn channel(self) -> Channel {
         match self {
-            Component::Follow | Component::Transaction => Channel::InterBroker,
+            Component::Follow | Component::Transaction | Component::Producer => {
+                Channel::InterBroker
+            }
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
             Component::Log | Component::Api | Component::Group => {
                 unreachable!("{self:?} opens no connections")
@@ -111,6 +115,7 @@ impl Component {
             Component::Forward => Trigger::Forward,
             Component::Follow => Trigger::Follow,
             Component::Transaction => Trigger::Transaction,
+            Component::Producer => Trigger::Producer,
         }
     }
 }

@@ -36,6 +36,8 @@ pub enum Trigger {
     Fetches,
     /// A large response or a wide Produce has another chunk to do.
     LargeRequests,
+    /// The broker's own producer: its connections or its timeouts.
+    Producer,
 }
 
 /// A set of triggers.

@@ -33,6 +33,8 @@ pub enum Waiter {
     Coordinator(Component),
     /// The transaction coordinator of this broker, for its markers.
     Markers,
+    /// The broker's own producer.
+    Producer,
     /// A fetch session.
     Session(i32),
 }
@@ -87,7 +89,9 @@ impl Watchers {
     pub fn requests(&self, watch: Watch) -> impl Iterator<Item = RequestId> {
         self.of(watch).map_while(|waiter| match waiter {
             Waiter::Request(id) => Some(id),
-            Waiter::Coordinator(_) | Waiter::Markers | Waiter::Session(_) => None,
+            Waiter::Coordinator(_) | Waiter::Markers | Waiter::Producer | Waiter::Session(_) => {
+                None
+            }
         })
     }
 
@@ -95,7 +99,9 @@ impl Watchers {
     pub fn sessions(&self, watch: Watch) -> impl Iterator<Item = i32> {
         self.of(watch).filter_map(|waiter| match waiter {
             Waiter::Session(id) => Some(id),
-            Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers => None,
+            Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers | Waiter::Producer => {
+                None
+            }
         })
     }
 

@@ -82,6 +82,7 @@ impl Node {
                 | Component::Log
                 | Component::Broker
                 | Component::Forward
+                | Component::Producer
                 | Component::Follow => {}
             },
             LogEvent::LookupDone(read, outcome) => {

@@ -7,7 +7,7 @@
 use trialog_base::io::{Cx, Wake};
 use trialog_base::trigger::Trigger::{
     self, Broker, Controller, Fetches, Follow, Forward, Group, LargeRequests, Loading, Metadata,
-    Partitions, Phase, Quorum, Requests, Storage, Transaction,
+    Partitions, Phase, Producer, Quorum, Requests, Storage, Transaction,
 };
 
 use super::Node;
@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 24] = [
+pub(super) const TASKS: [Task; 25] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -194,6 +194,14 @@ pub(super) const TASKS: [Task; 24] = [
         run: Run::Once(Node::take_transaction_responses),
         timer: |node| node.coordinators.transactions.next_wakeup(),
         on_timer: |node, cx| (node.coordinators.transactions).on_wakeup(cx, &mut logs!(node)),
+        ..SHORT
+    },
+    Task {
+        name: "internal producer",
+        triggers: &[Producer],
+        run: Run::Once(|node, cx| node.producer.take_replies(cx)),
+        timer: |node| node.producer.next_wakeup(),
+        on_timer: |node, cx| node.producer.on_wakeup(cx),
         ..SHORT
     },
     Task {

@@ -132,6 +132,7 @@ impl Node {
                     (self.coordinators).on_lost(cx, &mut logs!(self), component, log, from)
                 }
                 Waiter::Markers => self.outbound.markers.on_appends_lost(cx, log, from),
+                Waiter::Producer => self.producer.on_appends_lost(cx, log, from),
                 Waiter::Session(_) => unreachable!("a fetch session waits for no append"),
             }
         }
@@ -143,9 +144,10 @@ impl Node {
         for (watch, waiter) in wakeups.waiters {
             match waiter {
                 Waiter::Session(id) => sessions.push(id),
-                Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers => {
-                    self.wake(cx, log, watch, waiter)
-                }
+                Waiter::Request(_)
+                | Waiter::Coordinator(_)
+                | Waiter::Markers
+                | Waiter::Producer => self.wake(cx, log, watch, waiter),
             }
         }
         if let Some(partition) = wakeups.partition {
@@ -199,6 +201,7 @@ impl Node {
                 }
             }
             Waiter::Markers => self.outbound.markers.on_progress(cx, &logs!(self), log),
+            Waiter::Producer => self.producer.on_progress(cx, &logs!(self), log),
             Waiter::Session(_) => unreachable!("the fetch handler wakes its sessions"),
         }
     }

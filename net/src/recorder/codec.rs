@@ -443,6 +443,7 @@ enums! {
         5 => Forward {}
         6 => Follow {}
         7 => Transaction {}
+        8 => Producer {}
     }
     Input {
         0 => Start {}

@@ -63,6 +63,7 @@ fn first_error(api: ApiKey, response: &PeerResponse) -> Option<ErrorCode> {
         ApiKey::Envelope => error_of!(EnvelopeRequest),
         ApiKey::FetchSnapshot => error_of!(FetchSnapshotRequest),
         ApiKey::ListOffsets => error_of!(ListOffsetsRequest.topics.partitions),
+        ApiKey::Produce => error_of!(ProduceRequest.responses.partition_responses),
         ApiKey::Vote => error_of!(VoteRequest),
         ApiKey::WriteTxnMarkers => error_of!(WriteTxnMarkersRequest.markers.topics.partitions),
         _ => return None,

@@ -7,7 +7,7 @@ use trialog_wire::{
     AlterPartitionRequest, ApiKey, ApiVersionsRequest, AssignReplicasToDirsRequest,
     BeginQuorumEpochRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
     ControllerRegistrationRequest, CreateTopicsRequest, EncodeError, EndQuorumEpochRequest,
-    EnvelopeRequest, FetchRequest, FetchSnapshotRequest, ListOffsetsRequest, Parts,
+    EnvelopeRequest, FetchRequest, FetchSnapshotRequest, ListOffsetsRequest, Parts, ProduceRequest,
     RemoveRaftVoterRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, Str,
     UpdateRaftVoterRequest, VoteRequest, WriteTxnMarkersRequest, decode_response, request_frame,
 };
@@ -76,6 +76,7 @@ peer_requests! {
     ListOffsets(ListOffsetsRequest),
     AddPartitionsToTxn(AddPartitionsToTxnRequest),
     WriteTxnMarkers(WriteTxnMarkersRequest),
+    Produce(ProduceRequest),
 }
 
 /// Another node's response, not yet decoded.
