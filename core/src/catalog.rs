@@ -49,6 +49,7 @@ pub mod mutant {
         trialog_partition::Mutant,
         trialog_coordinator::Mutant,
         trialog_txn::Mutant,
+        trialog_share::Mutant,
         crate::instrumentation::Mutant,
     }
 

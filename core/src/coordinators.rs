@@ -8,8 +8,9 @@ use trialog_base::work::JobResult;
 use trialog_coordinator::Coordinator;
 use trialog_group::Groups;
 use trialog_log::{LogStore, ReadError, ReadId, Records};
-use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_partition::{LocalLogs, Partition};
+use trialog_share::state::ShareStates;
 use trialog_txn::Transactions;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -17,13 +18,14 @@ use trialog_wire::ids::{LogId, Offset};
 pub struct Coordinators {
     pub groups: Coordinator<Groups>,
     pub transactions: Coordinator<Transactions>,
+    pub shares: Coordinator<ShareStates>,
 }
 
 /// Calls a method on each coordinator, and returns the results in an array.
 macro_rules! each {
     ($all:ident.$($call:tt)+) => {{
-        let Coordinators { groups, transactions } = $all;
-        [groups.$($call)+, transactions.$($call)+]
+        let Coordinators { groups, transactions, shares } = $all;
+        [groups.$($call)+, transactions.$($call)+, shares.$($call)+]
     }};
 }
 
@@ -33,12 +35,14 @@ macro_rules! one {
         match $component {
             Component::Group => $all.groups.$($call)+,
             Component::Transaction => $all.transactions.$($call)+,
+            Component::ShareState => $all.shares.$($call)+,
             other @ (Component::Log
             | Component::Quorum
             | Component::Api
             | Component::Broker
             | Component::Forward
             | Component::Producer
+            | Component::Share
             | Component::Follow) => unreachable!("{other:?} is not a coordinator"),
         }
     };
@@ -49,6 +53,7 @@ impl Coordinators {
         Coordinators {
             groups: Coordinator::new(OFFSETS_TOPIC, Component::Group),
             transactions: Coordinator::new(TRANSACTIONS_TOPIC, Component::Transaction),
+            shares: Coordinator::new(SHARE_STATE_TOPIC, Component::ShareState),
         }
     }
 

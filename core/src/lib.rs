@@ -28,5 +28,6 @@ pub use trialog_producer as producer;
 pub use trialog_quorum as quorum;
 pub use trialog_quota as quota;
 pub use trialog_sasl as sasl;
+pub use trialog_share as share;
 pub use trialog_txn as txn;
 pub use trialog_wire::{for_each_message, ids, wire};

@@ -80,6 +80,7 @@ mod pipeline;
 mod quotas;
 mod replication;
 mod scheduler;
+mod share;
 mod tasks;
 mod transactions;
 mod wakeups;
@@ -318,6 +319,8 @@ impl Node {
                 | Component::Forward
                 | Component::Follow
                 | Component::Producer
+                | Component::Share
+                | Component::ShareState
                 | Component::Transaction => {}
             },
             Input::Worked { token, result } => match token.component {
@@ -330,7 +333,13 @@ impl Node {
                     token,
                     result,
                 ),
-                Component::Group | Component::Transaction => {
+                Component::Share => {
+                    self.api
+                        .share
+                        .leaders
+                        .on_worked(cx, &logs!(self), token, result)
+                }
+                Component::Group | Component::Transaction | Component::ShareState => {
                     self.coordinators.on_worked(cx, token, result)
                 }
                 Component::Producer => self.producer.on_worked(cx, &mut logs!(self), token, result),
@@ -374,6 +383,8 @@ impl Node {
             Some(Component::Transaction)
         } else if self.producer.peers.has(conn) {
             Some(Component::Producer)
+        } else if self.api.share.client.peers.has(conn) {
+            Some(Component::Share)
         } else {
             self.forwarding
                 .peers
@@ -392,7 +403,8 @@ impl Node {
             Component::Forward => self.forwarding.peers.on_input(cx, input),
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Component::Producer => self.producer.peers.on_input(cx, input),
-            Component::Log | Component::Api | Component::Group => {}
+            Component::Share => self.api.share.client.peers.on_input(cx, input),
+            Component::Log | Component::Api | Component::Group | Component::ShareState => {}
         }
     }
 

@@ -89,7 +89,11 @@ impl Work {
                 budget = 0;
             }
             let kind = match job {
-                Job::Scan { .. } | Job::FindTimestamp { .. } | Job::Unpack { .. } => 0,
+                Job::Scan { .. }
+                | Job::FindTimestamp { .. }
+                | Job::Unpack { .. }
+                | Job::ListBatches(_)
+                | Job::DeadLetters(_) => 0,
                 Job::Validate { .. } => 1,
                 Job::MapKeys(_) | Job::Clean(_) => 2,
             };
@@ -157,6 +161,9 @@ fn cost(job: &Job) -> usize {
         // Only checksums. The block of a cold read fits the budget, so it crosses threads once.
         Job::Scan { block } => block.len() / 4,
         Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
+        // Only headers, and a bounded number of them.
+        Job::ListBatches(parts) => parts.len() / 64,
+        Job::DeadLetters(job) => job.originals.len() * 8 + job.letters.len() * 1024,
         Job::MapKeys(_) | Job::Clean(_) => INLINE_COST_MAX + 1,
     }
 }

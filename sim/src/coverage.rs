@@ -96,6 +96,7 @@ error_fields! {
     AlterPartitionRequest: [] [topics.partitions];
     AlterPartitionReassignmentsRequest: [] [responses.partitions];
     AlterReplicaLogDirsRequest: [results.partitions];
+    AlterShareGroupOffsetsRequest: [] [responses.partitions];
     AlterUserScramCredentialsRequest: [results];
     ApiVersionsRequest: [];
     AssignReplicasToDirsRequest: [] [directories.topics.partitions];
@@ -111,6 +112,8 @@ error_fields! {
     DeleteAclsRequest: [filter_results];
     DeleteGroupsRequest: [results];
     DeleteRecordsRequest: [topics.partitions];
+    DeleteShareGroupOffsetsRequest: [] [responses];
+    DeleteShareGroupStateRequest: [results.partitions];
     DeleteTopicsRequest: [responses];
     DescribeClientQuotasRequest: [];
     DescribeAclsRequest: [];
@@ -120,6 +123,7 @@ error_fields! {
     DescribeLogDirsRequest: [] [results];
     DescribeProducersRequest: [topics.partitions];
     DescribeQuorumRequest: [] [topics.partitions];
+    DescribeShareGroupOffsetsRequest: [groups] [groups.topics.partitions];
     DescribeTopicPartitionsRequest: [topics] [topics.partitions];
     DescribeTransactionsRequest: [transaction_states];
     DescribeUserScramCredentialsRequest: [] [results];
@@ -133,6 +137,7 @@ error_fields! {
     HeartbeatRequest: [];
     IncrementalAlterConfigsRequest: [responses];
     InitProducerIdRequest: [];
+    InitializeShareGroupStateRequest: [results.partitions];
     JoinGroupRequest: [];
     LeaveGroupRequest: [] [members];
     ListConfigResourcesRequest: [];
@@ -146,9 +151,15 @@ error_fields! {
     OffsetFetchRequest: [] [groups] [topics.partitions] [groups.topics.partitions];
     OffsetForLeaderEpochRequest: [topics.partitions];
     ProduceRequest: [responses.partition_responses];
+    ReadShareGroupStateRequest: [results.partitions];
+    ReadShareGroupStateSummaryRequest: [results.partitions];
     RemoveRaftVoterRequest: [];
     SaslAuthenticateRequest: [];
     SaslHandshakeRequest: [];
+    ShareAcknowledgeRequest: [] [responses.partitions];
+    ShareFetchRequest: [] [responses.partitions];
+    ShareGroupDescribeRequest: [groups];
+    ShareGroupHeartbeatRequest: [];
     SyncGroupRequest: [];
     TxnOffsetCommitRequest: [topics.partitions];
     UnregisterBrokerRequest: [];
@@ -156,6 +167,7 @@ error_fields! {
     UpdateFeaturesRequest: [] [results];
     UpdateRaftVoterRequest: [];
     VoteRequest: [] [topics.partitions];
+    WriteShareGroupStateRequest: [results.partitions];
     WriteTxnMarkersRequest: [markers.topics.partitions];
 }
 

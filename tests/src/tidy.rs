@@ -207,6 +207,7 @@ const NEED_LOG: &[&str] = &[
     "trialog-partition",
     "trialog-coordinator",
     "trialog-producer",
+    "trialog-share",
     "trialog-txn",
 ];
 

@@ -6,6 +6,7 @@ mod denial;
 mod groups;
 mod login;
 mod requests;
+mod share;
 mod storage;
 
 use std::time::Duration;
@@ -21,6 +22,7 @@ pub use denial::Denial;
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use login::LoginEvent;
 pub use requests::{CompletedRequest, Flow};
+pub use share::{Delivery, ShareEvent};
 pub use storage::StorageEvent;
 
 /// The severity of a log line.
@@ -89,6 +91,8 @@ pub enum Event {
     Storage(StorageEvent),
     /// A change in the group with this id.
     Group(Str, GroupEvent),
+    /// An event of a share partition that this broker leads.
+    Share(ShareEvent),
     /// The metadata sets a property that this release does not act on.
     PropertyIgnored {
         /// `topic`, `broker`, `group` or `client-metrics`.

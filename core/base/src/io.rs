@@ -86,6 +86,10 @@ pub enum Component {
     Transaction,
     /// The broker's own producer.
     Producer,
+    /// The share partitions that this broker leads, and its requests to share coordinators.
+    Share,
+    /// The share coordinator.
+    ShareState,
 }
 
 impl Component {
@@ -93,11 +97,11 @@ impl Component {
     #[must_use]
     pub fn channel(self) -> Channel {
         match self {
-            Component::Follow | Component::Transaction | Component::Producer => {
+            Component::Follow | Component::Transaction | Component::Producer | Component::Share => {
                 Channel::InterBroker
             }
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
-            Component::Log | Component::Api | Component::Group => {
+            Component::Log | Component::Api | Component::Group | Component::ShareState => {
                 unreachable!("{self:?} opens no connections")
             }
         }
@@ -116,6 +120,7 @@ impl Component {
             Component::Follow => Trigger::Follow,
             Component::Transaction => Trigger::Transaction,
             Component::Producer => Trigger::Producer,
+            Component::Share | Component::ShareState => Trigger::Share,
         }
     }
 }

@@ -38,6 +38,8 @@ pub enum Trigger {
     LargeRequests,
     /// The broker's own producer: its connections or its timeouts.
     Producer,
+    /// The share coordinator, the requests to it, or a share partition.
+    Share,
 }
 
 /// A set of triggers.

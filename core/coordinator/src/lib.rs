@@ -2,7 +2,7 @@
 //!
 //! Loads a machine when this node becomes the partition's leader, and unloads it when the node loses leadership. Appends its records, holds its
 //! responses until those are committed, and reloads it if an append is lost. The work in one step is bounded. The runtime knows nothing of a
-//! machine's logic: groups and transactions both use it.
+//! machine's logic: groups, transactions and share state all use it.
 //!
 //! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait: they use
 //! the committed state.
@@ -276,6 +276,7 @@ impl<M: Machine> Coordinator<M> {
             cx.rng,
             &mut self.ids_generated,
         );
+        shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
         self.trace
             .push_decision(index, cause, &shard.machine, &mut ctx);
@@ -366,7 +367,7 @@ impl<M: Machine> Coordinator<M> {
         if replies.is_empty() {
             // No response to hold.
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
-            let timeout_ms = world.config.offsets_commit_timeout_ms();
+            let timeout_ms = M::write_timeout_ms(world.config);
             let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
             invariant!(
                 cx.mutants,

@@ -201,6 +201,7 @@ impl<M: Machine> Coordinator<M> {
             if batch.last < shard.end {
                 continue;
             }
+            shard.machine.on_position(shard.end);
             shard.end = batch.last.next();
             if let (Some(producer), Some(marker)) = (batch.producer, batch.marker) {
                 shard.machine.end_transaction(producer, marker.commit);

@@ -55,6 +55,7 @@ impl Request {
     #[must_use]
     pub fn error_response(&self, error_code: ErrorCode) -> Response {
         match self {
+            Request::Share(request) => request.empty_response().with_error(error_code, None).into(),
             Request::JoinGroup(_) => Response::JoinGroup(JoinGroupResponse {
                 error_code,
                 ..Default::default()
@@ -118,6 +119,7 @@ impl Response {
     #[must_use]
     pub fn fail(self, error_code: ErrorCode) -> Response {
         match self {
+            Response::Share(response) => response.with_error(error_code, None).into(),
             Response::JoinGroup(_) => Response::JoinGroup(JoinGroupResponse {
                 error_code,
                 ..Default::default()

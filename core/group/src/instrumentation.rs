@@ -1,6 +1,8 @@
 //! The mutants and marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    AssignUninitializedPartitions = 448,
+    ResetShareGroupInSameEpoch = 449,
     ForgetTombstone = 85,
     AcceptCommitOfFormerMember = 86,
     ExpireWhileRebalancing = 87,

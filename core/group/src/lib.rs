@@ -14,6 +14,7 @@ mod instrumentation;
 mod limits;
 pub mod offsets;
 mod reads;
+pub mod share;
 
 pub use instrumentation::{Mark, Mutant};
 
@@ -45,7 +46,8 @@ use consumer::ConsumerGroup;
 use offsets::Offsets;
 
 /// The coordinator context for one call of the group state machine.
-pub type CoordinatorContext<'a> = trialog_machine::CoordinatorContext<'a, Response>;
+pub type CoordinatorContext<'a> =
+    trialog_machine::CoordinatorContext<'a, Response, share::StateCall>;
 
 /// The client and version of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub struct RequestContext {
 /// A request to one group. Data that outlives the request must be copied out of its frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
+    /// KIP-932.
+    Share(share::Request),
     /// Versions 0 to 9.
     JoinGroup(JoinGroupRequest),
     /// Versions 0 to 5.
@@ -112,6 +116,7 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "as the requests")]
 pub enum Response {
+    Share(share::Response),
     JoinGroup(JoinGroupResponse),
     SyncGroup(SyncGroupResponse),
     Heartbeat(HeartbeatResponse),
@@ -144,12 +149,15 @@ pub enum Timer {
     Consumer(consumer::Timer),
     /// The next scan for expired offsets and offsets of deleted topics.
     ExpireOffsets,
+    /// A timer of a share group.
+    Share(share::Timer),
 }
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
     groups: IdMap<Group>,
+    share: share::ShareGroups,
     offsets: Offsets,
     timers: Timers<Timer>,
     /// Records of group types that this release does not serve, kept unchanged for a broker that does.
@@ -164,7 +172,14 @@ impl Groups {
         request_ctx: RequestContext,
         request: Request,
     ) {
+        if let Some(error) = self.share_group_conflict(&request) {
+            return ctx.reply(request_ctx.waiter, request.error_response(error));
+        }
         match request {
+            Request::Share(request) => self.handle_share(ctx, &request_ctx, &request),
+            Request::DeleteGroup(id) if self.share.groups.contains_key(&id) => {
+                self.delete_share_group(ctx, request_ctx.waiter, &id)
+            }
             Request::JoinGroup(request) => self.join_group(ctx, request_ctx, request),
             Request::SyncGroup(request) => self.sync_group(ctx, request_ctx, request),
             Request::Heartbeat(request) => self.heartbeat(ctx, request_ctx, request),
@@ -206,6 +221,10 @@ impl Groups {
             Some(value) => Some(key.decode_value(value).map_err(unreadable)?.0),
             None => None,
         };
+        if let Some(id) = share::group_id_of(&key) {
+            self.share.replay(id, &key, value);
+            return Ok(());
+        }
         match Family::of(&key) {
             Family::Served => self.apply(key, value, producer),
             Family::Foreign => self.keep_foreign(record),
@@ -295,6 +314,7 @@ impl Groups {
         let name = next_group
             .into_iter()
             .chain(self.offsets.next_group(after))
+            .chain(self.share_group_after(after).map(|(id, _)| id))
             .min();
         let name = match name {
             Some(name) => name.clone(),
@@ -325,6 +345,7 @@ impl Groups {
             None => {}
         }
         records.extend(self.offsets.records(&name));
+        records.extend(self.share.records(&name));
         Some((name, records))
     }
 }
@@ -342,11 +363,13 @@ impl Groups {
             }
         }
         self.report_foreign_groups(ctx);
+        self.resume_share_groups(ctx);
         self.expire_offsets(ctx);
     }
 
     /// Fails all pending requests with `error`, before the partition is unloaded.
     pub fn release(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
+        self.release_share_groups(ctx, error);
         let names: Vec<Str> = self.groups.keys().cloned().collect();
         for name in names {
             match self.groups.get(&name) {
@@ -369,6 +392,7 @@ impl Groups {
             return false;
         };
         match timer {
+            Timer::Share(timer) => self.on_share_timer(ctx, timer),
             Timer::Classic(timer) => self.on_classic_timer(ctx, timer),
             Timer::Consumer(timer) => self.on_consumer_timer(ctx, timer),
             Timer::ExpireOffsets => self.expire_offsets(ctx),
@@ -378,6 +402,7 @@ impl Groups {
 
     /// Handles a change of the committed metadata: `changed` topics are new or have other partitions, and `removed` topics were deleted.
     pub fn on_topics(&mut self, ctx: &mut CoordinatorContext, changed: &[Str], removed: &[Str]) {
+        self.on_share_topics(ctx);
         if !removed.is_empty() {
             self.forget_topics(ctx, removed);
         }
@@ -406,7 +431,7 @@ impl Machine for Groups {
     type Request = Request;
     type RequestContext = RequestContext;
     type Response = Response;
-    type Action = std::convert::Infallible;
+    type Action = share::StateCall;
 
     fn handle(
         &mut self,

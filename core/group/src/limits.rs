@@ -14,8 +14,14 @@ impl Groups {
     /// This partition's usage of its part of each limit.
     pub fn usage(&self, config: &Config, image: &Image) -> [(Limit, Usage); 2] {
         [
-            (Limit::Groups, self.groups.weight()),
-            (Limit::CommittedOffsets, self.offsets.committed_count()),
+            (
+                Limit::Groups,
+                self.groups.weight() + self.share.groups.weight(),
+            ),
+            (
+                Limit::CommittedOffsets,
+                self.offsets.committed_count() + self.share.partitions,
+            ),
         ]
         .map(|(limit, used)| {
             (

@@ -6,7 +6,7 @@
 use trialog_wire::Str;
 use trialog_wire::offset_fetch_request::OffsetFetchRequestGroup;
 
-use super::{CoordinatorContext, Group, Groups, Request, RequestContext, Response};
+use super::{CoordinatorContext, Group, Groups, Request, RequestContext, Response, share};
 
 impl Request {
     /// An OffsetFetch with `require_stable` is not a read: it waits for the writes before it.
@@ -19,6 +19,7 @@ impl Request {
             } | Request::DescribeGroup(_)
                 | Request::ConsumerGroupDescribe(_)
                 | Request::ListGroups { .. }
+                | Request::Share(share::Request::Describe(_))
         )
     }
 
@@ -26,6 +27,7 @@ impl Request {
     #[must_use]
     pub fn group_id(&self) -> Option<&Str> {
         Some(match self {
+            Request::Share(request) => request.group_id(),
             Request::JoinGroup(request) => &request.group_id,
             Request::SyncGroup(request) => &request.group_id,
             Request::Heartbeat(request) => &request.group_id,
@@ -63,6 +65,9 @@ impl Groups {
             }
             Request::ListGroups { states, types } => {
                 self.list_groups(latest, ctx, request_ctx, &states, &types)
+            }
+            Request::Share(share::Request::Describe(id)) => {
+                ctx.reply(request_ctx.waiter, self.describe_share_group(ctx, &id))
             }
             write => unreachable!("not a read: {write:?}"),
         }

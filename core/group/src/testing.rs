@@ -43,6 +43,8 @@ pub(super) struct Bench {
     pub(super) mutants: Mutants,
     /// Every record that was written, in order.
     pub(super) log: Vec<Record>,
+    /// The calls to share coordinators.
+    pub(super) calls: Vec<crate::share::StateCall>,
     /// The transactional records and markers, each with the length of `log` when it was written.
     transactional: Vec<(usize, Transactional)>,
     rng: Rng,
@@ -64,6 +66,7 @@ impl Bench {
             },
             mutants: Mutants::NONE,
             log: Vec::new(),
+            calls: Vec::new(),
             transactional: Vec::new(),
             rng: Rng::new([1; 32]),
             drawn: 0,
@@ -182,6 +185,7 @@ impl Bench {
             &mut self.drawn,
         );
         act(&mut self.groups, &mut ctx);
+        self.calls.append(&mut ctx.actions);
         let (records, replies) = (ctx.records, ctx.replies);
         self.log.extend(records);
         if self.mutants == Mutants::NONE {

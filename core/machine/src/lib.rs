@@ -9,8 +9,9 @@ mod timers;
 
 use std::fmt::Debug;
 
+use trialog_base::config::Config;
 use trialog_base::time::Instant;
-use trialog_wire::ids::ProducerId;
+use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 pub use context::{CoordinatorContext, Record, Waiter};
@@ -69,6 +70,12 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     /// # Errors
     /// A message that says why the record cannot be decoded.
     fn replay(&mut self, record: &Record, producer: Option<ProducerId>) -> Result<(), String>;
+    /// Reports that the records which the machine replays or writes next are at `offset` or later.
+    fn on_position(&mut self, _offset: Offset) {}
+    /// How long a response waits for its records to be committed.
+    fn write_timeout_ms(config: &Config) -> i64 {
+        config.offsets_commit_timeout_ms()
+    }
     /// Applies a transaction marker of the partition.
     fn end_transaction(&mut self, producer: ProducerId, commit: bool);
     /// Called when the load is complete, before the first request.

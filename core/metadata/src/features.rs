@@ -10,6 +10,8 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.ver
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The consumer group protocol: level 1 enables KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
+/// Level 1 enables share groups (KIP-932), and level 2 their dead-letter queues (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
 /// The transaction protocol: level 1 adds tagged fields to its records, and level 2 an epoch for each transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The version of the quorum's own protocol: a control record, not a metadata record.
@@ -45,6 +47,10 @@ pub const CONTROLLER_REGISTRATION_FROM: i16 = 15;
 pub const DIRECTORIES_FROM: i16 = 17;
 /// From here partition records have eligible leader replicas (4.0-IV1, KIP-966).
 const ELIGIBLE_LEADER_REPLICAS_FROM: i16 = 23;
+/// From here a new cluster has `share.version` 1 (4.2-IV0).
+const SHARE_VERSION_1_FROM: i16 = 28;
+/// From here a new cluster has `share.version` 2 (4.4-IV0).
+const SHARE_VERSION_2_FROM: i16 = 31;
 /// From here registrations name cordoned directories (4.3-IV0).
 pub const CORDONED_DIRECTORIES_FROM: i16 = 30;
 /// From here the host of an ACL may be a range in CIDR notation (4.4-IV1).
@@ -66,7 +72,7 @@ pub struct Supported {
 }
 
 /// Every feature of which this release implements a level above 0.
-pub const SUPPORTED: [Supported; 5] = [
+pub const SUPPORTED: [Supported; 6] = [
     Supported {
         name: ELIGIBLE_LEADER_REPLICAS_VERSION,
         min: 0,
@@ -86,6 +92,11 @@ pub const SUPPORTED: [Supported; 5] = [
         name: METADATA_VERSION,
         min: METADATA_VERSION_MIN,
         max: METADATA_VERSION_MAX,
+    },
+    Supported {
+        name: SHARE_VERSION,
+        min: 0,
+        max: 2,
     },
     Supported {
         name: TRANSACTION_VERSION,
@@ -108,6 +119,8 @@ pub fn implements(name: &str, level: i16) -> bool {
 pub fn default_level(name: &str, metadata_version: i16) -> i16 {
     let from = match name {
         GROUP_VERSION => GROUP_VERSION_1_FROM,
+        SHARE_VERSION if metadata_version >= SHARE_VERSION_2_FROM => return 2,
+        SHARE_VERSION => SHARE_VERSION_1_FROM,
         ELIGIBLE_LEADER_REPLICAS_VERSION => ELIGIBLE_LEADER_REPLICAS_VERSION_1_FROM,
         TRANSACTION_VERSION if metadata_version >= TRANSACTION_VERSION_2_FROM => return 2,
         _ => return 0,

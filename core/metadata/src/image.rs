@@ -183,6 +183,18 @@ impl Image {
             .map_or(-1, |broker| broker.broker_epoch)
     }
 
+    /// The host and port that a broker has registered for `listener`.
+    #[must_use]
+    pub fn broker_address(
+        &self,
+        broker: trialog_wire::ids::NodeId,
+        listener: &str,
+    ) -> Option<(&str, u16)> {
+        let mut end_points = self.brokers.get(&broker.0)?.end_points.iter();
+        let address = end_points.find(|address| address.name == listener)?;
+        Some((&address.host, address.port))
+    }
+
     /// Is broker `id` registered and not fenced?
     #[must_use]
     pub fn is_unfenced(&self, id: i32) -> bool {

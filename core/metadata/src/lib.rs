@@ -11,6 +11,7 @@ mod instrumentation;
 pub mod listing;
 pub mod quotas;
 mod scram;
+mod share;
 pub mod topics;
 mod transaction;
 
@@ -20,12 +21,15 @@ pub use image::{Image, ReplayError, Resource};
 pub use instrumentation::Mutant;
 pub use listing::Listing;
 pub use scram::scram_record;
+pub use share::ShareSettings;
 pub use topics::{Partition, Topic, Topics};
 
 /// The topic that holds the state of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the state of transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The topic that holds the delivery state of share groups.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 #[cfg(test)]
 mod tests;

@@ -118,12 +118,9 @@ impl InternalProducer {
         leader: NodeId,
         request: ProduceRequest,
     ) -> Result<(), ErrorCode> {
-        let broker = logs.image.brokers.get(&leader.0);
-        let mut end_points = broker.into_iter().flat_map(|broker| &broker.end_points);
-        let address = end_points.find(|address| address.name.as_str() == self.listener);
-        let address = address.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-        self.peers
-            .set_address(cx, leader, &address.host, address.port);
+        let address = logs.image.broker_address(leader, &self.listener);
+        let (host, port) = address.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+        self.peers.set_address(cx, leader, host, port);
         self.peers
             .send(cx, leader, request, COMMIT_TIMEOUT + TIMEOUT_MARGIN, id);
         Ok(())

@@ -20,6 +20,7 @@ mod listings;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod sasl;
+pub(crate) mod share;
 pub(crate) mod transactions;
 
 use trialog_base::config::Config;
@@ -30,6 +31,7 @@ pub(crate) struct Handlers {
     pub logins: sasl::Logins,
     pub produce: records::produce::Produces,
     pub fetch: records::fetch::Fetches,
+    pub share: share::Shares,
     pub producer_ids: transactions::init_producer_id::ProducerIds,
     pub listings: listings::Listings,
     pub auto_creation: controller::auto_creation::AutoCreation,
@@ -45,6 +47,7 @@ impl Handlers {
             logins: sasl::Logins::new(config),
             produce: Default::default(),
             fetch: records::fetch::Fetches::new(config),
+            share: share::Shares::new(config),
             producer_ids: Default::default(),
             listings: Default::default(),
             auto_creation: Default::default(),
@@ -58,6 +61,7 @@ impl Handlers {
     /// Asserts the invariants that hold between steps.
     pub fn check(&self) {
         self.fetch.check();
+        self.share.leaders.check();
         self.listings.check();
     }
 }

@@ -5,10 +5,13 @@
 use trialog_base::acl::Operation::{Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
 use trialog_base::io::Cx;
 use trialog_controller::{describe_scram_credentials, list_partition_reassignments};
+use trialog_group::share::Request as ShareRequest;
 use trialog_wire::ApiKey;
 
 use super::Node;
-use crate::api::authorization::{Cluster, InHandler, Open, admin, groups, records, transactions};
+use crate::api::authorization::{
+    Cluster, InHandler, Open, admin, groups, records, share, transactions,
+};
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
@@ -16,12 +19,14 @@ use crate::api::configs::{alter, describe_quotas, list_resources};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
+use crate::api::groups::share as share_group;
 use crate::api::groups::{find_coordinator, split};
 use crate::api::quorum;
 use crate::api::records::{
     alter_replica_log_dirs, delete_records, describe_log_dirs, list_offsets,
     offset_for_leader_epoch,
 };
+use crate::api::share::{describe_offsets, fetch as share_fetch, state as share_state};
 use crate::api::transactions::{
     describe_producers, split as txn, txn_offset_commit, write_txn_markers,
 };
@@ -150,6 +155,21 @@ api_table! {
         ConsumerGroupDescribe(Broker, Local, groups::CONSUMER_DESCRIBE): split::consumer_describe(request) => coordinate;
         DeleteGroups(Broker, Local, groups::DELETE): split::delete(request) => coordinate;
 
+        // Share groups
+        ShareGroupHeartbeat(Broker, Local, share::HEARTBEAT): share_group::single(ShareRequest::Heartbeat(request)) => coordinate;
+        ShareGroupDescribe(Broker, Local, share::DESCRIBE): share_group::describe(request) => coordinate;
+        AlterShareGroupOffsets(Broker, Local, share::ALTER_OFFSETS): share_group::single(ShareRequest::AlterOffsets(request)) => coordinate;
+        DeleteShareGroupOffsets(Broker, Local, share::DELETE_OFFSETS): share_group::single(ShareRequest::DeleteOffsets(request)) => coordinate;
+        DescribeShareGroupOffsets(Broker, Local, InHandler("Describe on Group, and Describe on Topic")):
+            describe_offsets::handle(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
+        ShareFetch(Broker, Local, share::FETCH): share_fetch::fetch(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
+        ShareAcknowledge(Broker, Local, share::ACKNOWLEDGE): share_fetch::acknowledge(cx, &mut handler_env!(node), &mut node.delayed, ctx, request);
+        InitializeShareGroupState(Broker, Local, share::INITIALIZE_STATE): share_state::split::<trialog_wire::InitializeShareGroupStateRequest>(request) => coordinate;
+        ReadShareGroupState(Broker, Local, share::READ_STATE): share_state::split::<trialog_wire::ReadShareGroupStateRequest>(request) => coordinate;
+        WriteShareGroupState(Broker, Local, share::WRITE_STATE): share_state::split::<trialog_wire::WriteShareGroupStateRequest>(request) => coordinate;
+        DeleteShareGroupState(Broker, Local, share::DELETE_STATE): share_state::split::<trialog_wire::DeleteShareGroupStateRequest>(request) => coordinate;
+        ReadShareGroupStateSummary(Broker, Local, share::SUMMARIZE_STATE): share_state::split::<trialog_wire::ReadShareGroupStateSummaryRequest>(request) => coordinate;
+
         // Connection setup and cluster metadata
         ApiVersions(Both, Local, Open): {
             let (controller, kraft_version) = (ctx.on_controller_listener, node.quorum.kraft_version());
@@ -236,9 +256,7 @@ api_table! {
     unsupported {
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         GetTelemetrySubscriptions PushTelemetry
-        ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets
-        DeleteShareGroupOffsets InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
-        ReadShareGroupStateSummary StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate
+ StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate
     }
 }
 

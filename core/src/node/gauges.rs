@@ -2,6 +2,8 @@
 //!
 //! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
 
+mod share;
+
 use trialog_base::config::limits::Limit;
 use trialog_coordinator::Usage;
 use trialog_group::Groups;
@@ -13,6 +15,7 @@ use trialog_wire::Str;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
 
 use super::Node;
+pub use share::ShareGauges;
 
 /// Partitions, groups or offsets read by one call of [`Scan::advance`].
 const CHUNK: usize = 256;
@@ -54,6 +57,8 @@ pub struct Gauges {
     pub groups: Vec<(Str, usize)>,
     /// The committed offsets of those groups.
     pub offsets: Vec<OffsetGauges>,
+    /// Share groups.
+    pub share: ShareGauges,
 }
 
 /// The state of a log directory.
@@ -159,6 +164,7 @@ enum Cursor {
     Partitions(Str, i32),
     Groups(PartitionIndex, Option<Str>),
     Offsets(PartitionIndex, OffsetKey),
+    Share(share::Cursor),
     Done,
 }
 
@@ -208,6 +214,7 @@ impl Scan {
             replicas: Vec::with_capacity(node.partitions().len().min(ROWS_MAX)),
             groups: Vec::new(),
             offsets: Vec::new(),
+            share: ShareGauges::start(node),
         };
         Scan {
             gauges,
@@ -267,6 +274,10 @@ impl Gauges {
                     None => shard_after(node, *index),
                 }
             }
+            Cursor::Share(cursor) => self
+                .share
+                .read_next(node, &mut self.totals, cursor)
+                .map_or(Cursor::Done, Cursor::Share),
             Cursor::Done => Cursor::Done,
         }
     }
@@ -396,7 +407,9 @@ fn shard(node: &Node, partition: PartitionIndex) -> Option<&Groups> {
 
 fn shard_after(node: &Node, last: PartitionIndex) -> Cursor {
     let next = node.groups().machines().find(|(index, ..)| *index > last);
-    next.map_or(Cursor::Done, |(index, ..)| Cursor::Groups(index, None))
+    next.map_or(Cursor::Share(share::Cursor::START), |(index, ..)| {
+        Cursor::Groups(index, None)
+    })
 }
 
 fn local_high_watermark(node: &Node, topic: &str, index: i32) -> Option<Offset> {

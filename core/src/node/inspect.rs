@@ -102,6 +102,12 @@ impl Node {
         &self.store
     }
 
+    /// The share coordinator.
+    #[must_use]
+    pub fn share_states(&self) -> &Coordinator<trialog_share::state::ShareStates> {
+        &self.coordinators.shares
+    }
+
     /// The coordinators of groups.
     #[must_use]
     pub fn groups(&self) -> &Coordinator<Groups> {

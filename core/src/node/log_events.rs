@@ -73,7 +73,8 @@ impl Node {
                 });
             }
             LogEvent::ReadDone(read, outcome) => match read.component {
-                Component::Group | Component::Transaction => {
+                Component::Share => self.api.share.leaders.on_read(cx, read, outcome),
+                Component::Group | Component::Transaction | Component::ShareState => {
                     self.coordinators.on_read(cx, read, outcome)
                 }
                 Component::Api => self.on_read(cx, read, Progress::Read(read, outcome)),
@@ -85,6 +86,9 @@ impl Node {
                 | Component::Producer
                 | Component::Follow => {}
             },
+            LogEvent::LookupDone(read, outcome) if self.api.share.leaders.awaits_lookup(read) => {
+                self.api.share.leaders.on_lookup(cx, read, outcome)
+            }
             LogEvent::LookupDone(read, outcome) => {
                 self.on_read(cx, read, Progress::Lookup(read, outcome))
             }

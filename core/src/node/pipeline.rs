@@ -225,6 +225,7 @@ impl Node {
     }
 
     pub(super) fn take_group_responses(&mut self, cx: &mut Cx) {
+        self.take_group_actions(cx);
         while let Some((waiter, response)) = self.coordinators.groups.next_response() {
             let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
             coordinator_request::on_response::<groups::split::Shape>(

@@ -7,7 +7,7 @@
 use trialog_base::io::{Cx, Wake};
 use trialog_base::trigger::Trigger::{
     self, Broker, Controller, Fetches, Follow, Forward, Group, LargeRequests, Loading, Metadata,
-    Partitions, Phase, Producer, Quorum, Requests, Storage, Transaction,
+    Partitions, Phase, Producer, Quorum, Requests, Share, Storage, Transaction,
 };
 
 use super::Node;
@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 25] = [
+pub(super) const TASKS: [Task; 26] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -221,6 +221,14 @@ pub(super) const TASKS: [Task; 25] = [
         run: Run::Once(Node::take_group_responses),
         timer: |node| node.coordinators.groups.next_wakeup(),
         on_timer: |node, cx| node.coordinators.groups.on_wakeup(cx, &mut logs!(node)),
+        ..SHORT
+    },
+    Task {
+        name: "share partitions and the share coordinator",
+        triggers: &[Share],
+        run: Run::Once(Node::advance_shares),
+        timer: Node::share_timer,
+        on_timer: Node::on_share_timer,
         ..SHORT
     },
     Task {

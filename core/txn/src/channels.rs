@@ -90,11 +90,8 @@ impl Channels {
         timeout: Duration,
         sent: Sent,
     ) {
-        let broker = image.brokers.get(&channel.broker.0);
-        let mut end_points = broker.into_iter().flat_map(|broker| &broker.end_points);
-        if let Some(address) = end_points.find(|address| address.name.as_str() == self.listener) {
-            self.peers
-                .set_address(cx, channel, &address.host, address.port);
+        if let Some((host, port)) = image.broker_address(channel.broker, &self.listener) {
+            self.peers.set_address(cx, channel, host, port);
         }
         self.busy
             .insert(channel, image.broker_epoch(channel.broker));

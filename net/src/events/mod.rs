@@ -29,7 +29,7 @@ use limiter::{Limiter, Quota};
 use tokio::time::Instant;
 use tracing::{debug, error, info, trace, warn};
 use trialog_core::event::{
-    CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent, StorageEvent,
+    CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent, ShareEvent, StorageEvent,
 };
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseWhy;
@@ -184,6 +184,7 @@ impl EventLog {
             }
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),
+            Event::Share(event) => self.log_share(event),
             Event::PropertyIgnored {
                 kind,
                 resource,
@@ -315,6 +316,24 @@ impl EventLog {
     pub fn warn(&mut self, kind: ConnectionWarning, line: Arguments<'_>) {
         self.end_window_if_over();
         log!(self.limiter, CONNECTIONS, (); Level::Warn, kind.name(), "{}", one_line(&line.to_string()));
+    }
+
+    fn log_share(&mut self, event: &ShareEvent) {
+        match event {
+            ShareEvent::Records(..) => {}
+            ShareEvent::Loaded { group, log, start } => {
+                log!(self.limiter, CHANGES, group; Level::Info, "share_partition_loaded", group = shorten(group), log, start,
+                    "Loaded the delivery state of a share group.");
+            }
+            ShareEvent::StateUnavailable { group, log, error } => {
+                log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "share_state_unavailable", group = shorten(group), log,
+                    error = error.to_string(), "Cannot read or write the delivery state of a share group. Check the topic __share_group_state.");
+            }
+            ShareEvent::DeadLettersBlocked { group, log, reason } => {
+                log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "dead_letters_blocked", group = shorten(group), log,
+                    "Cannot write dead letters, so their records are kept and hold the group back: {}", one_line(reason));
+            }
+        }
     }
 
     fn log_group(&mut self, group: &str, event: &GroupEvent) {

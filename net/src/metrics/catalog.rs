@@ -2,6 +2,8 @@
 //!
 //! `kafka_*` names are those that Strimzi's JMX rules and Kafka Exporter produce. Metrics without such a name are `trialog_*`.
 
+mod share;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -50,6 +52,7 @@ impl Collector for Snapshot {
             self.partitions(out)?;
             self.cleaner(out)?;
             self.groups(out)?;
+            self.share_groups(out)?;
             self.limits(out)?;
         }
         process(out)

@@ -7,8 +7,8 @@ use std::time::Duration;
 use trialog_core::acl::ResourceType;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
-    CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
-    LoginEvent, RebalanceReason, StorageEvent,
+    CleanerEvent, ClusterEvent, CompletedRequest, Delivery, Event, EvictionReason, Flow,
+    GroupEvent, LoginEvent, RebalanceReason, ShareEvent, StorageEvent,
 };
 use trialog_core::partition::throttle::Side;
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
@@ -61,6 +61,9 @@ pub struct Counters {
     pub tls_failures: [u64; ConnectionWarning::TLS.len()],
     pub rebalances: BTreeMap<RebalanceReason, u64>,
     pub evictions: BTreeMap<EvictionReason, u64>,
+    /// Indexed by [`Delivery`].
+    pub share_records: [u64; Delivery::NAMES.len()],
+    pub dead_letter_failures: u64,
 }
 
 /// An API, with fetches from consumers and from replicas counted separately.
@@ -172,6 +175,12 @@ impl Observer for SharedCounters {
             }
             Event::LimitReached { property, .. } => {
                 *self.lock().limit_rejections.entry(property).or_default() += 1
+            }
+            Event::Share(ShareEvent::Records(step, records)) => {
+                self.lock().share_records[*step as usize] += records
+            }
+            Event::Share(ShareEvent::DeadLettersBlocked { .. }) => {
+                self.lock().dead_letter_failures += 1
             }
             Event::Cluster(event) => self.lock().count_cluster_event(event),
             Event::Group(_, GroupEvent::RebalanceStarted { reason, .. }) => {

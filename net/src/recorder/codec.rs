@@ -16,8 +16,8 @@ use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
 use trialog_core::work::{
-    EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind, RecordsSummary,
-    ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
+    BatchSpan, EndMarker, JobResult, PreparedProduce, RecordsFault, RecordsFaultKind,
+    RecordsSummary, ScanRest, Scanned, ScannedBatch, UnpackedBatch, UnpackedRecord, ValidBatch,
 };
 
 use super::Origin;
@@ -424,6 +424,7 @@ structures! {
     ScannedBatch { at, header, crc_holds, marker }
     UnpackedBatch { last, producer, marker, records }
     UnpackedRecord { key, value }
+    BatchSpan { first, last, len, producer, has_records }
     Mapped { keys, full_at }
     Cleaned { data, headers, is_changed }
     InvalidBatch { offset, reason }
@@ -444,6 +445,8 @@ enums! {
         6 => Follow {}
         7 => Transaction {}
         8 => Producer {}
+        9 => Share {}
+        10 => ShareState {}
     }
     Input {
         0 => Start {}
@@ -507,6 +510,8 @@ enums! {
         3 => Unpacked { 0: result }
         4 => Mapped { 0: result }
         5 => Cleaned { 0: result }
+        6 => Listed { 0: spans }
+        7 => DeadLetters { 0: result }
     }
     RecordsFaultKind {
         0 => Corrupt {}

@@ -86,6 +86,8 @@ outlines! {
     28 => Clean { token, len, rules_digest }
     29 => SetModified { token, file, time }
     30 => WriteSynced { token, file, at, len, digest }
+    31 => ListBatches { token, len }
+    32 => DeadLetters { token, len, letters_digest }
     40 => Sasl { conn, role_digest, len }
 }
 
@@ -150,6 +152,15 @@ fn of_job(token: u64, job: &Job) -> Kind {
         Job::Unpack { block } => Kind::Unpack {
             token,
             len: block.len() as u64,
+        },
+        Job::ListBatches(parts) => Kind::ListBatches {
+            token,
+            len: parts.len() as u64,
+        },
+        Job::DeadLetters(job) => Kind::DeadLetters {
+            token,
+            len: job.originals.len() as u64,
+            letters_digest: debug_digest(&job.letters),
         },
         Job::MapKeys(job) => Kind::MapKeys {
             token,

@@ -41,6 +41,9 @@ pub enum Invariant {
     Atomicity,
     ExactlyOnce,
     TransactionModel,
+    ShareDelivery,
+    ShareState,
+    DeadLetter,
     Replay,
     Progress,
     Protocol,
@@ -92,6 +95,9 @@ impl Invariant {
             Invariant::Atomicity => "atomicity",
             Invariant::ExactlyOnce => "exactly-once",
             Invariant::TransactionModel => "transaction-model",
+            Invariant::ShareDelivery => "share-delivery",
+            Invariant::ShareState => "share-state",
+            Invariant::DeadLetter => "dead-letter",
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
@@ -188,6 +194,15 @@ impl Invariant {
             }
             Invariant::TransactionModel => {
                 "The records and responses of the transaction coordinator, and the markers, follow Kafka's transaction protocol."
+            }
+            Invariant::ShareDelivery => {
+                "A share group receives every visible record, under one lock at a time, within its limits, and never after a confirmed accept or reject."
+            }
+            Invariant::ShareState => {
+                "The share coordinator stores, combines and fences the state of share partitions as a reference model does."
+            }
+            Invariant::DeadLetter => {
+                "Each record that a share group rejects or fails to process gets a dead letter, and no other record does."
             }
             Invariant::Replay => {
                 "Metadata responses, the metadata image and group state equal the replay of their logs."

@@ -75,6 +75,7 @@ mod quorum;
 mod registration;
 mod replication;
 mod requests;
+mod share;
 mod transactions;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
@@ -93,6 +94,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         registration::ENTRIES,
         replication::ENTRIES,
         requests::ENTRIES,
+        share::ENTRIES,
         transactions::ENTRIES,
     ];
     families.into_iter().flatten()

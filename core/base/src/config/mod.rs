@@ -14,7 +14,7 @@ mod keys;
 pub mod limits;
 pub mod listeners;
 pub mod log;
-mod offset_reset;
+pub mod offset_reset;
 pub mod properties;
 pub mod quotas;
 mod replication;

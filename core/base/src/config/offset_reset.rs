@@ -1,18 +1,39 @@
 //! `share.auto.offset.reset`: where a share group begins to read (KIP-932).
-//!
-//! Only validates the value.
 
 const SECOND: i128 = 1_000_000_000;
 
-/// Is it `earliest`, `latest`, or `by_duration:` and a time that is not negative, as ISO 8601 writes it?
-#[must_use]
-pub fn is_strategy(text: &str) -> bool {
-    match text.strip_prefix("by_duration:") {
-        Some(duration) => nanos(duration).is_some_and(|nanos| nanos >= 0),
-        None => ["earliest", "latest"]
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(text)),
+/// Where a share group starts in a partition for which it has no start offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetReset {
+    /// At the log start offset.
+    Earliest,
+    /// At the high watermark.
+    Latest,
+    /// At the first record that is at most this many milliseconds old.
+    ByDuration(i64),
+}
+
+impl OffsetReset {
+    /// Parses `earliest`, `latest`, or `by_duration:` and a time that is not negative, as ISO 8601 writes it.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<OffsetReset> {
+        match text.strip_prefix("by_duration:") {
+            Some(duration) => {
+                let ms = nanos(duration).filter(|nanos| *nanos >= 0)? / 1_000_000;
+                Some(OffsetReset::ByDuration(
+                    i64::try_from(ms).unwrap_or(i64::MAX),
+                ))
+            }
+            None if text.eq_ignore_ascii_case("earliest") => Some(OffsetReset::Earliest),
+            None => text
+                .eq_ignore_ascii_case("latest")
+                .then_some(OffsetReset::Latest),
+        }
     }
+}
+
+pub(super) fn is_strategy(text: &str) -> bool {
+    OffsetReset::parse(text).is_some()
 }
 
 /// Parses `PnDTnHnMn.nS` as Java does. Each number may have a sign, and so may the entire duration.

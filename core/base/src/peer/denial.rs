@@ -64,6 +64,15 @@ fn first_error(api: ApiKey, response: &PeerResponse) -> Option<ErrorCode> {
         ApiKey::FetchSnapshot => error_of!(FetchSnapshotRequest),
         ApiKey::ListOffsets => error_of!(ListOffsetsRequest.topics.partitions),
         ApiKey::Produce => error_of!(ProduceRequest.responses.partition_responses),
+        ApiKey::InitializeShareGroupState => {
+            error_of!(InitializeShareGroupStateRequest.results.partitions)
+        }
+        ApiKey::ReadShareGroupState => error_of!(ReadShareGroupStateRequest.results.partitions),
+        ApiKey::WriteShareGroupState => error_of!(WriteShareGroupStateRequest.results.partitions),
+        ApiKey::DeleteShareGroupState => error_of!(DeleteShareGroupStateRequest.results.partitions),
+        ApiKey::ReadShareGroupStateSummary => {
+            error_of!(ReadShareGroupStateSummaryRequest.results.partitions)
+        }
         ApiKey::Vote => error_of!(VoteRequest),
         ApiKey::WriteTxnMarkers => error_of!(WriteTxnMarkersRequest.markers.topics.partitions),
         _ => return None,

@@ -77,6 +77,11 @@ peer_requests! {
     AddPartitionsToTxn(AddPartitionsToTxnRequest),
     WriteTxnMarkers(WriteTxnMarkersRequest),
     Produce(ProduceRequest),
+    InitializeShareGroupState(trialog_wire::InitializeShareGroupStateRequest),
+    ReadShareGroupState(trialog_wire::ReadShareGroupStateRequest),
+    WriteShareGroupState(trialog_wire::WriteShareGroupStateRequest),
+    DeleteShareGroupState(trialog_wire::DeleteShareGroupStateRequest),
+    ReadShareGroupStateSummary(trialog_wire::ReadShareGroupStateSummaryRequest),
 }
 
 /// Another node's response, not yet decoded.

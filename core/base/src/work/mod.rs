@@ -4,11 +4,13 @@
 
 pub mod clean;
 pub mod codec;
+pub mod dead_letters;
 mod find;
 mod messages;
 mod prepare;
 mod records;
 mod scan;
+mod spans;
 mod unpack;
 mod validate;
 
@@ -16,12 +18,14 @@ mod validate;
 mod tests;
 
 use bytes::Bytes;
+use trialog_wire::Parts;
 use trialog_wire::batch::{BatchHeader, Compression};
 use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::time::WallMs;
 pub use messages::{Message, each as each_message};
 pub use prepare::{PreparedProduce, Received, RecordsSummary, needs_copy};
+pub use spans::BatchSpan;
 
 /// A job to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +60,10 @@ pub enum Job {
     MapKeys(Box<clean::MapKeys>),
     /// Rewrite batches without their obsolete records.
     Clean(Box<clean::Clean>),
+    /// Find the batch boundaries in the result of a read.
+    ListBatches(Parts),
+    /// Build a batch for the dead-letter topic of a share group.
+    DeadLetters(Box<dead_letters::DeadLetters>),
 }
 
 /// The result of a job.
@@ -73,6 +81,10 @@ pub enum JobResult {
     Mapped(Result<clean::Mapped, clean::InvalidBatch>),
     /// Of [`Job::Clean`].
     Cleaned(Result<clean::Cleaned, clean::InvalidBatch>),
+    /// Of [`Job::ListBatches`].
+    Listed(Vec<BatchSpan>),
+    /// Of [`Job::DeadLetters`]: the batch, and the offset after the last record that it covers.
+    DeadLetters(Result<(Bytes, Offset), RecordsFault>),
 }
 
 /// One batch of an internal topic.
@@ -311,6 +323,8 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
             from,
         } => JobResult::Found(find::find(block, *target, *from, budget)),
         Job::Unpack { block } => JobResult::Unpacked(unpack::unpack(block, budget)),
+        Job::ListBatches(parts) => JobResult::Listed(spans::list(parts)),
+        Job::DeadLetters(job) => JobResult::DeadLetters(dead_letters::build(job, budget)),
         // These have a limit of their own, and always run to their end.
         Job::MapKeys(job) => JobResult::Mapped(clean::map_keys(job)),
         Job::Clean(job) => JobResult::Cleaned(clean::clean(job)),

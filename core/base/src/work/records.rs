@@ -264,6 +264,8 @@ fn take_field(bytes: &mut &[u8]) -> Option<bool> {
 
 /// The key and value of a small record in an uncompressed batch.
 pub struct SmallRecord {
+    /// Its offset, relative to the base offset of its batch.
+    pub offset_delta: i64,
     /// Null if `None`.
     pub key: Option<Bytes>,
     /// Null if `None`.
@@ -287,7 +289,7 @@ pub fn parse_record(records: &Bytes) -> Option<(SmallRecord, usize)> {
     let end = at.checked_add(len).filter(|end| *end <= records.len())?;
     at += 1;
     varint(&mut at)?;
-    varint(&mut at)?;
+    let offset_delta = varint(&mut at)?;
     let field = |at: &mut usize| -> Option<Option<Bytes>> {
         let len = varint(at)?;
         if len == -1 {
@@ -303,6 +305,7 @@ pub fn parse_record(records: &Bytes) -> Option<(SmallRecord, usize)> {
         Some(Some(field))
     };
     let record = SmallRecord {
+        offset_delta,
         key: field(&mut at)?,
         value: field(&mut at)?,
     };

@@ -37,17 +37,32 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
         marker: end_marker(header, &batch.bytes),
         records: Vec::new(),
     };
+    // Copy the fields, so that a retained record does not keep its entire block in memory.
+    for_each_record(batch, budget, |_, key, value| {
+        let (key, value) = (
+            key.map(Bytes::copy_from_slice),
+            value.map(Bytes::copy_from_slice),
+        );
+        unpacked.records.push(UnpackedRecord { key, value });
+    })?;
+    Ok(unpacked)
+}
+
+/// Passes the offset, key and value of each record to `take`. A control batch has none.
+pub(super) fn for_each_record(
+    batch: &BatchView,
+    budget: &mut u64,
+    mut take: impl FnMut(i64, Option<&[u8]>, Option<&[u8]>),
+) -> Result<(), RecordsFault> {
+    let header = &batch.header;
     if header.is_control() {
-        return Ok(unpacked);
+        return Ok(());
     }
     if batch.is_message() {
-        let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
         let taken = messages::each(batch, budget, |message| {
-            let (key, value) = (copy(message.key), copy(message.value));
-            unpacked.records.push(UnpackedRecord { key, value });
+            take(message.offset, message.key, message.value)
         });
-        taken.map_err(|error| fault(format!("the messages cannot be read: {error:?}")))?;
-        return Ok(unpacked);
+        return taken.map_err(|error| fault(format!("the messages cannot be read: {error:?}")));
     }
     let codec = header.compression();
     let codec = codec.ok_or_else(|| fault("the compression type is unknown"))?;
@@ -68,15 +83,11 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
     };
     while !left.is_empty() {
         let (record, size) = parse_record(&left).ok_or_else(|| fault("a record is truncated"))?;
-        // Copy the fields, so that a retained record does not keep its entire block in memory.
-        let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
-        unpacked.records.push(UnpackedRecord {
-            key: copy(record.key),
-            value: copy(record.value),
-        });
+        let offset = header.base_offset.0.saturating_add(record.offset_delta);
+        take(offset, record.key.as_deref(), record.value.as_deref());
         left = left.slice(size..);
     }
-    Ok(unpacked)
+    Ok(())
 }
 
 #[cfg(test)]

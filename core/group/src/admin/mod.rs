@@ -61,9 +61,9 @@ impl Groups {
         types: &[Str],
     ) {
         // Kafka trims whitespace from the state filter, but not from the type filter.
-        let passes = |group: &Group| {
-            let is_state = |state: &Str| state.trim_ascii().eq_ignore_ascii_case(group.state());
-            let is_type = |type_name: &Str| type_name.eq_ignore_ascii_case(group.type_name());
+        let passes = |group_state: &str, group_type: &str| {
+            let is_state = |state: &Str| state.trim_ascii().eq_ignore_ascii_case(group_state);
+            let is_type = |type_name: &Str| type_name.eq_ignore_ascii_case(group_type);
             (states.is_empty() || states.iter().any(is_state))
                 && (types.is_empty() || types.iter().any(is_type))
         };
@@ -71,7 +71,7 @@ impl Groups {
             .groups
             .iter()
             .map(|(name, group)| (name, latest.visible(name, group)));
-        let groups = groups.filter(|(_, group)| passes(group));
+        let groups = groups.filter(|(_, group)| passes(group.state(), group.type_name()));
         let listed = groups.map(|(name, group)| ListedGroup {
             group_id: name.clone(),
             protocol_type: Str::from(group.protocol_type().to_string()),
@@ -81,7 +81,7 @@ impl Groups {
         });
         ctx.reply(
             request_ctx.waiter,
-            Response::ListGroups(Ok(listed.collect())),
+            Response::ListGroups(Ok(listed.chain(self.list_share_groups(passes)).collect())),
         );
     }
 

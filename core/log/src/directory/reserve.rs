@@ -24,7 +24,11 @@ const RETRY_INTERVAL_MS: u64 = 1000;
 /// The reserve is exhausted if operations are waiting for space at this many retries in a row.
 const RETRIES_MAX: u8 = 2;
 /// The batches of these topics and all transaction markers may use a quarter of the reserve.
-const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const COORDINATOR_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
 /// Bytes charged to such a batch for its index entries and its mark in the journal.
 const BATCH_OVERHEAD: u64 = 256;
 

@@ -50,11 +50,13 @@ macro_rules! entries {
 
 entries! {
     AlterConfigsResponse.responses: alter_configs_response::AlterConfigsResourceResponse,
+    AlterShareGroupOffsetsResponse.responses: alter_share_group_offsets_response::AlterShareGroupOffsetsResponseTopic,
     ConsumerGroupDescribeResponse.groups: consumer_group_describe_response::DescribedGroup,
     CreatePartitionsResponse.results: create_partitions_response::CreatePartitionsTopicResult,
     CreateTopicsResponse.topics: create_topics_response::CreatableTopicResult,
     DeleteGroupsResponse.results: delete_groups_response::DeletableGroupResult,
     DeleteRecordsResponse.topics: delete_records_response::DeleteRecordsTopicResult,
+    DeleteShareGroupOffsetsResponse.responses: delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic,
     DeleteTopicsResponse.responses: delete_topics_response::DeletableTopicResult,
     DescribeConfigsResponse.results: describe_configs_response::DescribeConfigsResult,
     DescribeGroupsResponse.groups: describe_groups_response::DescribedGroup,
@@ -68,6 +70,7 @@ entries! {
     OffsetFetchResponse.groups: offset_fetch_response::OffsetFetchResponseGroup,
     OffsetForLeaderEpochResponse.topics: offset_for_leader_epoch_response::OffsetForLeaderTopicResult,
     ProduceResponse.responses: produce_response::TopicProduceResponse,
+    ShareGroupDescribeResponse.groups: share_group_describe_response::DescribedGroup,
     TxnOffsetCommitResponse.topics: txn_offset_commit_response::TxnOffsetCommitResponseTopic,
 }
 
@@ -87,13 +90,21 @@ impl Denied {
     /// If it is the response of another API.
     pub fn complete<M: Message + 'static>(&self, response: &M) -> M {
         let mut response = response.clone();
-        // An error of the group replaces all results of an OffsetDelete.
-        let deletion = (&response as &dyn Any).downcast_ref::<trialog_wire::OffsetDeleteResponse>();
-        if deletion.is_none_or(|deletion| deletion.error_code == ErrorCode::NONE) {
+        if group_error(&response).is_none_or(|error| error == ErrorCode::NONE) {
             self.insert_into(&mut response);
         }
         response
     }
+}
+
+/// The top-level error of the responses in which an error of the group replaces all results.
+fn group_error(response: &dyn Any) -> Option<ErrorCode> {
+    macro_rules! error_of {
+        ($($response:ident)*) => {
+            None$(.or(response.downcast_ref().map(|response: &trialog_wire::$response| response.error_code)))*
+        };
+    }
+    error_of!(OffsetDeleteResponse AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse)
 }
 
 fn interleave<T: Clone>(list: &mut Vec<T>, entries: &[T], positions: &[usize]) {

@@ -1,6 +1,6 @@
 //! The permissions of the group APIs, and the filters for their responses.
 
-use trialog_base::acl::Operation::{Delete, Describe, Read};
+use trialog_base::acl::Operation::{ClusterAction, Delete, Describe, Read};
 use trialog_base::acl::ResourceType::{Group, Topic};
 use trialog_wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use trialog_wire::delete_groups_response::DeletableGroupResult;
@@ -23,12 +23,13 @@ use super::denied::Order;
 use super::{Gate, Rule};
 
 pub const FIND_COORDINATOR: Rule<trialog_wire::FindCoordinatorRequest> = Rule(
-    "Describe on Group or on TransactionalId",
+    "Describe on Group or on TransactionalId; ClusterAction on Cluster for a share partition",
     |gate, request| {
         let key_type = request.key_type;
         let check = |gate: &mut Gate, key: &Str| match key_type {
             0 => gate.group(Describe, key),
             1 => gate.transactional_id(Describe, key),
+            2 if gate.ctx.version >= 6 => gate.cluster(ClusterAction),
             _ => Ok(()),
         };
         if gate.ctx.version < 4 {

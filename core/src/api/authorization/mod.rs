@@ -13,6 +13,7 @@ mod denied;
 mod gate;
 pub mod groups;
 pub mod records;
+pub mod share;
 pub mod transactions;
 
 use std::fmt;

@@ -39,6 +39,11 @@ fn position(api: ApiKey, version: i16) -> Option<usize> {
     let (since, offset) = match api {
         Produce | ApiVersions | SaslHandshake | SaslAuthenticate | WriteTxnMarkers | Envelope
         | Vote | BeginQuorumEpoch | EndQuorumEpoch | DescribeQuorum => return None,
+        InitializeShareGroupState
+        | ReadShareGroupState
+        | WriteShareGroupState
+        | DeleteShareGroupState
+        | ReadShareGroupStateSummary => return None,
         FindCoordinator | Heartbeat | LeaveGroup | SyncGroup | DescribeGroups | ListGroups => {
             (1, 0)
         }

@@ -153,10 +153,12 @@ impl Connections {
         let requested = millis(throttle_time::read(ctx.api, ctx.version, frame));
         match ctx.api {
             // The response was within the quota when its request started. If it causes debt, the next Fetch is throttled.
-            ApiKey::Fetch if requested.is_zero() => {
+            ApiKey::Fetch | ApiKey::ShareFetch if requested.is_zero() => {
                 self.throttles.charge(cx, QuotaKind::Fetch, ctx, bytes);
             }
-            ApiKey::Fetch => self.throttle(now, ctx.conn, QuotaKind::Fetch, requested, cx.out),
+            ApiKey::Fetch | ApiKey::ShareFetch => {
+                self.throttle(now, ctx.conn, QuotaKind::Fetch, requested, cx.out)
+            }
             // A broker creates topics over the connection on which it forwards the requests of all its clients.
             _ if ctx.on_controller_listener => {
                 report(ctx.conn, QuotaKind::Mutation, requested, cx.out)
@@ -327,7 +329,12 @@ fn is_from_node(ctx: &RequestContext, errors: &ErrorCounts) -> bool {
     let is_internal = match ctx.api {
         Fetch => ctx.from_replica || ctx.on_controller_listener,
         AddPartitionsToTxn => ctx.version >= VERIFICATION_SINCE,
-        WriteTxnMarkers => true,
+        WriteTxnMarkers
+        | InitializeShareGroupState
+        | ReadShareGroupState
+        | WriteShareGroupState
+        | DeleteShareGroupState
+        | ReadShareGroupStateSummary => true,
         api => !api.on_broker(),
     };
     let mut codes = errors.iter().map(|(code, _)| code);
@@ -335,13 +342,13 @@ fn is_from_node(ctx: &RequestContext, errors: &ErrorCounts) -> bool {
 }
 
 fn cost_nanos(ctx: &RequestContext, response_bytes: u64) -> u64 {
-    let per_byte = |with_records| match ctx.api == with_records {
+    let per_byte = |has_records| match has_records {
         true => RECORD_BYTE_NANOS,
         false => OTHER_BYTE_NANOS,
     };
     REQUEST_NANOS
-        + u64::from(ctx.size_bytes) * per_byte(ApiKey::Produce)
-        + response_bytes * per_byte(ApiKey::Fetch)
+        + u64::from(ctx.size_bytes) * per_byte(ctx.api == ApiKey::Produce)
+        + response_bytes * per_byte(matches!(ctx.api, ApiKey::Fetch | ApiKey::ShareFetch))
 }
 
 pub(super) fn report(conn: ConnId, quota: QuotaKind, delay: Duration, out: &mut Effects) {

@@ -67,7 +67,7 @@ impl AutoCreation {
                 && self.unmet_factors.insert(factor)
             {
                 let message = format!(
-                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups), transaction.state.log.replication.factor (for transactions) or default.replication.factor"
+                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups), transaction.state.log.replication.factor (for transactions), share.coordinator.state.topic.replication.factor (for share groups) or default.replication.factor"
                 );
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });
@@ -75,6 +75,26 @@ impl AutoCreation {
         }
         self.unsent.push((create, client.cloned()));
         cx.wake(Trigger::Forward);
+    }
+
+    /// As [`AutoCreation::request_for`], for topics with their own partition counts and properties.
+    pub fn request_topics(
+        &mut self,
+        cx: &mut Cx,
+        mut topics: Vec<CreatableTopic>,
+        client: Option<&Client>,
+    ) {
+        topics.retain(|topic| {
+            self.pending.len() < PENDING_MAX && self.pending.insert(topic.name.clone())
+        });
+        if !topics.is_empty() {
+            let create = CreateTopicsRequest {
+                topics,
+                ..Default::default()
+            };
+            self.unsent.push((create, client.cloned()));
+            cx.wake(Trigger::Forward);
+        }
     }
 
     /// Passes the queued creations to the controller client, except those above their client's `controller_mutation_rate`.

@@ -1,11 +1,12 @@
-//! FindCoordinator, versions 0 to 6: the broker that leads the partition of an internal topic that a group or a transactional id
-//! belongs to.
+//! FindCoordinator, versions 0 to 6: the broker that leads the partition of an internal topic that a group, a transactional id or
+//! a share partition belongs to.
 //!
-//! The first request creates that topic. Share groups have no coordinator in this release.
+//! The first request creates that topic.
 
 use trialog_base::io::Cx;
 use trialog_coordinator::partition_for;
-use trialog_metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_share::ShareKey;
 use trialog_wire::find_coordinator_response::Coordinator;
 use trialog_wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
 
@@ -16,12 +17,15 @@ use crate::instrumentation::Mutant;
 
 /// The first version with a list of keys.
 const KEYS_SINCE: i16 = 4;
+/// The first version that finds share coordinators.
+const SHARE_SINCE: i16 = 6;
 
 /// The topic whose leaders coordinate keys of this type.
-fn topic_of(key_type: i8) -> Option<&'static str> {
+fn topic_of(key_type: i8, version: i16) -> Option<&'static str> {
     match key_type {
         0 => Some(OFFSETS_TOPIC),
         1 => Some(TRANSACTIONS_TOPIC),
+        2 if version >= SHARE_SINCE => Some(SHARE_STATE_TOPIC),
         _ => None,
     }
 }
@@ -33,20 +37,26 @@ pub fn handle(
     view: View,
     creation: &mut AutoCreation,
 ) -> FindCoordinatorResponse {
-    if let Some(topic) = topic_of(request.key_type)
+    let topic = topic_of(request.key_type, version);
+    if let Some(topic) = topic
+        && (topic != SHARE_STATE_TOPIC
+            || request
+                .coordinator_keys
+                .iter()
+                .any(|key| ShareKey::parse(key).is_some()))
         && view.image.topics.by_name(topic).is_none()
     {
         creation.request(cx, view.config, view.image, vec![topic.into()]);
     }
     if version >= KEYS_SINCE {
         let keys = request.coordinator_keys.iter();
-        let coordinators = keys.map(|key| coordinator_of(view, key, request));
+        let coordinators = keys.map(|key| coordinator_of(view, key, topic));
         return FindCoordinatorResponse {
             coordinators: coordinators.collect(),
             ..Default::default()
         };
     }
-    let found = coordinator_of(view, &request.key, request);
+    let found = coordinator_of(view, &request.key, topic);
     FindCoordinatorResponse {
         error_code: found.error_code,
         // Kafka sends the name of the error code on success.
@@ -63,7 +73,7 @@ pub fn handle(
     }
 }
 
-fn coordinator_of(view: View, key: &Str, request: &FindCoordinatorRequest) -> Coordinator {
+fn coordinator_of(view: View, key: &Str, topic: Option<&str>) -> Coordinator {
     let none = |error_code, message: &'static str| Coordinator {
         key: key.clone(),
         node_id: -1,
@@ -72,7 +82,9 @@ fn coordinator_of(view: View, key: &Str, request: &FindCoordinatorRequest) -> Co
         error_message: Some(message.into()),
         ..Default::default()
     };
-    let Some(topic) = topic_of(request.key_type) else {
+    let Some(topic) =
+        topic.filter(|topic| *topic != SHARE_STATE_TOPIC || ShareKey::parse(key).is_some())
+    else {
         return none(ErrorCode::INVALID_REQUEST, "There is no such coordinator.");
     };
     let topic = view.image.topics.by_name(topic);

@@ -55,6 +55,9 @@ pub(super) fn respond(
         };
     }
     match shape {
+        Shape::Share { operations } => {
+            super::share::respond(cx, conns, &mut gate, ctx, operations, all!(Share))
+        }
         Shape::Single => {
             if let Some(only) = parts.next() {
                 respond_single(cx, conns, ctx, only);
@@ -167,6 +170,7 @@ fn respond_single(cx: &mut Cx, conns: &mut Connections, ctx: &RequestContext, re
         | Response::DescribeGroup(_)
         | Response::ConsumerGroupDescribe(_)
         | Response::DeleteGroup(_)
+        | Response::Share(_)
         | Response::ListGroups(_) => {}
     }
 }

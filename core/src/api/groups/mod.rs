@@ -2,6 +2,7 @@
 
 pub mod find_coordinator;
 mod merge;
+pub mod share;
 pub mod split;
 
 use std::collections::BTreeSet;
@@ -38,7 +39,12 @@ impl CoordinatorApi for Shape {
                 requests.retain(|(group, _)| seen.insert(group.clone()));
                 let topic = env.logs.image.topics.by_name(OFFSETS_TOPIC);
                 let partitions = topic.map_or(1, |topic| topic.partitions.len());
-                let part = |(group, request): (Str, _)| {
+                let part = |(group, request): (Str, Request)| {
+                    if matches!(request, Request::Share(_)) && env.logs.image.share_version() == 0 {
+                        return Part::Done(
+                            request.error_response(trialog_wire::ErrorCode::UNSUPPORTED_VERSION),
+                        );
+                    }
                     Part::Request(partition_for(&group, partitions), request)
                 };
                 requests.into_iter().map(part).collect()

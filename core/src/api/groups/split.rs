@@ -35,6 +35,11 @@ pub enum Targets {
 pub enum Shape {
     /// The response of the only part.
     Single,
+    /// Any API of share groups.
+    Share {
+        /// The client wants the authorized operations.
+        operations: bool,
+    },
     DescribeGroups {
         /// The client wants the authorized operations.
         operations: bool,

@@ -8,7 +8,7 @@ use trialog_core::io::{Component, Parts};
 use trialog_core::wire::frame::LENGTH_BYTES;
 use trialog_core::wire::{
     ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, decode_response, response_correlation_id,
+    SaslHandshakeRequest, ShareFetchRequest, decode_response, response_correlation_id,
 };
 
 use super::mask::{Mask, zeros};
@@ -99,6 +99,18 @@ impl Connection {
             ApiKey::Fetch => self
                 .fetch(&mut mask, frame, version, keep_payloads)
                 .map(|()| None),
+            ApiKey::ShareFetch if !keep_payloads => {
+                let (_, response) =
+                    decode_response::<ShareFetchRequest>(frame.clone(), version).ok()?;
+                let partitions = response
+                    .responses
+                    .iter()
+                    .flat_map(|topic| &topic.partitions);
+                for block in partitions.flat_map(|partition| partition.records.slices()) {
+                    mask.erase(block);
+                }
+                Some(None)
+            }
             ApiKey::FetchSnapshot => fetch_snapshot(&mut mask, frame, version),
             ApiKey::SaslHandshake => {
                 let (_, response) =

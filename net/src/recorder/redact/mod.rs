@@ -189,7 +189,16 @@ impl Redactor {
                     cleaned.data = zeros(cleaned.data.len());
                 }
             }
-            JobResult::Mapped(Err(_)) | JobResult::Cleaned(Err(_)) => {}
+            JobResult::DeadLetters(Ok((batch, _))) if !self.keep_payloads => {
+                let original = batch.clone();
+                let mut mask = mask::Mask::new(&original);
+                mask.keep_first_header(&original);
+                *batch = mask.finish();
+            }
+            JobResult::Mapped(Err(_))
+            | JobResult::Cleaned(Err(_))
+            | JobResult::DeadLetters(_)
+            | JobResult::Listed(_) => {}
             // Only the topics of coordinators are unpacked, and a replay needs their records.
             JobResult::Unpacked(_) | JobResult::Validated(Err(_)) | JobResult::Found(_) => {}
         }

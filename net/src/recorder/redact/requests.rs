@@ -98,6 +98,18 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::UpdateRaftVoter => keep::<wire::UpdateRaftVoterRequest>,
         ApiKey::Vote => keep::<wire::VoteRequest>,
         ApiKey::WriteTxnMarkers => keep::<wire::WriteTxnMarkersRequest>,
+        ApiKey::ShareGroupHeartbeat => keep::<wire::ShareGroupHeartbeatRequest>,
+        ApiKey::ShareGroupDescribe => keep::<wire::ShareGroupDescribeRequest>,
+        ApiKey::ShareFetch => keep::<wire::ShareFetchRequest>,
+        ApiKey::ShareAcknowledge => keep::<wire::ShareAcknowledgeRequest>,
+        ApiKey::DescribeShareGroupOffsets => keep::<wire::DescribeShareGroupOffsetsRequest>,
+        ApiKey::AlterShareGroupOffsets => keep::<wire::AlterShareGroupOffsetsRequest>,
+        ApiKey::DeleteShareGroupOffsets => keep::<wire::DeleteShareGroupOffsetsRequest>,
+        ApiKey::InitializeShareGroupState => keep::<wire::InitializeShareGroupStateRequest>,
+        ApiKey::ReadShareGroupState => keep::<wire::ReadShareGroupStateRequest>,
+        ApiKey::WriteShareGroupState => keep::<wire::WriteShareGroupStateRequest>,
+        ApiKey::DeleteShareGroupState => keep::<wire::DeleteShareGroupStateRequest>,
+        ApiKey::ReadShareGroupStateSummary => keep::<wire::ReadShareGroupStateSummaryRequest>,
         _ => return None,
     })
 }

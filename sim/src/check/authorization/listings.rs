@@ -27,6 +27,7 @@ pub fn is_filtered(api: ApiKey, version: i16, request: &Value) -> bool {
                 || (version == 0 && request.get("topics").items().is_empty())
         }
         ConsumerGroupDescribe
+        | ShareGroupDescribe
         | DescribeTopicPartitions
         | DescribeTransactions
         | ListGroups

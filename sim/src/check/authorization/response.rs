@@ -12,7 +12,8 @@ const DENIALS: [ErrorCode; 4] = [
     ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 ];
 /// The fields that name the resource of an entry, in requests and responses.
-const NAME_FIELDS: [&str; 6] = [
+const NAME_FIELDS: [&str; 7] = [
+    "topic_name",
     "name",
     "topic",
     "group_id",
@@ -226,6 +227,13 @@ pub(super) fn errors(result: &Value) -> Vec<ErrorCode> {
 }
 
 fn own_error(result: &Value) -> Option<ErrorCode> {
+    // A ShareFetch that fetches nothing has only the result of its acknowledgements.
+    if let (Value::Error(ErrorCode::NONE), Value::Error(code)) = (
+        result.get("error_code"),
+        result.get("acknowledge_error_code"),
+    ) {
+        return Some(*code);
+    }
     result.fields().iter().find_map(|(_, value)| match value {
         Value::Error(code) => Some(*code),
         _ => None,

@@ -85,6 +85,15 @@ pub fn row(api: ApiKey) -> Option<Row> {
         A::ConsumerGroupDescribe => local(consumer_group_describe),
         A::DeleteGroups => local(|c| c.all(Allowed).each("groups_names", "results", |id| c.needs(Delete, Group, id))),
 
+        A::ShareGroupHeartbeat => local(consumer_group_heartbeat),
+        A::ShareGroupDescribe => local(consumer_group_describe),
+        A::ShareFetch | A::ShareAcknowledge => local(share_fetch),
+        A::DescribeShareGroupOffsets => local(describe_share_offsets),
+        A::AlterShareGroupOffsets => local(|c| c.all(c.group(Read)).each("topics", "responses", |topic| c.topic(Read, topic))),
+        A::DeleteShareGroupOffsets => local(|c| c.all(c.group(Delete)).each("topics", "responses", |topic| c.topic(Read, topic))),
+        A::InitializeShareGroupState | A::ReadShareGroupState | A::WriteShareGroupState | A::DeleteShareGroupState
+        | A::ReadShareGroupStateSummary => local_on_cluster(ClusterAction),
+
         A::DescribeConfigs => local(describe_configs),
         A::AlterConfigs | A::IncrementalAlterConfigs => forwarded(alter_configs),
         A::CreateTopics => forwarded(create_topics),
@@ -295,6 +304,7 @@ fn find_coordinator<'a>(c: &'a Case<'a>) -> Expected<'a> {
     let verdict = |key| match c.request.get("key_type").int() {
         None | Some(0) => c.needs(Describe, Group, key),
         Some(1) => c.needs(Describe, TransactionalId, key),
+        Some(2) if c.version >= 6 => c.cluster(ClusterAction),
         Some(_) => Fails,
     };
     match c.version {
@@ -347,6 +357,32 @@ fn consumer_group_describe<'a>(c: &'a Case<'a>) -> Expected<'a> {
     };
     c.all(Allowed).each("group_ids", "groups", |id| {
         c.needs(Describe, Group, id).and(assigned_topics(id))
+    })
+}
+
+fn share_fetch<'a>(c: &'a Case<'a>) -> Expected<'a> {
+    // A throttled fetch and a renewal fetch nothing, and acknowledgements are validated first.
+    c.all(c.group(Read))
+        .nested("topics", "responses", |topic| Expected {
+            is_optional: true,
+            ..Expected::new(
+                topic,
+                c.topic(Read, topic).unless_invalid(
+                    !topic
+                        .select(&["partitions", "acknowledgement_batches", "first_offset"])
+                        .is_empty(),
+                ),
+            )
+        })
+}
+
+fn describe_share_offsets<'a>(c: &'a Case<'a>) -> Expected<'a> {
+    c.all(Allowed).nested("groups", "groups", |group| {
+        Expected::new(group, c.needs(Describe, Group, group.get("group_id"))).each(
+            "topics",
+            "topics",
+            |topic| c.topic(Describe, topic),
+        )
     })
 }
 

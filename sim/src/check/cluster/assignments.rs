@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::{OFFSETS_TOPIC, Partition, TRANSACTIONS_TOPIC};
+use trialog_core::metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
     ElectLeadersRequest, Request, Str,
@@ -154,6 +154,11 @@ impl AdminRequests {
         if *name == TRANSACTIONS_TOPIC {
             return vec![configured(
                 broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+            )];
+        }
+        if *name == SHARE_STATE_TOPIC {
+            return vec![configured(
+                broker_key::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
             )];
         }
         let default = configured(broker_key::DEFAULT_REPLICATION_FACTOR);

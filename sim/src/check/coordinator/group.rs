@@ -117,7 +117,8 @@ impl Group {
             }
             Request::DescribeGroup(_)
             | Request::ConsumerGroupDescribe(_)
-            | Request::ListGroups { .. } => return Ok(()),
+            | Request::ListGroups { .. }
+            | Request::Share(_) => return Ok(()),
         };
         cx.respond(from.waiter, outcome);
         Ok(())

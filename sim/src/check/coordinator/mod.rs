@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::Config;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
-use trialog_core::group::{Groups, Request, RequestContext};
+use trialog_core::group::{Groups, Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
@@ -230,6 +230,12 @@ impl NodeModel {
             Failure::wrong(None, format!("{OFFSETS_TOPIC}-{partition} {what}"))
         };
         match event {
+            // `check/share` covers share groups.
+            TraceEvent::Request {
+                request: Request::Share(_),
+                ..
+            } => self.arrived = None,
+            TraceEvent::Response(_, Response::Share(_)) => {}
             TraceEvent::Metadata(image) => {
                 let deleted = self
                     .image

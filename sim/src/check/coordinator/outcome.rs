@@ -202,9 +202,13 @@ impl Outcome {
             Response::ConsumerGroupDescribe(group) => {
                 (group.error_code, Outcome::Described(consumer(group)))
             }
+            Response::Share(_) => unreachable!("share groups have their own checker"),
             Response::ListGroups(Err(error)) => (*error, Outcome::OK),
             Response::ListGroups(Ok(groups)) => {
-                let groups = groups.iter().cloned();
+                let groups = groups
+                    .iter()
+                    .filter(|group| group.group_type != "share")
+                    .cloned();
                 let rows = groups.map(|group| {
                     [
                         group.group_id,

@@ -110,6 +110,7 @@ impl OpenRequest {
 /// The API of a request, and whether Kafka's `GroupCoordinatorService` schedules it as a read operation.
 pub(super) fn classify(request: &Request) -> (ApiKey, bool) {
     match request {
+        Request::Share(_) => unreachable!("share groups have their own checker"),
         Request::JoinGroup(_) => (ApiKey::JoinGroup, false),
         Request::SyncGroup(_) => (ApiKey::SyncGroup, false),
         Request::Heartbeat(_) => (ApiKey::Heartbeat, false),

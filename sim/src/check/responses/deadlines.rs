@@ -19,6 +19,8 @@ const FORWARD_ATTEMPT: u64 = 10 * SECOND;
 const PRODUCER_IDS_TIMEOUT: u64 = 2 * SECOND;
 /// A write is verified at most this often: again whenever a marker overtakes the verification.
 const VERIFICATIONS: u64 = 4;
+/// The longest wait of share consumers for their acknowledgements. It also covers the retries of one call to a share coordinator.
+const SHARE_COMMIT: u64 = 15 * SECOND;
 
 /// The event that a request may wait for. Times are in nanoseconds.
 enum Wait {
@@ -44,10 +46,27 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
     match (&request.kind, request.api) {
         (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
         (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
+        (_, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) => Wait::Timeout(SHARE_COMMIT),
+        (
+            _,
+            ApiKey::DescribeShareGroupOffsets
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets,
+        ) => Wait::Timeout(2 * (SHARE_COMMIT + commit())),
         (RequestKind::Topics(_) | RequestKind::DeleteRecords(_), _) if !is_cluster => {
             Wait::Timeout(DISK_TIMEOUT)
         }
         _ if !is_cluster => Wait::Timeout(0),
+        (_, ApiKey::ShareGroupHeartbeat) => Wait::Timeout(commit()),
+        (
+            _,
+            ApiKey::InitializeShareGroupState
+            | ApiKey::ReadShareGroupState
+            | ApiKey::WriteShareGroupState
+            | ApiKey::DeleteShareGroupState,
+        ) => Wait::Timeout(nanos(
+            node_view.property(broker_key::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
+        )),
         (RequestKind::Produce(produce), _) if produce.is_transactional => {
             Wait::Timeout(produce.timeout.max(DISK_TIMEOUT + verification()))
         }

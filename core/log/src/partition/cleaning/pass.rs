@@ -302,7 +302,11 @@ impl Pass {
                 io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
                 (self.output().append(cx, data, cleaned)).map_err(Outcome::Failed)?;
             }
-            JobResult::Validated(_) | JobResult::Found(_) | JobResult::Unpacked(_) => {}
+            JobResult::Validated(_)
+            | JobResult::Found(_)
+            | JobResult::Unpacked(_)
+            | JobResult::Listed(_)
+            | JobResult::DeadLetters(_) => {}
         }
         Ok(())
     }

@@ -445,6 +445,8 @@ impl Cursor {
                 JobResult::Found(_)
                 | JobResult::Validated(_)
                 | JobResult::Unpacked(_)
+                | JobResult::Listed(_)
+                | JobResult::DeadLetters(_)
                 | JobResult::Mapped(_)
                 | JobResult::Cleaned(_),
                 _,

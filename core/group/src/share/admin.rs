@@ -1,0 +1,262 @@
+//! The admin APIs of share groups: list, describe, reset and delete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_machine::Waiter;
+use trialog_wire::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
+};
+use trialog_wire::delete_groups_response::DeletableGroupResult;
+use trialog_wire::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
+use trialog_wire::ids::Uuid;
+use trialog_wire::list_groups_response::ListedGroup;
+use trialog_wire::share_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
+use trialog_wire::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, ErrorCode, Str,
+};
+
+use super::partitions::Stored;
+use super::records::Entry;
+use super::{INITIAL_EPOCH, Rejection, Request, Response, ShareGroup, assignor, by_topic};
+use crate::{CoordinatorContext, Groups, Mutant};
+
+const TYPE: &str = "share";
+/// Admin clients retry after this code.
+const BUSY: Rejection = (
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    "An earlier change of the group's state is still in progress.",
+);
+
+impl ShareGroup {
+    /// A copy of its partitions, if an admin request may change them now.
+    fn stored_for_change(&self) -> Result<Stored, Rejection> {
+        match self.change {
+            _ if !self.members.is_empty() => {
+                Err((ErrorCode::NON_EMPTY_GROUP, "The share group has members."))
+            }
+            Some(_) => Err(BUSY),
+            None => Ok(self.stored.clone()),
+        }
+    }
+}
+
+impl Groups {
+    /// The share groups whose state and type pass a filter.
+    pub(crate) fn list_share_groups(
+        &self,
+        passes: impl Fn(&str, &str) -> bool,
+    ) -> impl Iterator<Item = ListedGroup> {
+        let groups = self
+            .share
+            .groups
+            .iter()
+            .filter(move |(_, group)| passes(group.state(), TYPE));
+        groups.map(|(id, group)| ListedGroup {
+            group_id: id.clone(),
+            protocol_type: TYPE.into(),
+            group_state: group.state().into(),
+            group_type: TYPE.into(),
+            ..Default::default()
+        })
+    }
+
+    pub(crate) fn describe_share_group(&self, ctx: &CoordinatorContext, id: &Str) -> Response {
+        let group = match check_id(id).and_then(|()| self.share_group(id)) {
+            Ok(group) => group,
+            Err((error, message)) => {
+                return Request::Describe(id.clone())
+                    .empty_response()
+                    .with_error(error, Some(message.into()));
+            }
+        };
+        let topic = |topic_id, partitions| {
+            Some(TopicPartitions {
+                topic_id,
+                topic_name: ctx.image.topics.by_id(topic_id)?.name.clone(),
+                partitions,
+                ..Default::default()
+            })
+        };
+        let members = group.members.iter().map(|(id, member)| Member {
+            member_id: id.clone(),
+            rack_id: member.metadata.rack_id.clone(),
+            member_epoch: member.epoch,
+            client_id: member.metadata.client_id.clone(),
+            client_host: member.metadata.client_host.clone(),
+            subscribed_topic_names: member.metadata.subscribed_topic_names.clone(),
+            assignment: Assignment {
+                topic_partitions: by_topic(&member.assignment, topic)
+                    .into_iter()
+                    .flatten()
+                    .collect(),
+                ..Default::default()
+            },
+            ..Default::default()
+        });
+        Response::Describe(DescribedGroup {
+            group_id: id.clone(),
+            group_state: group.state().into(),
+            group_epoch: group.epoch,
+            assignment_epoch: group.assignment_epoch(),
+            assignor_name: assignor::NAME.into(),
+            members: members.collect(),
+            ..Default::default()
+        })
+    }
+
+    pub(super) fn alter_share_offsets(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        waiter: Waiter,
+        request: &AlterShareGroupOffsetsRequest,
+    ) -> Result<(), Rejection> {
+        let id = &request.group_id.detached();
+        check_id(id)?;
+        let group = self.share_group_or_new(ctx, id)?;
+        let epoch = group.map_or(INITIAL_EPOCH, |group| group.epoch);
+        let mut stored = group.map_or(Ok(Stored::default()), ShareGroup::stored_for_change)?;
+        if !stored.deleting.is_empty() {
+            return Err(BUSY);
+        }
+        let (mut response, mut starts) =
+            (AlterShareGroupOffsetsResponse::default(), BTreeMap::new());
+        for requested in &request.topics {
+            let topic = ctx.image.topics.by_name(&requested.topic_name);
+            let partitions = requested.partitions.iter().map(|partition| {
+                let partition_index = partition.partition_index;
+                let mut error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+                if let Some(topic) =
+                    topic.filter(|topic| topic.partitions.contains_key(&partition_index))
+                {
+                    stored.start_initializing(topic, partition_index);
+                    starts.insert((topic.id, partition_index), partition.start_offset.max(-1));
+                    error_code = ErrorCode::NONE;
+                }
+                AlterShareGroupOffsetsResponsePartition {
+                    partition_index,
+                    error_code,
+                    ..Default::default()
+                }
+            });
+            response
+                .responses
+                .push(AlterShareGroupOffsetsResponseTopic {
+                    topic_name: requested.topic_name.clone(),
+                    topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id),
+                    partitions: partitions.collect(),
+                    ..Default::default()
+                });
+        }
+        if starts.is_empty() {
+            ctx.reply(waiter, Response::AlterOffsets(response));
+            return Ok(());
+        }
+        // KAFKA-20910: the new state epoch fences the leaders that have loaded the old state.
+        let epoch = ctx.mutants.instead(
+            Mutant::ResetShareGroupInSameEpoch,
+            epoch.saturating_add(1),
+            || epoch,
+        );
+        self.put_share_epoch(ctx, id, epoch);
+        self.initialize_share_state(
+            ctx,
+            id,
+            &stored,
+            starts,
+            Some((waiter, Response::AlterOffsets(response).into())),
+        );
+        Ok(())
+    }
+
+    pub(super) fn delete_share_offsets(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        waiter: Waiter,
+        request: &DeleteShareGroupOffsetsRequest,
+    ) -> Result<(), Rejection> {
+        let id = &request.group_id.detached();
+        check_id(id)?;
+        let mut stored = self.share_group(id)?.stored_for_change()?;
+        let (mut response, mut topics) =
+            (DeleteShareGroupOffsetsResponse::default(), BTreeSet::new());
+        for requested in &request.topics {
+            let topic = ctx
+                .image
+                .topics
+                .id(&requested.topic_name)
+                .filter(|topic| stored.names.contains_key(topic));
+            topics.extend(topic);
+            response
+                .responses
+                .push(DeleteShareGroupOffsetsResponseTopic {
+                    topic_name: requested.topic_name.clone(),
+                    topic_id: topic.unwrap_or(Uuid::ZERO),
+                    error_code: topic
+                        .map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |_| ErrorCode::NONE),
+                    error_message: topic
+                        .is_none()
+                        .then(|| "The group has no offsets for this topic.".into()),
+                    ..Default::default()
+                });
+        }
+        stored.start_deleting(&topics);
+        self.delete_share_state(
+            ctx,
+            id,
+            &stored,
+            Some((waiter, Response::DeleteOffsets(response).into())),
+        );
+        Ok(())
+    }
+
+    /// Deletes the state of an existing share group, and then the group.
+    pub(crate) fn delete_share_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        waiter: Waiter,
+        id: &Str,
+    ) {
+        let response = crate::Response::DeleteGroup(DeletableGroupResult {
+            group_id: id.clone(),
+            ..Default::default()
+        });
+        match self.share.groups[id].stored_for_change() {
+            Ok(mut stored) => {
+                stored.start_deleting(&stored.names.keys().copied().collect());
+                self.delete_share_state(ctx, &id.detached(), &stored, Some((waiter, response)));
+            }
+            Err((error, _)) => ctx.reply(waiter, response.fail(error)),
+        }
+    }
+
+    /// Writes the tombstones of a group whose state is deleted, unless a member has joined meanwhile.
+    pub(super) fn remove_share_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        success: crate::Response,
+    ) -> crate::Response {
+        if !self.share.groups[id].members.is_empty() {
+            return success.fail(ErrorCode::NON_EMPTY_GROUP);
+        }
+        // Kafka needs each of them, in this order, even if the record was never written.
+        for tombstone in [
+            Entry::Assigned(None),
+            Entry::Stored(None),
+            Entry::Epoch(None),
+        ] {
+            self.put_share(ctx, id, tombstone);
+        }
+        success
+    }
+}
+
+fn check_id(id: &str) -> Result<(), Rejection> {
+    match id.is_empty() {
+        true => Err((ErrorCode::INVALID_GROUP_ID, "The group id is empty.")),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,353 @@
+//! ShareGroupHeartbeat: joins, departures, the group epoch and the assignment.
+
+use std::collections::BTreeSet;
+
+use trialog_base::event::{Event, GroupEvent, RebalanceReason};
+use trialog_metadata::Image;
+use trialog_wire::batch::crc32c;
+use trialog_wire::ids::Uuid;
+use trialog_wire::share_group_heartbeat_response::{Assignment, TopicPartitions};
+use trialog_wire::{
+    ErrorCode, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    ShareGroupMemberMetadataValue, Str,
+};
+
+use super::assignor::{Subscriber, assign};
+use super::records::Entry;
+use super::{Member, Partitions, Rejection, ShareGroup, Timer, by_topic, of_topic, settings};
+use crate::{CoordinatorContext, Groups, Mutant, RequestContext};
+
+const JOIN: i32 = 0;
+const LEAVE: i32 = -1;
+
+/// Whether a client may use `id` as the id of a member.
+#[must_use]
+pub fn is_member_id(id: &str) -> bool {
+    (1..=36).contains(&id.encode_utf16().count())
+}
+
+impl Groups {
+    pub(super) fn share_heartbeat(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, Rejection> {
+        validate(ctx, request).map_err(|message| (ErrorCode::INVALID_REQUEST, message))?;
+        let (id, member_id) = (&request.group_id.detached(), &request.member_id.detached());
+        let group = match request.member_epoch {
+            JOIN => self.share_group_or_new(ctx, id)?,
+            _ => Some(self.share_group(id)?),
+        };
+        let member = group.map_or(Ok(None), |group| group.admit(ctx, request))?;
+        let mut response = ShareGroupHeartbeatResponse {
+            member_id: Some(member_id.clone()),
+            member_epoch: LEAVE,
+            ..Default::default()
+        };
+        if request.member_epoch == LEAVE {
+            self.remove_share_member(ctx, id, member_id, RebalanceReason::MemberLeft);
+            return Ok(response);
+        }
+
+        // A member that repeats its previous epoch has lost the response with its assignment.
+        let has_lost_response = member.is_some_and(|member| member.epoch != request.member_epoch);
+        let before = member.map(|member| &member.metadata);
+        let metadata = updated(before.cloned(), request_ctx, request);
+        let reason = match before {
+            None => Some(RebalanceReason::MemberJoined),
+            Some(before) => (topic_names(before) != topic_names(&metadata))
+                .then_some(RebalanceReason::SubscriptionChanged),
+        };
+        if before != Some(&metadata) {
+            self.put_share(ctx, id, Entry::Subscription(member_id, Some(metadata)));
+        }
+        if let Some(reason) = reason {
+            self.start_share_rebalance(ctx, id, reason, Some(member_id));
+        }
+        if std::mem::take(&mut self.share_group_mut(id).is_stale) || reason.is_some() {
+            if self.share.groups[id].is_outdated(ctx) {
+                self.start_share_rebalance(ctx, id, RebalanceReason::TopicsChanged, None);
+            }
+            self.update_share_partitions(ctx, id);
+        }
+        let settings = settings(ctx, id);
+        self.assign_share_partitions(ctx, id, settings.assignment_interval_ms);
+        let is_reassigned = self.reconcile_share_member(ctx, id, member_id, reason.is_some());
+        self.timers.set(
+            Timer::Session(id.clone(), member_id.clone()).into(),
+            ctx.now.mono + settings.session_timeout,
+        );
+
+        let member = &self.share.groups[id].members[member_id];
+        response.member_epoch = member.epoch;
+        response.heartbeat_interval_ms = settings.heartbeat_interval_ms;
+        if is_reassigned || has_lost_response || request.subscribed_topic_names.is_some() {
+            let topic_partitions =
+                by_topic(&member.assignment, |topic_id, partitions| TopicPartitions {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                });
+            response.assignment = Some(Assignment {
+                topic_partitions,
+                ..Default::default()
+            });
+        }
+        Ok(response)
+    }
+
+    pub(super) fn remove_share_member(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        member: &Str,
+        reason: RebalanceReason,
+    ) {
+        // Kafka can load the tombstones only in this order.
+        for tombstone in [
+            Entry::Current(member, None),
+            Entry::Target(member, None),
+            Entry::Subscription(member, None),
+        ] {
+            self.put_share(ctx, id, tombstone);
+        }
+        self.timers
+            .cancel(&Timer::Session(id.clone(), member.clone()).into());
+        self.start_share_rebalance(ctx, id, reason, Some(member));
+    }
+
+    fn start_share_rebalance(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        reason: RebalanceReason,
+        member: Option<&Str>,
+    ) {
+        let generation = self.share.groups[id].epoch;
+        ctx.out.event(Event::Group(
+            id.clone(),
+            GroupEvent::RebalanceStarted {
+                generation,
+                reason,
+                member: member.cloned(),
+            },
+        ));
+        self.put_share_epoch(ctx, id, generation.saturating_add(1));
+    }
+
+    pub(super) fn put_share_epoch(&mut self, ctx: &mut CoordinatorContext, id: &Str, epoch: i32) {
+        let hash = self
+            .share
+            .groups
+            .get(id)
+            .map_or(0, |group| group.current_hash(ctx.image));
+        self.put_share(ctx, id, Entry::Epoch(Some((epoch, hash))));
+    }
+
+    /// Computes the target assignment, if it is behind the group epoch and the last one is old enough.
+    fn assign_share_partitions(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        interval_ms: i64,
+    ) {
+        let (group, now) = (&self.share.groups[id], ctx.now.wall.0);
+        if group.assigned.is_some_and(|(epoch, at)| {
+            epoch >= group.epoch || (0..interval_ms).contains(&now.saturating_sub(at))
+        }) {
+            return;
+        }
+        let members = group.members.iter().map(|(id, member)| Subscriber {
+            topics: member.topic_ids(ctx.image),
+            previous: group.target.get(id),
+        });
+        let members = Vec::from_iter(members);
+        let targets = group
+            .members
+            .keys()
+            .cloned()
+            .zip(assign(&members, &group.assignable(ctx)));
+        let changed = Vec::from_iter(
+            targets.filter(|(member, target)| group.target.get(member) != Some(target)),
+        );
+        let (generation, members) = (group.epoch, members.len());
+        for (member, target) in changed {
+            self.put_share(ctx, id, Entry::Target(&member, Some(&target)));
+        }
+        self.put_share(ctx, id, Entry::Assigned(Some((generation, now))));
+        ctx.out.event(Event::Group(
+            id.clone(),
+            GroupEvent::RebalanceCompleted {
+                generation,
+                members,
+            },
+        ));
+    }
+
+    /// Gives a member its target assignment. True if its partitions have changed.
+    fn reconcile_share_member(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        member_id: &Str,
+        has_new_topics: bool,
+    ) -> bool {
+        let group = &self.share.groups[id];
+        let (member, epoch) = (&group.members[member_id], group.assignment_epoch());
+        if member.epoch == epoch && !has_new_topics {
+            return false;
+        }
+        let topics = member.topic_ids(ctx.image);
+        let target = group.target.get(member_id).into_iter().flatten();
+        let next = Member {
+            epoch,
+            previous_epoch: if member.epoch == epoch {
+                member.previous_epoch
+            } else {
+                member.epoch
+            },
+            assignment: target
+                .filter(|(topic, _)| topics.contains(topic))
+                .copied()
+                .collect(),
+            ..Member::default()
+        };
+        let is_reassigned = next.assignment != member.assignment;
+        self.put_share(ctx, id, Entry::Current(member_id, Some(&next)));
+        is_reassigned
+    }
+}
+
+impl ShareGroup {
+    /// The member of a heartbeat; `None` for a new one that may join.
+    fn admit(
+        &self,
+        ctx: &CoordinatorContext,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Result<Option<&Member>, Rejection> {
+        let is_full = self.members.len() as i64 >= ctx.config.group_share_max_size();
+        match (self.members.get(&request.member_id), request.member_epoch) {
+            (Some(member), epoch)
+                if [JOIN, LEAVE, member.epoch, member.previous_epoch].contains(&epoch) =>
+            {
+                Ok(Some(member))
+            }
+            (Some(_), _) => Err((
+                ErrorCode::FENCED_MEMBER_EPOCH,
+                "The member has another epoch, and must join again.",
+            )),
+            (None, JOIN..) if is_full => Err((
+                ErrorCode::GROUP_MAX_SIZE_REACHED,
+                "The share group has reached group.share.max.size.",
+            )),
+            (None, JOIN) => Ok(None),
+            (None, _) => Err((
+                ErrorCode::UNKNOWN_MEMBER_ID,
+                "The share group has no such member.",
+            )),
+        }
+    }
+
+    /// The subscribed partitions whose state is initialized, and is not being reset.
+    fn assignable(&self, ctx: &mut CoordinatorContext) -> Partitions {
+        let topics = self
+            .subscribed_topics()
+            .into_iter()
+            .filter_map(|name| ctx.image.topics.id(name));
+        let mut assignable = Partitions::from_iter(
+            topics.flat_map(|topic| of_topic(&self.stored.initialized, topic)),
+        );
+        assignable.retain(|partition| !self.stored.initializing.contains(partition));
+        if !self.stored.initializing.is_empty()
+            && ctx.mutants.has(Mutant::AssignUninitializedPartitions)
+        {
+            assignable.extend(&self.stored.initializing);
+        }
+        assignable
+    }
+
+    /// Whether the topics or their initialized partitions call for a new epoch.
+    fn is_outdated(&self, ctx: &mut CoordinatorContext) -> bool {
+        self.current_hash(ctx.image) != self.metadata_hash
+            || (self.assignment_epoch() >= self.epoch
+                && self.assignable(ctx) != self.target.values().flatten().copied().collect())
+    }
+
+    /// It is only compared with itself, so it need not equal Kafka's: a migration causes one extra epoch.
+    fn current_hash(&self, image: &Image) -> i64 {
+        let topics = self
+            .subscribed_topics()
+            .into_iter()
+            .filter_map(|name| image.topics.by_name(name));
+        let bytes = topics.flat_map(|topic| {
+            topic
+                .id
+                .0
+                .into_iter()
+                .chain((topic.partitions.len() as u32).to_be_bytes())
+        });
+        crc32c(&Vec::from_iter(bytes)).into()
+    }
+}
+
+impl Member {
+    fn topic_ids(&self, image: &Image) -> BTreeSet<Uuid> {
+        self.metadata
+            .subscribed_topic_names
+            .iter()
+            .filter_map(|name| image.topics.id(name))
+            .collect()
+    }
+}
+
+fn validate(
+    ctx: &CoordinatorContext,
+    request: &ShareGroupHeartbeatRequest,
+) -> Result<(), &'static str> {
+    let is_blank = |text: &Str| text.trim().is_empty();
+    let topics = request
+        .subscribed_topic_names
+        .as_deref()
+        .unwrap_or_default();
+    if !is_member_id(&request.member_id) || is_blank(&request.member_id) {
+        Err("The member id must have 1 to 36 characters.")
+    } else if is_blank(&request.group_id) || request.rack_id.as_ref().is_some_and(is_blank) {
+        Err("The group id and the rack id must not be empty.")
+    } else if request.member_epoch < LEAVE {
+        Err("The member epoch is invalid.")
+    } else if request.member_epoch == JOIN && topics.is_empty() {
+        Err("A member must join with a subscription.")
+    } else if topics.iter().map(|name| name.len() + 2).sum::<usize>()
+        > crate::record_bytes_max(ctx) / 2
+    {
+        Err("The subscription is too large to be stored.")
+    } else {
+        Ok(())
+    }
+}
+
+fn updated(
+    before: Option<ShareGroupMemberMetadataValue>,
+    request_ctx: &RequestContext,
+    request: &ShareGroupHeartbeatRequest,
+) -> ShareGroupMemberMetadataValue {
+    let (rack_id, topics) = before
+        .map(|before| (before.rack_id, before.subscribed_topic_names))
+        .unwrap_or_default();
+    let sorted = |names: &Vec<Str>| BTreeSet::from_iter(names).into_iter().cloned().collect();
+    ShareGroupMemberMetadataValue {
+        rack_id: request.rack_id.clone().or(rack_id),
+        client_id: request_ctx.client_id.clone(),
+        client_host: request_ctx.client_host.clone(),
+        subscribed_topic_names: request
+            .subscribed_topic_names
+            .as_ref()
+            .map_or(topics, sorted),
+        ..Default::default()
+    }
+}
+
+fn topic_names(metadata: &ShareGroupMemberMetadataValue) -> BTreeSet<&Str> {
+    metadata.subscribed_topic_names.iter().collect()
+}

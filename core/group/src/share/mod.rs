@@ -1,0 +1,286 @@
+//! Share groups: their members, their assignment, and the partitions for which they have delivery state. KIP-932.
+//!
+//! Several members may have the same partition, so an assignment needs no revocation. A share group has no committed offsets, never
+//! expires and never changes its type, so it is kept apart from the other groups, with which it shares only the ids.
+
+mod admin;
+mod assignor;
+mod heartbeat;
+mod partitions;
+mod records;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_machine::IdMap;
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, ShareGroupMemberMetadataValue, Str};
+
+use crate::{CoordinatorContext, Groups, RequestContext};
+pub use heartbeat::is_member_id;
+pub use partitions::{StateCall, StateChange};
+pub(crate) use records::group_id_of;
+pub use requests::{Request, Response};
+
+/// Topic ids and partition indexes.
+pub type Partitions = BTreeSet<(Uuid, i32)>;
+
+/// The epoch of a group without records.
+const INITIAL_EPOCH: i32 = 1;
+
+/// A timer of a share group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timer {
+    /// The session of a member ends. It has the group id and the member id.
+    Session(Str, Str),
+    /// The group's unfinished initializations and deletions are due.
+    Partitions(Str),
+    /// The admin request that waits for the group's change times out. The change continues.
+    Request(Str),
+}
+
+/// The share groups of one partition of `__consumer_offsets`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShareGroups {
+    pub groups: IdMap<ShareGroup>,
+    /// The number of share partitions of all groups.
+    pub partitions: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ShareGroup {
+    epoch: i32,
+    /// A hash of the subscribed topics at the last change of the epoch.
+    metadata_hash: i64,
+    members: BTreeMap<Str, Member>,
+    /// The group epoch for which `target` was computed, and the time in ms; `None` before the first assignment.
+    assigned: Option<(i32, i64)>,
+    target: BTreeMap<Str, Partitions>,
+    stored: partitions::Stored,
+    /// The change that the share coordinators are carrying out. Not persistent.
+    change: Option<partitions::Change>,
+    /// The topics or the initialized partitions may have changed since the last heartbeat. Not persistent.
+    is_stale: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Member {
+    metadata: ShareGroupMemberMetadataValue,
+    epoch: i32,
+    previous_epoch: i32,
+    assignment: Partitions,
+}
+
+impl ShareGroup {
+    fn new() -> ShareGroup {
+        ShareGroup {
+            epoch: INITIAL_EPOCH,
+            metadata_hash: 0,
+            members: BTreeMap::new(),
+            assigned: None,
+            target: BTreeMap::new(),
+            stored: partitions::Stored::default(),
+            change: None,
+            is_stale: true,
+        }
+    }
+
+    fn state(&self) -> &'static str {
+        if self.members.is_empty() {
+            "Empty"
+        } else {
+            "Stable"
+        }
+    }
+
+    fn assignment_epoch(&self) -> i32 {
+        self.assigned.map_or(INITIAL_EPOCH, |(epoch, _)| epoch)
+    }
+
+    fn subscribed_topics(&self) -> BTreeSet<&Str> {
+        self.members
+            .values()
+            .flat_map(|member| &member.metadata.subscribed_topic_names)
+            .collect()
+    }
+}
+
+impl Groups {
+    /// The partitions for which a share group has delivery state.
+    #[must_use]
+    pub fn share_partitions(&self, id: &str) -> Option<&Partitions> {
+        Some(&self.share.groups.get(id)?.stored.initialized)
+    }
+
+    /// The id and the member count of the first share group after `after`.
+    #[must_use]
+    pub fn share_group_after(&self, after: Option<&Str>) -> Option<(&Str, usize)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (id, group) = self
+            .share
+            .groups
+            .range::<Str, _>((from, Bound::Unbounded))
+            .next()?;
+        Some((id, group.members.len()))
+    }
+
+    /// The error for a request of another group type that has the id of a share group. It must not reach its handler, which would take
+    /// the id for a free one.
+    pub(crate) fn share_group_conflict(&self, request: &crate::Request) -> Option<ErrorCode> {
+        use crate::Request as R;
+        let id = request
+            .group_id()
+            .filter(|id| self.share.groups.contains_key(*id))?;
+        match request {
+            R::JoinGroup(_) => Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+            // These create no group.
+            R::Share(_)
+            | R::DeleteGroup(_)
+            | R::SyncGroup(_)
+            | R::Heartbeat(_)
+            | R::LeaveGroup(_)
+            | R::OffsetFetch { .. }
+            | R::OffsetDelete(_) => None,
+            // Release 0.3 accepted offsets under the id of a share group that Kafka had left.
+            R::OffsetCommit(_) | R::TxnOffsetCommit { .. } if self.groups.contains_key(id) => None,
+            _ => Some(ErrorCode::GROUP_ID_NOT_FOUND),
+        }
+    }
+
+    pub(crate) fn handle_share(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &Request,
+    ) {
+        let waiter = request_ctx.waiter;
+        let result = match request {
+            Request::Heartbeat(request) => self
+                .share_heartbeat(ctx, request_ctx, request)
+                .map(|response| ctx.reply(waiter, Response::Heartbeat(response))),
+            Request::Describe(id) => return ctx.reply(waiter, self.describe_share_group(ctx, id)),
+            Request::AlterOffsets(request) => self.alter_share_offsets(ctx, waiter, request),
+            Request::DeleteOffsets(request) => self.delete_share_offsets(ctx, waiter, request),
+        };
+        if let Err((error, message)) = result {
+            ctx.reply(
+                waiter,
+                request
+                    .empty_response()
+                    .with_error(error, Some(message.into())),
+            );
+        }
+    }
+
+    /// Starts the sessions after a load, and repeats what the previous coordinator has left unfinished.
+    pub(crate) fn resume_share_groups(&mut self, ctx: &CoordinatorContext) {
+        for (id, group) in self.share.groups.iter() {
+            let deadline = ctx.now.mono + settings(ctx, id).session_timeout;
+            for member in group.members.keys() {
+                self.timers
+                    .set(Timer::Session(id.clone(), member.clone()).into(), deadline);
+            }
+            self.timers
+                .set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
+        }
+    }
+
+    pub(crate) fn on_share_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
+        match timer {
+            Timer::Session(id, member) => {
+                let evicted = GroupEvent::MemberEvicted {
+                    member: member.clone(),
+                    reason: EvictionReason::SessionTimeout,
+                };
+                ctx.out.event(Event::Group(id.clone(), evicted));
+                self.remove_share_member(ctx, &id, &member, RebalanceReason::MemberEvicted);
+            }
+            Timer::Partitions(id) => self.update_share_partitions(ctx, &id),
+            Timer::Request(id) => {
+                self.fail_share_request(ctx, &id, ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            }
+        }
+    }
+
+    /// Some topics were created, extended or deleted.
+    pub(crate) fn on_share_topics(&mut self, ctx: &CoordinatorContext) {
+        for (id, group) in self.share.groups.range_mut::<Str, _>(..) {
+            group.is_stale = true;
+            if group.stored.has_deleted_topic(ctx.image) {
+                self.timers
+                    .set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
+            }
+        }
+    }
+
+    fn share_group(&self, id: &str) -> Result<&ShareGroup, Rejection> {
+        self.share
+            .groups
+            .get(id)
+            .ok_or(match self.groups.contains_key(id) {
+                true => (
+                    ErrorCode::GROUP_ID_NOT_FOUND,
+                    "The group is not a share group.",
+                ),
+                false => (
+                    ErrorCode::GROUP_ID_NOT_FOUND,
+                    "The share group does not exist.",
+                ),
+            })
+    }
+
+    /// The share group of a request that may create it; `None` if it is new.
+    fn share_group_or_new(
+        &self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+    ) -> Result<Option<&ShareGroup>, Rejection> {
+        if self.share.groups.contains_key(id) || self.groups.contains_key(id) {
+            return self.share_group(id).map(Some);
+        }
+        let rejection = (
+            ErrorCode::POLICY_VIOLATION,
+            "The coordinator has reached a limit, and accepts no new group.",
+        );
+        self.check_limits(ctx, id)
+            .map(|()| None)
+            .map_err(|_| rejection)
+    }
+
+    fn share_group_mut(&mut self, id: &str) -> &mut ShareGroup {
+        self.share
+            .groups
+            .get_mut(id)
+            .expect("the caller has found or written the group")
+    }
+}
+
+/// An error code and its message.
+type Rejection = (ErrorCode, &'static str);
+
+impl From<Timer> for crate::Timer {
+    fn from(timer: Timer) -> crate::Timer {
+        crate::Timer::Share(timer)
+    }
+}
+
+fn settings(ctx: &CoordinatorContext, id: &Str) -> trialog_metadata::ShareSettings {
+    trialog_metadata::ShareSettings::of(ctx.config, ctx.image, id)
+}
+
+/// The partitions of each topic, as messages nest them.
+fn by_topic<T>(partitions: &Partitions, entry: impl Fn(Uuid, Vec<i32>) -> T) -> Vec<T> {
+    let all = Vec::from_iter(partitions);
+    let topics = all.chunk_by(|a, b| a.0 == b.0);
+    topics
+        .map(|topic| entry(topic[0].0, topic.iter().map(|(_, index)| *index).collect()))
+        .collect()
+}
+
+fn of_topic(partitions: &Partitions, topic: Uuid) -> impl Iterator<Item = (Uuid, i32)> {
+    partitions.range((topic, 0)..=(topic, i32::MAX)).copied()
+}

@@ -1,0 +1,312 @@
+//! Initializes, resets and deletes a group's state at the share coordinators.
+//!
+//! The intent is committed first and the completion afterwards, so a new coordinator repeats what is unfinished. A group has one change
+//! in progress at a time, so an initialization cannot overtake a deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_machine::Waiter;
+use trialog_metadata::{Image, Topic};
+use trialog_wire::ids::Uuid;
+use trialog_wire::{ErrorCode, Str};
+
+use super::records::Entry;
+use super::{Partitions, Timer};
+use crate::{CoordinatorContext, Groups, Response};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Lets the partition's leader apply `share.auto.offset.reset`.
+const NO_START: i64 = -1;
+/// The most by which one fenced attempt raises the group epoch.
+const EPOCH_STEP_MAX: i32 = 10_000;
+
+/// The partitions for which the share coordinators have state, or may have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stored {
+    /// One that is also in `initialized` is being reset.
+    pub initializing: Partitions,
+    pub initialized: Partitions,
+    pub deleting: BTreeSet<Uuid>,
+    /// The names of all those topics.
+    pub names: BTreeMap<Uuid, Str>,
+}
+
+impl Stored {
+    pub fn count(&self) -> usize {
+        self.initializing.len() + self.initialized.len()
+    }
+
+    pub fn has_deleted_topic(&self, image: &Image) -> bool {
+        self.names
+            .keys()
+            .any(|topic| image.topics.by_id(*topic).is_none())
+    }
+
+    pub fn start_initializing(&mut self, topic: &Topic, index: i32) {
+        self.names.insert(topic.id, topic.name.clone());
+        self.initializing.insert((topic.id, index));
+    }
+
+    pub fn start_deleting(&mut self, topics: &BTreeSet<Uuid>) {
+        self.retain(|topic| !topics.contains(topic));
+        self.deleting.extend(topics);
+    }
+
+    fn retain(&mut self, keep: impl Fn(&Uuid) -> bool) {
+        self.initializing.retain(|(topic, _)| keep(topic));
+        self.initialized.retain(|(topic, _)| keep(topic));
+        self.deleting.retain(keep);
+    }
+}
+
+/// What a share coordinator is to do with one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// Replace its state.
+    Initialize {
+        /// The group epoch.
+        state_epoch: i32,
+        /// The start offset; -1 leaves the choice to the leader.
+        start: i64,
+    },
+    /// Delete its state.
+    Delete,
+}
+
+/// A call for the node to make. It reports the result with [`Groups::on_share_state`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateCall {
+    /// The group id.
+    pub group: Str,
+    /// The id of the change that the call belongs to.
+    pub id: Uuid,
+    /// The topic id and the partition index.
+    pub partition: (Uuid, i32),
+    /// The operation.
+    pub change: StateChange,
+}
+
+/// A change in progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Change {
+    id: Uuid,
+    is_deletion: bool,
+    /// The number of calls without a result.
+    missing: usize,
+    succeeded: Partitions,
+    error: Option<ErrorCode>,
+    /// The admin request that has started it, and its response on success.
+    request: Option<(Waiter, Response)>,
+}
+
+impl Groups {
+    /// Starts the deletions or initializations that are due, unless a change is in progress.
+    pub(super) fn update_share_partitions(&mut self, ctx: &mut CoordinatorContext, id: &Str) {
+        let Some(group) = self
+            .share
+            .groups
+            .get(id)
+            .filter(|group| group.change.is_none())
+        else {
+            return;
+        };
+        let (mut stored, topics) = (group.stored.clone(), &ctx.image.topics);
+        // The share coordinators drop the state of a deleted topic by themselves.
+        stored.retain(|topic| topics.by_id(*topic).is_some());
+        // The offsets of an interrupted reset are not stored. Its client has got no confirmation, and repeats it.
+        stored
+            .initializing
+            .retain(|partition| !stored.initialized.contains(partition));
+        if !stored.deleting.is_empty() {
+            return self.delete_share_state(ctx, id, &stored, None);
+        }
+        for topic in group
+            .subscribed_topics()
+            .into_iter()
+            .filter_map(|name| topics.by_name(name))
+        {
+            for index in topic.partitions.keys() {
+                if !stored.initialized.contains(&(topic.id, *index)) {
+                    stored.start_initializing(topic, *index);
+                }
+            }
+        }
+        match stored.initializing.is_empty() {
+            true => self.put_stored(ctx, id, &stored),
+            false => {
+                let starts = stored
+                    .initializing
+                    .iter()
+                    .map(|partition| (*partition, NO_START))
+                    .collect();
+                self.initialize_share_state(ctx, id, &stored, starts, None);
+            }
+        }
+    }
+
+    /// Writes `stored`, and then sets these start offsets.
+    pub(super) fn initialize_share_state(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        stored: &Stored,
+        starts: BTreeMap<(Uuid, i32), i64>,
+        request: Option<(Waiter, Response)>,
+    ) {
+        let state_epoch = self.share.groups[id].epoch;
+        let calls = starts
+            .into_iter()
+            .map(|(partition, start)| (partition, StateChange::Initialize { state_epoch, start }));
+        self.put_stored(ctx, id, stored);
+        self.start_change(ctx, id, false, calls.collect(), request);
+    }
+
+    /// Writes `stored`, and then deletes the state of its deleting topics.
+    pub(super) fn delete_share_state(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        stored: &Stored,
+        request: Option<(Waiter, Response)>,
+    ) {
+        let topics = stored
+            .deleting
+            .iter()
+            .filter_map(|topic| ctx.image.topics.by_id(*topic));
+        let calls = topics
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .keys()
+                    .map(|index| ((topic.id, *index), StateChange::Delete))
+            })
+            .collect();
+        self.put_stored(ctx, id, stored);
+        self.start_change(ctx, id, true, calls, request);
+    }
+
+    fn start_change(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &Str,
+        is_deletion: bool,
+        calls: Vec<((Uuid, i32), StateChange)>,
+        request: Option<(Waiter, Response)>,
+    ) {
+        let id = ctx.new_id();
+        let change = Change {
+            id,
+            is_deletion,
+            missing: calls.len(),
+            succeeded: Partitions::new(),
+            error: None,
+            request,
+        };
+        if calls.is_empty() {
+            return self.finish_change(ctx, group, change);
+        }
+        if change.request.is_some() {
+            self.timers.set(
+                Timer::Request(group.clone()).into(),
+                ctx.now.mono + REQUEST_TIMEOUT,
+            );
+        }
+        self.share_group_mut(group).change = Some(change);
+        ctx.actions
+            .extend(calls.into_iter().map(|(partition, change)| StateCall {
+                group: group.clone(),
+                id,
+                partition,
+                change,
+            }));
+    }
+
+    /// Takes the result of a [`StateCall`].
+    pub fn on_share_state(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group_id: &Str,
+        id: Uuid,
+        partition: (Uuid, i32),
+        result: Result<(), ErrorCode>,
+    ) {
+        let Some(group) = self.share.groups.get_mut(group_id) else {
+            return;
+        };
+        let Some(change) = group.change.as_mut().filter(|change| change.id == id) else {
+            return;
+        };
+        change.missing -= 1;
+        match result {
+            Ok(()) => _ = change.succeeded.insert(partition),
+            Err(error) => change.error = Some(error),
+        }
+        if let Some(change) = group.change.take_if(|change| change.missing == 0) {
+            self.finish_change(ctx, group_id, change);
+        }
+    }
+
+    fn finish_change(&mut self, ctx: &mut CoordinatorContext, id: &Str, change: Change) {
+        let group = &self.share.groups[id];
+        let (mut stored, epoch) = (group.stored.clone(), group.epoch);
+        if !change.is_deletion {
+            stored
+                .initializing
+                .retain(|partition| !change.succeeded.contains(partition));
+            stored.initialized.extend(change.succeeded);
+        } else if change.error.is_none() {
+            stored.deleting.clear();
+        }
+        self.put_stored(ctx, id, &stored);
+        // A deleted group of the same id has left state with a higher epoch, whose value the response does not have.
+        if change.error == Some(ErrorCode::FENCED_STATE_EPOCH) {
+            self.put_share_epoch(
+                ctx,
+                id,
+                epoch.saturating_add(epoch.clamp(1, EPOCH_STEP_MAX)),
+            );
+        }
+        let pause = change.error.map_or(Duration::ZERO, |_| RETRY_BACKOFF);
+        self.timers
+            .set(Timer::Partitions(id.clone()).into(), ctx.now.mono + pause);
+        if let Some((waiter, response)) = change.request {
+            let response = match response {
+                _ if change.error.is_some() => response.fail(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+                Response::DeleteGroup(_) => self.remove_share_group(ctx, id, response),
+                _ => response,
+            };
+            ctx.reply(waiter, response);
+        }
+    }
+
+    fn put_stored(&mut self, ctx: &mut CoordinatorContext, id: &Str, stored: &Stored) {
+        let group = self.share_group_mut(id);
+        if group.stored != *stored {
+            group.is_stale = true;
+            self.put_share(ctx, id, Entry::Stored(Some(stored)));
+        }
+    }
+
+    pub(super) fn fail_share_request(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &str,
+        error: ErrorCode,
+    ) {
+        let group = self.share.groups.get_mut(id);
+        if let Some((waiter, response)) =
+            group.and_then(|group| group.change.as_mut()?.request.take())
+        {
+            ctx.reply(waiter, response.fail(error));
+        }
+    }
+
+    /// Fails the admin requests that wait for a change, before the partition is unloaded.
+    pub(crate) fn release_share_groups(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
+        for id in Vec::from_iter(self.share.groups.keys().cloned()) {
+            self.fail_share_request(ctx, &id, error);
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Writes the dead letters of a share partition, one batch at a time. KIP-1191.
+//!
+//! A record is stored as archiving before its letter is produced, and as archived afterwards. So each gets at least one letter, and may get
+//! another after a failure. If the letter cannot be written, the record is kept and the reason reported; Kafka drops it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use trialog_base::config::{broker_key, topic_key};
+use trialog_base::event::{Delivery, Event, ShareEvent};
+use trialog_base::io::{Component, Cx, Effect};
+use trialog_base::time::Instant;
+use trialog_base::work::dead_letters::{DeadLetters, Letter};
+use trialog_base::work::{Job, RecordsFault};
+use trialog_log::Records;
+use trialog_metadata::Resource;
+use trialog_partition::LocalLogs;
+use trialog_producer::{InternalProducer, Outcome};
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
+use trialog_wire::{ErrorCode, Parts, Str};
+
+use super::{Purpose, Resources, SharePartition};
+use crate::Mutant;
+use crate::window::report;
+
+const LETTERS_PER_BATCH: usize = 500;
+/// The size of a read of the originals, and the most for a batch of several letters.
+const BATCH_BYTES: usize = 1 << 20;
+/// No further batch is started while a broker has this many in flight.
+const SENDS_MAX: usize = 64;
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The pause while the broker is busy with other batches, or a new leader learns its high watermark.
+const BUSY_BACKOFF: Duration = Duration::from_millis(100);
+
+type Destination = (Uuid, PartitionIndex);
+
+/// The progress of the current batch.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    Idle,
+    Reading(Destination, Box<DeadLetters>),
+    Building(Destination, Vec<Letter>),
+    Built(Destination, Vec<Letter>, Bytes),
+    Sending(Vec<Letter>),
+    Backoff(Instant),
+}
+
+impl Stage {
+    pub fn retry_at(&self) -> Option<Instant> {
+        match self {
+            Stage::Backoff(until) => Some(*until),
+            _ => None,
+        }
+    }
+}
+
+impl SharePartition {
+    pub(super) fn advance_dead_letters(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        resources: &mut Resources,
+        producer: &mut InternalProducer,
+    ) {
+        match std::mem::take(&mut self.dead_letters) {
+            Stage::Idle => self.start_dead_letters(cx, logs, resources),
+            Stage::Built(destination, letters, batch) => {
+                let send = producer.send(cx, logs, Component::Share, destination, batch);
+                resources.sends.insert(send, self.id);
+                self.dead_letters = Stage::Sending(letters);
+            }
+            waiting => self.dead_letters = waiting,
+        }
+    }
+
+    fn start_dead_letters(&mut self, cx: &mut Cx, logs: &mut LocalLogs, resources: &mut Resources) {
+        let letters = Vec::from_iter(self.window.dead_letters().take(LETTERS_PER_BATCH));
+        let Some(first) = letters.first().map(|letter| letter.offset) else {
+            return;
+        };
+        let destination = self
+            .settings
+            .dead_letter_topic
+            .as_ref()
+            .map(|topic| self.destination(logs, resources, topic));
+        let (destination, max_bytes) = match destination {
+            Some(Ok(destination)) => destination,
+            Some(Err(reason)) if !cx.mutants.has(Mutant::ArchiveWithoutDeadLetter) => {
+                return self.on_blocked(cx, reason);
+            }
+            // The operator has turned the dead-letter queue off.
+            _ => return self.window.archive(&letters),
+        };
+        let log = logs
+            .view(self.log)
+            .map_or(0..0, |view| view.start.0..view.end.0);
+        let high_watermark = logs
+            .partitions
+            .of(self.log)
+            .map_or(0, |replica| replica.high_watermark().0);
+        let copies = self.settings.copies_dead_letters && log.contains(&first);
+        if !resources.may_read()
+            || resources.sends.len() >= SENDS_MAX
+            || (copies && first >= high_watermark)
+        {
+            self.dead_letters = Stage::Backoff(cx.now.mono + BUSY_BACKOFF);
+            return;
+        }
+        let mut job = Box::new(DeadLetters {
+            group: self.key.group.clone(),
+            topic: self.topic.clone(),
+            partition: self.key.partition,
+            letters,
+            originals: Parts::new(),
+            timestamp: cx.now.wall.0,
+            max_bytes,
+        });
+        if copies {
+            self.dead_letters = Stage::Reading(destination, job);
+            return self.read(
+                cx,
+                logs,
+                resources,
+                Purpose::DeadLetters,
+                first,
+                BATCH_BYTES,
+            );
+        }
+        // Retention has deleted these originals, but later letters may still get their copies.
+        job.letters
+            .retain(|letter| first >= log.start || letter.offset < log.start);
+        self.build(cx, resources, destination, job);
+    }
+
+    /// The partition for this share partition's letters and its size limit, or why there is none.
+    fn destination(
+        &self,
+        logs: &LocalLogs,
+        resources: &mut Resources,
+        name: &Str,
+    ) -> Result<(Destination, usize), String> {
+        let prefix = logs.config.errors_deadletterqueue_topic_name_prefix();
+        if name.starts_with("__") {
+            return Err(format!("the name {name} is reserved for internal topics"));
+        }
+        if !name.starts_with(prefix) {
+            return Err(format!(
+                "the name {name} must begin with {prefix} ({})",
+                broker_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX
+            ));
+        }
+        let enable = topic_key::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE;
+        let Some(topic) = logs.image.topics.by_name(name) else {
+            if logs
+                .config
+                .errors_deadletterqueue_auto_create_topics_enable()
+            {
+                resources.missing_topics.insert(name.clone());
+                return Err(format!("the topic {name} is not created yet"));
+            }
+            return Err(format!(
+                "the topic {name} does not exist; create it with {enable}=true"
+            ));
+        };
+        let overrides = logs.image.config(&Resource::topic(name.clone()));
+        if !logs.config.topic_value(enable, overrides) {
+            return Err(format!("the topic {name} needs {enable}=true"));
+        }
+        let index = PartitionIndex(self.key.partition % topic.partitions.len().max(1) as i32);
+        let max_bytes = logs
+            .config
+            .topic_value(topic_key::MAX_MESSAGE_BYTES, overrides);
+        Ok(((topic.id, index), BATCH_BYTES.min(max_bytes as usize)))
+    }
+
+    pub(super) fn on_originals_read(
+        &mut self,
+        cx: &mut Cx,
+        resources: &mut Resources,
+        outcome: Result<Records, ErrorCode>,
+    ) {
+        let Stage::Reading(destination, mut job) = std::mem::take(&mut self.dead_letters) else {
+            return;
+        };
+        match outcome {
+            Ok(records) => {
+                // A read that returns nothing shows that compaction has removed the first record.
+                let covered = job
+                    .letters
+                    .partition_point(|letter| letter.offset < records.next.0);
+                job.letters.truncate(covered.max(1));
+                job.originals = records.parts;
+                self.build(cx, resources, destination, job);
+            }
+            Err(error) => self.on_blocked(cx, format!("reading the records failed with {error}")),
+        }
+    }
+
+    fn build(
+        &mut self,
+        cx: &mut Cx,
+        resources: &mut Resources,
+        destination: Destination,
+        job: Box<DeadLetters>,
+    ) {
+        self.dead_letters = Stage::Building(destination, job.letters.clone());
+        cx.out.push(Effect::Work {
+            token: resources.jobs.wait(self.id),
+            job: Job::DeadLetters(job),
+        });
+    }
+
+    pub(super) fn on_dead_letters_built(
+        &mut self,
+        cx: &mut Cx,
+        built: Result<(Bytes, Offset), RecordsFault>,
+    ) {
+        let Stage::Building(destination, mut letters) = std::mem::take(&mut self.dead_letters)
+        else {
+            return;
+        };
+        match built {
+            Ok((batch, end)) => {
+                letters.retain(|letter| letter.offset < end.0);
+                self.dead_letters = Stage::Built(destination, letters, batch);
+            }
+            Err(fault) => self.on_blocked(cx, fault.message),
+        }
+    }
+
+    pub(super) fn on_dead_letters_sent(&mut self, cx: &mut Cx, outcome: Outcome) {
+        let Stage::Sending(letters) = std::mem::take(&mut self.dead_letters) else {
+            return;
+        };
+        match outcome {
+            Ok(_) => {
+                report(cx, Delivery::DeadLettered, letters.len() as i64);
+                self.window.archive(&letters);
+            }
+            Err(error) => self.on_blocked(
+                cx,
+                format!("the write to the dead-letter topic failed with {error}"),
+            ),
+        }
+    }
+
+    fn on_blocked(&mut self, cx: &mut Cx, reason: String) {
+        self.dead_letters = Stage::Backoff(cx.now.mono + RETRY_BACKOFF);
+        cx.out.event(Event::Share(ShareEvent::DeadLettersBlocked {
+            group: self.key.group.clone(),
+            log: self.log_name(),
+            reason,
+        }));
+    }
+}
