@@ -42,6 +42,8 @@ struct PendingFetch {
     member: Member,
     limits: Limits,
     throttle_time_ms: i32,
+    /// How long a busy partition delays the records of others.
+    grace: Duration,
     acknowledged: Vec<(ShareKey, Result<Receipt, ErrorCode>)>,
     /// In the order in which they get to fill the response.
     slots: Vec<Slot>,
@@ -125,6 +127,12 @@ fn handle(
         member,
         limits: request.limits,
         throttle_time_ms: 0,
+        // As in Kafka, a new session gets the first partition that is loaded, and waits for no other.
+        grace: if request.epoch == OPEN {
+            Duration::ZERO
+        } else {
+            BUSY_GRACE
+        },
         acknowledged: Vec::new(),
         slots: Vec::new(),
     });
@@ -302,7 +310,7 @@ impl PendingFetch {
         }
         let deadline = self.started_at + max_wait;
         let for_busy = busy_since.map(|since: Instant| {
-            since.min(deadline) + if bytes > 0 { BUSY_GRACE } else { BUSY_TIMEOUT }
+            since.min(deadline) + if bytes > 0 { self.grace } else { BUSY_TIMEOUT }
         });
         (bytes < min_bytes).then_some(deadline).max(for_busy)
     }
