@@ -18,8 +18,8 @@ use super::replica_changes::ReplicaStates;
 use super::view::NodeView;
 use super::{
     cluster, compaction, configured, coordinator, expansions, fencing, final_read, flushed, groups,
-    order, quorum, reads, registrations, replicas, responses, retained, risk, transaction_model,
-    transactions, voter_changes,
+    order, quorum, reads, registrations, replicas, responses, retained, risk, share,
+    transaction_model, transactions, voter_changes,
 };
 use crate::disk::Disk;
 use crate::machine::Machine;
@@ -67,6 +67,7 @@ checkers! {
     groups: groups::Groups,
     transaction_model: transaction_model::TransactionModel,
     transactions: transactions::Transactions,
+    shares: share::Shares,
     risk: risk::Ledger,
 }
 

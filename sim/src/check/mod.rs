@@ -55,6 +55,7 @@ mod leadership;
 pub(crate) mod message;
 pub mod moved;
 pub mod offsets_log;
+mod share;
 pub mod stored;
 
 pub use checker::Checker;
@@ -71,6 +72,7 @@ pub use names::Names;
 pub use observation::{Checks, Poll, Step};
 pub use records::{Polled, RecordId};
 pub use risk::{Outage, Risk};
+pub use share::{LogContents, ShareRules};
 pub use subject::Subject;
 pub use traffic::PROBE_TAG;
 pub use transactions::{Consumed, Stream, TxnNo, TxnRecord};

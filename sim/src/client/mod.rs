@@ -26,6 +26,7 @@ pub(crate) mod names;
 pub mod pipeline;
 pub mod probe;
 pub mod producer;
+pub mod queue;
 pub mod quota_admin;
 pub mod replication_admin;
 pub mod session;
@@ -158,6 +159,8 @@ pub enum Client {
     TxnReader(Box<pipeline::reader::Reader>),
     /// Sends the transaction APIs in any order.
     TxnFuzzer(Box<pipeline::fuzzer::Fuzzer>),
+    /// Feeds, consumes or administers a share group.
+    Queue(Box<queue::QueueClient>),
     /// Creates, grows and deletes topics.
     Admin(admin::Admin),
     /// Sets quotas.
@@ -183,6 +186,7 @@ impl Client {
             Client::TxnReader(reader) => reader.on_event(cx, event),
             Client::TxnFuzzer(fuzzer) => fuzzer.on_event(cx, event),
             Client::GroupFuzzer(fuzzer) => fuzzer.on_event(cx, event),
+            Client::Queue(client) => client.on_event(cx, event),
             Client::Admin(admin) => admin.on_event(cx, event),
             Client::QuotaAdmin(admin) => admin.on_event(cx, event),
             Client::ReplicationAdmin(admin) => admin.on_event(cx, event),
@@ -203,6 +207,7 @@ impl Client {
             Client::TxnReader(reader) => reader.next_wake(),
             Client::TxnFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
+            Client::Queue(client) => client.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::QuotaAdmin(admin) => admin.next_wake(),
             Client::ReplicationAdmin(admin) => admin.next_wake(),
@@ -222,6 +227,7 @@ impl Client {
             Client::TxnReader(reader) => reader.wind_down(),
             Client::TxnFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
+            Client::Queue(client) => client.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
             Client::QuotaAdmin(admin) => admin.wind_down(now),
             Client::ReplicationAdmin(admin) => admin.wind_down(now),
@@ -240,6 +246,7 @@ impl Client {
             Client::TxnWriter(writer) => writer.is_done(),
             Client::TxnReader(reader) => reader.is_done(checker),
             Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => true,
+            Client::Queue(client) => client.outstanding().is_none(),
             Client::Admin(admin) => admin.is_done(),
             Client::ReplicationAdmin(_) => true,
             Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => true,
@@ -255,6 +262,7 @@ impl Client {
             | Client::TxnWriter(_)
             | Client::TxnReader(_)
             | Client::TxnFuzzer(_)
+            | Client::Queue(_)
             | Client::GroupFuzzer(_)
             | Client::Admin(_)
             | Client::QuotaAdmin(_)
@@ -276,6 +284,7 @@ impl Client {
             Client::TxnReader(reader) => reader.name(),
             Client::TxnFuzzer(_) => "a transaction fuzzer".to_owned(),
             Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
+            Client::Queue(client) => client.name(),
             Client::Admin(admin) => admin.name(),
             Client::QuotaAdmin(_) => "the quota admin".to_owned(),
             Client::ReplicationAdmin(_) => "the replication admin".to_owned(),
@@ -295,6 +304,7 @@ impl Client {
             Client::TxnReader(reader) => reader.restart(cx),
             Client::TxnFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
+            Client::Queue(client) => client.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::QuotaAdmin(admin) => admin.restart(cx),
             Client::ReplicationAdmin(admin) => admin.restart(cx),
@@ -314,6 +324,7 @@ impl Client {
             Client::TxnWriter(writer) => writer.describe_wait(),
             Client::TxnReader(reader) => reader.describe_wait(),
             Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
+            Client::Queue(client) => client.outstanding().unwrap_or_default(),
             Client::Admin(admin) => admin.describe_wait(),
             Client::ReplicationAdmin(_) => String::new(),
             Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => String::new(),

@@ -15,6 +15,7 @@ use crate::client::pipeline::reader::Reader;
 use crate::client::pipeline::writer::Writer;
 use crate::client::pipeline::{Pipeline, Role};
 use crate::client::producer::{self, Producer};
+use crate::client::queue::{Queue, QueueClient};
 use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
 use crate::client::replication_admin::{self, ReplicationAdmin};
 use crate::client::{Client, Profile};
@@ -37,6 +38,8 @@ pub struct Clients {
     pub groups: Vec<Group>,
     /// Transactional clients, with topics of their own.
     pub pipelines: Vec<Pipeline>,
+    /// Share groups.
+    pub queues: Vec<Queue>,
     /// Misbehaving members of one more group.
     pub fuzzers: Vec<fuzzer::Settings>,
     /// Clients that send malformed frames.
@@ -123,6 +126,7 @@ impl Clients {
                 .collect(),
             self.consumers.iter().map(|consumer| consumer.id).collect(),
             self.member_ids(),
+            self.queue_ids().collect(),
             (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
                 .map(|member| member.id)
                 .collect(),
@@ -144,6 +148,10 @@ impl Clients {
         self.consumers
             .retain(|consumer| !ids.contains(&consumer.id));
         self.fuzzers.retain(|fuzzer| !ids.contains(&fuzzer.id));
+        self.queues.retain_mut(|queue| {
+            queue.members.retain(|member| !ids.contains(&member.id));
+            queue.is_complete()
+        });
         self.pipelines.retain_mut(|pipeline| {
             any_left(&mut pipeline.members, |member| !ids.contains(&member.id))
         });
@@ -215,6 +223,12 @@ impl Clients {
             );
         }
         let can_expire = super::draw::producers_expire(config.set());
+        for queue in &self.queues {
+            for member in &queue.members {
+                let client = QueueClient::new(queue, member, checker);
+                clients.push((member.id, Client::Queue(Box::new(client))));
+            }
+        }
         for pipeline in &self.pipelines {
             for member in pipeline.members.iter().cloned() {
                 clients.push((
@@ -278,9 +292,20 @@ impl Clients {
             .map(|id| (id, [FETCH, REQUEST]));
         let pipelines = self.pipelines.iter().flat_map(|pipeline| &pipeline.members);
         let pipelines = pipelines.map(|member| (member.id, [PRODUCE, FETCH]));
-        let all = producers.chain(consumers).chain(members).chain(pipelines);
+        let all = producers
+            .chain(consumers)
+            .chain(members)
+            .chain(pipelines)
+            .chain(self.queue_ids().map(|id| (id, [FETCH, REQUEST])));
         all.flat_map(|(id, kinds)| kinds.map(|kind| (id, kind)))
             .collect()
+    }
+
+    fn queue_ids(&self) -> impl Iterator<Item = ClientId> {
+        self.queues
+            .iter()
+            .flat_map(|queue| &queue.members)
+            .map(|member| member.id)
     }
 
     /// Would a client notice if `topic` lost committed records?

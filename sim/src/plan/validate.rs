@@ -1,5 +1,7 @@
 //! Rejects plans that cannot run, or that break an assumption of the checkers. Each error names its field and the allowed values.
 
+mod queues;
+
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
@@ -197,6 +199,9 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
     }
     for (index, settings) in clients.groups.iter().enumerate() {
         group(&field.get("groups").at(index), settings, plan, config)?;
+    }
+    for (index, queue) in clients.queues.iter().enumerate() {
+        queues::queue(&field.get("queues").at(index), queue, plan, config)?;
     }
     for (index, settings) in clients.pipelines.iter().enumerate() {
         pipeline(&field.get("pipelines").at(index), settings, plan, config)?;
@@ -555,8 +560,8 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
     }
     field.require(
         "force",
-        !fault.force || plan.clients.pipelines.is_empty(),
-        "expected false in a plan with pipelines, whose transactions must survive",
+        !fault.force || (plan.clients.pipelines.is_empty() && plan.clients.queues.is_empty()),
+        "expected false in a plan with pipelines or queues, whose state must survive",
     )?;
     for (name, target) in [("node", fault.node), ("peer", fault.peer)] {
         match target {

@@ -4,6 +4,7 @@
 //! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
 //! instead, and leaves out what preceded it.
 
+mod share;
 mod storage;
 mod transactions;
 
@@ -184,6 +185,7 @@ impl Selection<'_> {
                 self.participants(violation);
             }
         }
+        self.deliveries(violation);
         self.storage(acknowledgement);
         self.faults(acknowledgement);
         // A node repeats its report of a lasting problem at every start.

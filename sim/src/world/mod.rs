@@ -75,7 +75,9 @@ impl World {
         World {
             env,
             minimum: plan.minimum,
-            needs_acks: plan.expect.is_some() && plan.clients.pipelines.is_empty(),
+            needs_acks: plan.expect.is_some()
+                && plan.clients.pipelines.is_empty()
+                && plan.clients.queues.is_empty(),
             needs_lost_disks: plan.expect.is_some() && plan.faults.iter().any(|fault| fault.force),
             stop_at: options.stop_at,
         }

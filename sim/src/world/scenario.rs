@@ -400,6 +400,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::TxnWriter(_)
         | Client::TxnReader(_)
         | Client::TxnFuzzer(_)
+        | Client::Queue(_)
         | Client::QuotaAdmin(_)
         | Client::ReplicationAdmin(_)
         | Client::Misbehaving(_) => {

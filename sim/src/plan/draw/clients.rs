@@ -7,7 +7,7 @@ use trialog_core::wire::batch::Compression;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups, pipelines};
+use super::{Context, Ids, connection, groups, pipelines, queues};
 use crate::check::{TopicNo, TopicPartition};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
@@ -37,6 +37,7 @@ pub(in crate::plan) fn clients(
         "consumers",
         "groups",
         "pipelines",
+        "queues",
         "admin",
         "fuzzers",
         "malformed",
@@ -80,8 +81,11 @@ pub(in crate::plan) fn clients(
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
     let pipelines = list("pipelines", if has_pipeline { &[0, 1, 1, 1] } else { &[0] })?;
+    let queues = queues::items(cx, cluster)?;
     let members = |owners| each(owners, |owner| owner.get("members").items(0));
-    let members = [members(&groups)?, members(&pipelines)?].concat().concat();
+    let members = [members(&groups)?, members(&queues)?, members(&pipelines)?]
+        .concat()
+        .concat();
     let mut ids = Ids::new(
         [
             &producers,
@@ -137,6 +141,7 @@ pub(in crate::plan) fn clients(
     }
     let mut group_ids = Ids::new(&groups)?;
     let mut pipeline_ids = Ids::new(&pipelines)?;
+    let mut queue_ids = Ids::new(&queues)?;
     let has_epoch_bumps = cluster.metadata_version == MetadataVersion::Latest;
     Ok(Clients {
         producers,
@@ -191,6 +196,9 @@ pub(in crate::plan) fn clients(
                 connection: connection(&mut draws, AGE_MAX),
             };
             item.over(drawn, &[])
+        })?,
+        queues: each(&queues, |item| {
+            queues::queue(cx, item, queue_ids.of(item, 0), &mut ids, config)
         })?,
         probe_interval: field
             .get("probe_interval")

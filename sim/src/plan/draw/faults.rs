@@ -52,6 +52,7 @@ pub(in crate::plan) fn faults(
             && cx.is_custom()
             && !cx.root.get("release").is_written()
             && plan.clients.pipelines.is_empty()
+            && plan.clients.queues.is_empty()
     };
     let (mut faults, mut listed) = (Vec::new(), Kinds::new());
     for item in &items {

@@ -5,6 +5,7 @@ mod faults;
 mod groups;
 mod pipelines;
 mod properties;
+mod queues;
 mod topics;
 
 use trialog_core::log::Sizes;

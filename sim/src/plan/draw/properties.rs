@@ -36,6 +36,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         cx,
         properties: cx.fixed.clone(),
     };
+    if super::queues::items(cx, cluster).is_ok_and(|items| !items.is_empty()) {
+        drawn.share_groups(cluster);
+    }
     drawn.for_clients(cluster);
     if !cx.has_config {
         drawn.limits(cluster);
@@ -66,6 +69,38 @@ impl Drawn<'_> {
 
     fn one_in(&self, count: u64, label: &str) -> bool {
         self.cx.draws(label, 1).one_in(count)
+    }
+
+    /// Lets locks expire, and snapshots be written and pruned, within seconds.
+    fn share_groups(&mut self, cluster: &Cluster) {
+        self.set("share.coordinator.state.topic.num.partitions", &[1, 2]);
+        self.set(
+            "share.coordinator.state.topic.replication.factor",
+            &[cluster.brokers.min(3)],
+        );
+        self.set("group.share.min.session.timeout.ms", &[1000]);
+        self.set("group.share.min.heartbeat.interval.ms", &[100]);
+        self.set("group.share.heartbeat.interval.ms", &[1000]);
+        self.set("group.share.session.timeout.ms", &[4000, 6000]);
+        self.set("group.share.min.record.lock.duration.ms", &[1000]);
+        self.set("group.share.record.lock.duration.ms", &[1000, 2000, 4000]);
+        if !self.cx.has_config {
+            self.set("group.share.assignment.interval.ms", &[0, 1000]);
+            self.set("group.share.delivery.count.limit", &[2, 3, 5]);
+            self.set("group.share.partition.max.record.locks", &[100, 100, 2000]);
+            self.set(
+                "share.coordinator.snapshot.update.records.per.snapshot",
+                &[0, 7, 500],
+            );
+            self.set(
+                "share.coordinator.state.topic.prune.interval.ms",
+                &[3000, 10_000],
+            );
+            self.set(
+                "share.coordinator.cold.partition.snapshot.interval.ms",
+                &[2000, 300_000],
+            );
+        }
     }
 
     /// Lets groups form and fail over within seconds.

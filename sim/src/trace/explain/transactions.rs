@@ -211,7 +211,7 @@ fn is_step<'a>(event: &'a Event, seen: &mut BTreeSet<(&'static str, &'a Option<S
 }
 
 /// The numbers that follow `noun` or its plural in `text`, as in `transactions 3 and 4`.
-fn numbers_after(text: &str, noun: &str) -> BTreeSet<i64> {
+pub(super) fn numbers_after(text: &str, noun: &str) -> BTreeSet<i64> {
     let mut numbers = BTreeSet::new();
     let mut follows = false;
     for word in text

@@ -4,6 +4,7 @@ mod admin;
 mod cluster;
 mod groups;
 mod records;
+mod share;
 mod transactions;
 
 use bytes::Bytes;
@@ -83,6 +84,22 @@ impl Exchange<'_> {
             ApiKey::IncrementalAlterConfigs => admin::alter_configs(self),
             ApiKey::AlterPartitionReassignments => admin::reassign(self),
             ApiKey::ElectLeaders => admin::elect(self),
+            ApiKey::ShareFetch => share::fetch(self),
+            ApiKey::ShareAcknowledge => share::acknowledge(self),
+            ApiKey::ShareGroupHeartbeat => share::heartbeat(self),
+            ApiKey::AlterShareGroupOffsets => share::reset(self),
+            ApiKey::InitializeShareGroupState => {
+                share::state::<trialog_core::wire::InitializeShareGroupStateRequest>(self)
+            }
+            ApiKey::ReadShareGroupState => {
+                share::state::<trialog_core::wire::ReadShareGroupStateRequest>(self)
+            }
+            ApiKey::WriteShareGroupState => {
+                share::state::<trialog_core::wire::WriteShareGroupStateRequest>(self)
+            }
+            ApiKey::DeleteShareGroupState => {
+                share::state::<trialog_core::wire::DeleteShareGroupStateRequest>(self)
+            }
             _ => None,
         };
         parts

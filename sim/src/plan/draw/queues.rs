@@ -1,0 +1,68 @@
+//! Draws queues: share groups and their clients.
+
+use trialog_core::config::Config;
+
+use super::{Context, Ids, connection};
+use crate::client::MILLISECOND;
+use crate::client::queue::{Member, Queue, Role};
+use crate::plan::PlanError;
+use crate::plan::cluster::{Cluster, MetadataVersion};
+use crate::plan::document::Field;
+use crate::text::Nanos;
+
+/// The roles of the members that a plan does not list. Any further ones are workers.
+const ROLES: [Role; 5] = [
+    Role::Owner,
+    Role::Worker,
+    Role::Worker,
+    Role::StateFuzzer,
+    Role::Resetter,
+];
+
+/// The queues that the plan lists. Otherwise a quarter of the seeds have one.
+pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {
+    let is_supported = cluster.metadata_version == MetadataVersion::Latest;
+    let count = usize::from(is_supported && !cx.is_custom() && cx.draws("queues", 0).one_in(4));
+    cx.root.get("clients").get("queues").items(count)
+}
+
+pub(super) fn queue(
+    cx: &Context<'_>,
+    item: &Field<'_>,
+    id: u64,
+    client_ids: &mut Ids,
+    config: &Config,
+) -> Result<Queue, PlanError> {
+    let mut draws = cx.draws("queue", id);
+    let drawn = Queue {
+        id: id as u32,
+        partitions: draws.pick(&[1, 1, 2]),
+        replication_factor: config.share_coordinator_state_topic_replication_factor() as i16,
+        // Without that pipeline, the group subscribes to a topic that never exists.
+        pipeline: (!draws.one_in(4)).then_some(0),
+        from_earliest: !draws.one_in(3),
+        read_committed: !draws.one_in(3),
+        dead_letters: !draws.one_in(4),
+        copies_records: draws.one_in(2),
+        members: Vec::new(),
+    };
+    let mut queue = item.over(drawn, &["members"])?;
+    for (index, item) in item
+        .get("members")
+        .items(draws.pick(&[5, 6]))?
+        .iter()
+        .enumerate()
+    {
+        let id = client_ids.of(item, 90);
+        let mut draws = cx.draws("client", id);
+        let drawn = Member {
+            id: id as usize,
+            role: ROLES.get(index).copied().unwrap_or(Role::Worker),
+            interval: Nanos(draws.pick(&[200, 400, 700]) * MILLISECOND),
+            rarity: draws.pick(&[5, 12]),
+            connection: connection(&mut draws, 0),
+        };
+        queue.members.push(item.over(drawn, &[])?);
+    }
+    Ok(queue)
+}
