@@ -15,9 +15,11 @@ use super::error::{Error, Result};
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
+const RESOURCE_GROUP: i8 = 32;
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_BROKER: i8 = 2;
 const SOURCE_ALL_BROKERS: i8 = 3;
+const SOURCE_GROUP: i8 = 8;
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// An operation of IncrementalAlterConfigs. The last two change a list atomically, and take comma-separated elements.
@@ -111,16 +113,67 @@ pub fn alter_broker(client: &mut Client, broker: Option<i32>, changes: &Changes)
             return Ok(true);
         }
         let configs = describe_broker(client, other, broker)?;
-        let is_visible = |(name, operation): (&String, &Operation)| match operation {
-            Operation::Set(requested) => configs
-                .get(name)
-                .is_some_and(|value| value.as_ref().is_none_or(|value| value == requested)),
-            Operation::Delete => !configs.contains_key(name),
-            Operation::Append(_) | Operation::Subtract(_) => true,
-        };
-        Ok(changes.iter().all(is_visible))
+        Ok(has_changes(&configs, changes))
     });
     Ok(true)
+}
+
+/// The properties that a group sets.
+pub fn of_group(client: &mut Client, group: &Str) -> Result<Configs> {
+    client.retry(|client| {
+        let address = client.any_broker()?;
+        describe_group(client, &address, group)
+    })
+}
+
+/// Changes the properties of a group, and waits until that is visible.
+pub fn alter_group(client: &mut Client, group: &Str, changes: &Changes) -> Result<()> {
+    let request = alter_request(vec![resource(RESOURCE_GROUP, group.clone(), changes)]);
+    client.retry(|client| {
+        let result = client
+            .call_any(&request)?
+            .responses
+            .pop()
+            .ok_or_else(|| Error::omitted(group))?;
+        Error::check(
+            result.error_code,
+            result.error_message.as_ref(),
+            format_args!("alter group {group}"),
+        )
+    })?;
+    admin::await_on_all_brokers(client, |client, address| {
+        Ok(has_changes(
+            &describe_group(client, address, group)?,
+            changes,
+        ))
+    });
+    Ok(())
+}
+
+fn describe_group(client: &mut Client, address: &str, group: &Str) -> Result<Configs> {
+    let request = describe_request(vec![DescribeConfigsResource {
+        resource_type: RESOURCE_GROUP,
+        resource_name: group.clone(),
+        configuration_keys: None,
+        ..Default::default()
+    }]);
+    let result = client.call(address, &request)?.results.pop();
+    values(
+        &result.ok_or_else(|| Error::omitted(group))?,
+        SOURCE_GROUP,
+        "group",
+    )
+}
+
+fn has_changes(configs: &Configs, changes: &Changes) -> bool {
+    let is_visible = |(name, operation): (&String, &Operation)| match operation {
+        Operation::Set(requested) => configs
+            .get(name)
+            .is_some_and(|value| value.as_ref().is_none_or(|value| value == requested)),
+        Operation::Delete => !configs.contains_key(name),
+        Operation::Append(_) | Operation::Subtract(_) => true,
+    };
+    changes.iter().all(is_visible)
 }
 
 /// Only a broker itself describes and validates its properties.

@@ -21,8 +21,17 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
             return "the operation write on any topic".to_owned();
         }
         Produce | InitProducerId => "write",
-        Fetch | OffsetCommit | JoinGroup | SyncGroup | Heartbeat | LeaveGroup
-        | DescribeProducers => "read",
+        Fetch
+        | OffsetCommit
+        | JoinGroup
+        | SyncGroup
+        | Heartbeat
+        | LeaveGroup
+        | DescribeProducers
+        | ShareFetch
+        | ShareAcknowledge
+        | ShareGroupHeartbeat
+        | AlterShareGroupOffsets => "read",
         Metadata
         | ListOffsets
         | OffsetFetch
@@ -33,6 +42,8 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         | DescribeAcls
         | DescribeLogDirs
         | DescribeQuorum
+        | DescribeShareGroupOffsets
+        | ShareGroupDescribe
         | DescribeTransactions
         | DescribeUserScramCredentials
         | ListPartitionReassignments => "describe",

@@ -78,7 +78,10 @@ pub fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
 pub fn describe(client: &mut Client, group: &Str) -> Result<Option<Description>> {
     client.retry(|client| match describe_classic(client, group)? {
         Some(description) => Ok(Some(description)),
-        None => describe_consumer(client, group),
+        None => match describe_consumer(client, group)? {
+            None => super::share_groups::describe(client, group),
+            found => Ok(found),
+        },
     })
 }
 

@@ -26,6 +26,8 @@ pub mod producer;
 pub mod quotas;
 pub mod reassignments;
 pub mod records;
+pub mod share_groups;
+pub mod share_member;
 mod topic_partition;
 pub mod transactions;
 pub mod users;

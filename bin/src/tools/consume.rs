@@ -2,6 +2,8 @@
 //!
 //! An offset is committed only after its record has been written to stdout, so delivery is at least once.
 
+mod share;
+
 use std::io::{self, BufWriter, StdoutLock, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +17,7 @@ use super::record_format::{self, Format};
 use crate::client::fetcher::{FetchedBatch, Fetcher};
 use crate::client::member::{Member, existing_partitions};
 use crate::client::offsets::{self, Isolation, Position};
-use crate::client::records::Batch;
+use crate::client::records::{Batch, Record};
 use crate::client::{Client, Offsets, TopicPartition, groups};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};
@@ -56,6 +58,10 @@ pub struct Args {
     /// Join this consumer group: share the partitions with its members, and commit offsets.
     #[arg(short, long, value_parser = name)]
     group: Option<Str>,
+    /// Join this share group: its members divide the records, even those of one partition. A new group starts at the end, unless
+    /// `trialog group reset --share` or its properties say otherwise.
+    #[arg(long, value_name = "GROUP", value_parser = name, conflicts_with_all = ["group", "offset", "from_beginning", "until", "exit", "partition", "read_committed"])]
+    share: Option<Str>,
     /// How to print a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T epoch milliseconds, %d UTC time.
     #[arg(short, long, default_value = r"%v\n", conflicts_with = "json")]
     format: Format,
@@ -64,6 +70,21 @@ pub struct Args {
     read_committed: bool,
     #[command(flatten)]
     options: Options,
+}
+
+impl Args {
+    fn write(
+        &self,
+        out: &mut impl Write,
+        partition: &TopicPartition,
+        record: &Record,
+    ) -> Result<(), Failure> {
+        let written = match self.options.json {
+            true => record_format::write_json(out, partition, record),
+            false => self.format.write(out, partition, record),
+        };
+        written.map_err(|error| exit::unwritten(&error))
+    }
 }
 
 struct Consumer<'a> {
@@ -87,6 +108,9 @@ struct Consumer<'a> {
 
 /// Consumes until a limit or a signal.
 pub fn run(args: &Args) -> Result<(), Failure> {
+    if let Some(group) = &args.share {
+        return share::run(args, group);
+    }
     let mut client = args.options.connect()?;
     let isolation = if args.read_committed {
         Isolation::ReadCommitted
@@ -245,11 +269,7 @@ impl Consumer<'_> {
                 break;
             }
             if record.offset >= position {
-                let written = match self.args.options.json {
-                    true => record_format::write_json(&mut self.out, partition, &record),
-                    false => self.args.format.write(&mut self.out, partition, &record),
-                };
-                written.map_err(|error| exit::unwritten(&error))?;
+                self.args.write(&mut self.out, partition, &record)?;
                 self.remaining -= 1;
             }
         }

@@ -1,17 +1,18 @@
-//! `trialog group`: lists, describes, resets and deletes consumer groups.
+//! `trialog group`: lists, describes, resets, configures and deletes groups.
 
+mod config;
 mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::json;
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_core::wire::Str;
 
 use super::options::{Options, name};
-use crate::client::groups;
 use crate::client::offsets::{self, LATEST};
 use crate::client::{Client, Offsets, TopicPartition};
+use crate::client::{groups, share_groups};
 use crate::exit::Failure;
 use crate::output::{counted, joined, or_dash, plain, table};
 
@@ -33,8 +34,10 @@ enum Command {
         #[arg(required = true, value_name = "GROUP", value_parser = name)]
         groups: Vec<Str>,
     },
-    /// Set the committed offsets of groups that have no members.
+    /// Set the committed offsets, or a share group's start offsets, while the group has no members.
     Reset(reset::Args),
+    /// Show and change the properties of a group, which need not exist yet.
+    Config(config::Args),
     /// Delete groups that have no members, and their offsets.
     Delete {
         #[arg(required = true, value_name = "GROUP", value_parser = name)]
@@ -97,6 +100,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             Ok((description.text(), description))
         }),
         Command::Reset(args) => reset::run(client, args, options),
+        Command::Config(args) => config::run(client, args, options),
         Command::Delete { groups: ids } => {
             for group in ids {
                 let description = existing(client, group)?;
@@ -137,16 +141,16 @@ fn existing(client: &mut Client, group: &Str) -> Result<groups::Description, Fai
 fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
     let mut listed = Vec::new();
     for group in groups::list(client)? {
-        let committed = match groups::committed(client, &group.group_id, false) {
-            // Share groups have no committed offsets.
-            Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Offsets::new(),
-            result => result?,
-        };
-        listed.push((group, committed));
+        let progress = Progress::of(client, &group.group_id, &group.group_type)?;
+        listed.push((group, progress));
     }
-    let partitions = distinct(listed.iter().flat_map(|(_, committed)| committed.keys()));
+    let partitions = distinct(
+        listed
+            .iter()
+            .flat_map(|(_, progress)| progress.committed.keys()),
+    );
     let ends = offsets::list_available(client, &partitions, LATEST);
-    let summaries = listed.iter().map(|(group, committed)| Summary {
+    let summaries = listed.iter().map(|(group, progress)| Summary {
         group: group.group_id.to_string(),
         // Brokers that know only classic groups omit the type.
         r#type: if group.group_type.is_empty() {
@@ -155,14 +159,15 @@ fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
             group.group_type.to_lowercase()
         },
         state: group.group_state.to_string(),
-        lag: total_lag(committed, &ends),
+        lag: progress.total_lag(&ends),
     });
     Ok(summaries.collect())
 }
 
 fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
     let group = existing(client, id)?;
-    let committed = groups::committed(client, id, false)?;
+    let progress = Progress::of(client, id, group.group_type)?;
+    let committed = &progress.committed;
     let owners: BTreeMap<&TopicPartition, &Str> = group
         .members
         .iter()
@@ -180,8 +185,12 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
         partition: key.index,
         committed_offset: committed.get(key).copied(),
         end_offset: ends.get(key).copied(),
-        lag: lag(key, &committed, &ends),
-        member: owners.get(key).map(ToString::to_string),
+        lag: progress.lag(key, &ends),
+        // A partition of a share group has no single owner.
+        member: owners
+            .get(key)
+            .filter(|_| progress.lags.is_none())
+            .map(ToString::to_string),
     });
     let members = group.members.iter().map(|member| Member {
         id: member.id.to_string(),
@@ -194,7 +203,7 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
             group: id.to_string(),
             r#type: group.group_type.to_owned(),
             state: group.state.to_string(),
-            lag: total_lag(&committed, &ends),
+            lag: progress.total_lag(&ends),
         },
         assignor: group.assignor.to_string(),
         members: members.collect(),
@@ -209,22 +218,49 @@ fn distinct<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Vec<Top
         .collect()
 }
 
-fn lag(partition: &TopicPartition, committed: &Offsets, ends: &Offsets) -> Option<i64> {
-    Some(
-        ends.get(partition)?
-            .saturating_sub(*committed.get(partition)?)
-            .max(0),
-    )
+/// How far a group has come.
+struct Progress {
+    /// For a share group, its start offsets.
+    committed: Offsets,
+    /// A share group completes records out of order, so only the brokers know its lag.
+    lags: Option<Offsets>,
 }
 
-/// `None` if the group has no offsets, or the end of a partition is unknown.
-fn total_lag(committed: &Offsets, ends: &Offsets) -> Option<i64> {
-    committed
-        .keys()
-        .try_fold(0_i64, |total, partition| {
-            Some(total.saturating_add(lag(partition, committed, ends)?))
+impl Progress {
+    fn of(client: &mut Client, id: &Str, group_type: &str) -> Result<Progress, Failure> {
+        if group_type.eq_ignore_ascii_case(share_groups::TYPE) {
+            let (committed, lags) = share_groups::offsets(client, id)?;
+            return Ok(Progress {
+                committed,
+                lags: Some(lags),
+            });
+        }
+        Ok(Progress {
+            committed: groups::committed(client, id, false)?,
+            lags: None,
         })
-        .filter(|_| !committed.is_empty())
+    }
+
+    fn lag(&self, partition: &TopicPartition, ends: &Offsets) -> Option<i64> {
+        match &self.lags {
+            Some(lags) => lags.get(partition).copied(),
+            None => Some(
+                ends.get(partition)?
+                    .saturating_sub(*self.committed.get(partition)?)
+                    .max(0),
+            ),
+        }
+    }
+
+    /// `None` if the group has no offsets, or the end of a partition is unknown.
+    fn total_lag(&self, ends: &Offsets) -> Option<i64> {
+        self.committed
+            .keys()
+            .try_fold(0_i64, |total, partition| {
+                Some(total.saturating_add(self.lag(partition, ends)?))
+            })
+            .filter(|_| !self.committed.is_empty())
+    }
 }
 
 impl Description {

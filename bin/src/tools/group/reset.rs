@@ -6,7 +6,7 @@ use trialog_core::wire::Str;
 use super::{distinct, require_no_members};
 use crate::client::groups::{self, Generation};
 use crate::client::offsets::{self, Isolation, Position};
-use crate::client::{Client, Offsets, TopicPartition};
+use crate::client::{Client, Offsets, TopicPartition, share_groups};
 use crate::exit::Failure;
 use crate::output::{or_dash, plain, table};
 use crate::tools::options::{Options, name};
@@ -40,6 +40,9 @@ pub struct Args {
     /// Reset only these partitions of the topics.
     #[arg(short, long, value_delimiter = ',', requires = "topic")]
     partition: Vec<i32>,
+    /// Create the group as a share group, if it does not exist.
+    #[arg(long)]
+    share: bool,
     /// Show the new offsets without committing them.
     #[arg(long)]
     dry_run: bool,
@@ -63,9 +66,18 @@ struct Change {
 
 /// Commits the new offsets, and prints them.
 pub fn run(client: &mut Client, args: &Args, options: &Options) -> Result<(), Failure> {
-    let (old, new) = plan(client, args)?;
-    if !args.dry_run {
-        groups::commit(client, &Generation::none(&args.group), &new)?;
+    let (group, mut is_share) = (&args.group, args.share);
+    if let Some(description) = groups::describe(client, group)? {
+        is_share |= description.group_type == share_groups::TYPE;
+        if !args.dry_run {
+            require_no_members(group, &description)?;
+        }
+    }
+    let (old, new) = plan(client, args, is_share)?;
+    match is_share {
+        _ if args.dry_run => {}
+        true => share_groups::reset(client, group, &new)?,
+        false => groups::commit(client, &Generation::none(group), &new)?,
     }
     let changes = Vec::from_iter(new.iter().map(|(key, offset)| Change {
         topic: key.topic.to_string(),
@@ -94,14 +106,12 @@ fn selected_partitions(client: &mut Client, args: &Args) -> Result<Vec<TopicPart
 }
 
 /// The group's offsets before and after the reset.
-fn plan(client: &mut Client, args: &Args) -> Result<(Offsets, Offsets), Failure> {
+fn plan(client: &mut Client, args: &Args, is_share: bool) -> Result<(Offsets, Offsets), Failure> {
     let (group, selected) = (&args.group, selected_partitions(client, args)?);
-    if let Some(description) = groups::describe(client, group)?
-        && !args.dry_run
-    {
-        require_no_members(group, &description)?;
-    }
-    let old = groups::committed(client, group, false)?;
+    let old = match is_share {
+        true => share_groups::offsets(client, group)?.0,
+        false => groups::committed(client, group, false)?,
+    };
     let partitions = match args.topic.is_empty() {
         true => distinct(old.keys()),
         false => selected,
