@@ -41,6 +41,8 @@ min.insync.replicas={{ $minIsr }}
 offsets.topic.replication.factor={{ $factor }}
 transaction.state.log.replication.factor={{ $factor }}
 transaction.state.log.min.isr={{ $minIsr }}
+share.coordinator.state.topic.replication.factor={{ $factor }}
+share.coordinator.state.topic.min.isr={{ $minIsr }}
 {{ include "trialog.commonProperties" . }}
 {{- if .Values.scram.secretName }}
 sasl.enabled.mechanisms=SCRAM-SHA-512
