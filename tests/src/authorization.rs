@@ -10,6 +10,8 @@ macro_rules! message {
     };
 }
 
+pub(crate) use message;
+
 mod admin;
 mod cluster;
 mod fixture;
@@ -17,6 +19,7 @@ mod groups;
 mod known;
 mod principals;
 mod records;
+mod share;
 mod summary;
 
 use std::collections::BTreeMap;
@@ -82,6 +85,7 @@ impl Cases {
         cluster::add(&mut cases);
         records::add(&mut cases);
         groups::add(&mut cases);
+        share::add(&mut cases);
         admin::add(&mut cases);
         cluster::add_automatic_creation(&mut cases);
         cases.0

@@ -216,6 +216,15 @@ impl Setup {
             ("offsets.topic.replication.factor", "1".to_owned()),
             ("transaction.state.log.replication.factor", "1".to_owned()),
             ("transaction.state.log.min.isr", "1".to_owned()),
+            (
+                "share.coordinator.state.topic.replication.factor",
+                "1".to_owned(),
+            ),
+            ("share.coordinator.state.topic.min.isr", "1".to_owned()),
+            (
+                "share.coordinator.state.topic.num.partitions",
+                "2".to_owned(),
+            ),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ];
         let mut properties: BTreeMap<String, String> = properties

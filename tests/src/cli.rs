@@ -90,8 +90,13 @@ impl Process {
 
     /// Sends SIGTERM, and expects a clean exit.
     pub fn stop(&mut self) {
+        assert_eq!(self.terminate(), 0);
+    }
+
+    /// Sends SIGTERM, and returns the exit code.
+    pub fn terminate(&mut self) -> i32 {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("a child");
-        assert_eq!(self.wait(), 0);
+        self.wait()
     }
 
     /// Sends SIGINT, as Ctrl-C does.

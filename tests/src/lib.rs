@@ -36,6 +36,8 @@ pub mod metrics;
 pub mod reference;
 #[cfg(not(madsim))]
 pub mod sasl;
+#[cfg(not(madsim))]
+pub mod share;
 pub mod tidy;
 #[cfg(not(madsim))]
 pub mod tls;

@@ -67,6 +67,8 @@ pub fn reference() -> String {
     let cli = Cli(node.broker.bootstrap());
     cli.pipe("produce t", "record");
     cli.text("consume t -g g -e");
+    cli.text("group reset s --share --topic t --to start");
+    cli.text("consume t --share s -n 1");
     let mut rows: Vec<String> = node
         .scrape()
         .split("# HELP ")

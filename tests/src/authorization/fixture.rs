@@ -6,7 +6,7 @@ use trialog_core::ids::Uuid;
 use trialog_core::wire::{self, ErrorCode, Request, Str};
 
 use super::principals::{self, code::ANY};
-use super::{admin, groups, records};
+use super::{admin, groups, records, share};
 use crate::client::Client;
 use crate::cluster::until;
 use crate::transactional::call;
@@ -72,6 +72,12 @@ impl Fixture {
         }
         for (group, topic) in CONSUMER_GROUPS {
             fixture.join(group, topic);
+        }
+        fixture.create_topics(&share::IDLE);
+        for group in share::GROUPS {
+            for topic in share::IDLE {
+                crate::share::start_at(&mut fixture.admin, group, topic, 0);
+            }
         }
         fixture.repeat(1, &admin::initial_quotas(), |response| {
             response.entries[0].error_code

@@ -26,6 +26,7 @@ mod rollback;
 mod scaling;
 mod secure_commands;
 mod security;
+mod share;
 mod stalled_directory;
 mod stalled_disk;
 mod state_limits;

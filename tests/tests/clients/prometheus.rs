@@ -121,8 +121,9 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
                 .current_dir(&home),
         )
     };
-    let cluster =
-        dev("-n 3 --port 0 --metrics 127.0.0.1:0 --data data -X offsets.topic.num.partitions=1");
+    let cluster = dev(
+        "-n 3 --port 0 --metrics 127.0.0.1:0 --data data -X offsets.topic.num.partitions=1 -X share.coordinator.state.topic.num.partitions=1",
+    );
     until("the cluster has started", || {
         cluster.stdout().contains("dev restart")
     });
@@ -151,6 +152,8 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     // Rates need traffic after the first scrape.
     cli.pipe("produce single -p 0", "c\n");
     cli.pipe("produce replicated", "d\n");
+    cli.text("group reset workers --share --topic single --to start");
+    cli.text("consume single --share workers -n 1");
     let (panels, alerts) = (dashboard_queries(), alert_queries());
     assert!(panels.len() > 25 && alerts.len() > 10);
     panels

@@ -9,6 +9,7 @@ mod differential;
 mod features;
 mod golden;
 mod groups;
+mod share;
 mod status;
 mod transaction_coordinator;
 mod transactions;

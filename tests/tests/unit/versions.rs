@@ -8,6 +8,7 @@ mod groups;
 mod quotas;
 mod replicas;
 mod scram;
+mod share;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,6 +161,7 @@ fn every_version_that_is_advertised_does_its_work() {
     groups::offsets(&mut caller);
     groups::consumer(&mut caller);
     groups::configuration(&mut caller);
+    share::consumed(&mut caller);
     quotas::set_and_described(&mut caller);
     acls::disabled(&mut caller);
     replicas::moved(&mut caller);

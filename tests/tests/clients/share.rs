@@ -1,0 +1,224 @@
+//! Share groups with Kafka's tools, with Trialog's commands, and on three nodes that fail.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use trialog_core::ids::Uuid;
+use trialog_core::wire::ErrorCode;
+use trialog_tests::broker::{Setup, java, run, target};
+use trialog_tests::cli::{Cli, Process};
+use trialog_tests::client::Client;
+use trialog_tests::cluster::{Cluster, TIMEOUT, until};
+use trialog_tests::crashfs::{CrashFs, Plan};
+use trialog_tests::links::Links;
+use trialog_tests::share::{ACCEPT, REJECT, RELEASE, Session};
+
+const ONE_PARTITION: (&str, &str) = ("offsets.topic.num.partitions", "1");
+
+fn lines(numbers: std::ops::Range<i64>) -> String {
+    numbers.map(|number| format!("{number}\n")).collect()
+}
+
+fn numbers(text: &str) -> Vec<i64> {
+    text.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+#[test]
+fn java_consumers_divide_a_partition_and_the_tool_manages_their_group() {
+    let (_home, broker) = Setup::serve_with(target(), &[ONE_PARTITION]);
+    let cli = Cli(broker.bootstrap());
+    let tool = |class: &str, arguments: &str| {
+        let mut command = java(&format!("org.apache.kafka.tools.consumer.{class}"));
+        command
+            .args(["--bootstrap-server", &cli.0])
+            .args(arguments.split(' '));
+        command
+    };
+    let manage = |arguments| run(&mut tool("group.ShareGroupCommand", arguments), TIMEOUT);
+    cli.text("topic create jobs -p 1");
+    cli.text("group config workers -X share.auto.offset.reset=earliest");
+    let mut consumers = [(); 2].map(|()| {
+        Process::spawn(&mut tool(
+            "ConsoleShareConsumer",
+            "--topic jobs --group workers",
+        ))
+    });
+    let mut count = 0;
+    until("both consumers have records", || {
+        cli.pipe("produce jobs", lines(count..count + 5));
+        count += 5;
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        consumers
+            .iter()
+            .all(|consumer| !numbers(&consumer.stdout()).is_empty())
+    });
+    let received = || {
+        Vec::from_iter(
+            consumers
+                .iter()
+                .flat_map(|consumer| numbers(&consumer.stdout())),
+        )
+    };
+    until("all records have arrived", || {
+        BTreeSet::from_iter(received()) == (0..count).collect()
+    });
+    assert_eq!(received().len() as i64, count);
+    assert_eq!(
+        manage("--describe --group workers --members")
+            .matches("jobs:0")
+            .count(),
+        2
+    );
+    for consumer in &mut consumers {
+        consumer.terminate();
+    }
+    manage("--reset-offsets --group workers --topic jobs --to-earliest --execute");
+    let offsets = manage("--describe --group workers");
+    assert!(
+        Vec::from_iter(offsets.split_whitespace()).ends_with(&[
+            "jobs",
+            "0",
+            "0",
+            &count.to_string()
+        ]),
+        "{offsets}"
+    );
+    manage("--delete --group workers");
+    assert!(!manage("--list").contains("workers"));
+}
+
+#[test]
+fn the_commands_consume_reset_and_delete_after_a_feature_upgrade() {
+    let home = tempfile::tempdir().unwrap();
+    let setup = Setup::new(target(), home.path(), &home.path().join("data"))
+        .with(ONE_PARTITION.0, ONE_PARTITION.1)
+        .with_feature("share.version=0");
+    setup.format();
+    let broker = setup.start();
+    let cli = Cli(broker.bootstrap());
+    cli.pipe("produce jobs", lines(0..10));
+    let consume = "consume jobs --share workers --count 3";
+    cli.spawn(consume).fails(1, "share groups are off");
+    cli.text("cluster features upgrade --feature share.version=2");
+    cli.text("group config workers -X share.auto.offset.reset=by_duration:PT1H");
+    assert_eq!(cli.text(consume), lines(0..3));
+    assert_eq!(cli.text(consume), lines(3..6));
+    assert!(cli.text("group list").contains("share"));
+    assert_eq!(
+        cli.json("group describe workers")["partitions"][0]["lag"],
+        4
+    );
+    cli.text("group reset workers --shift-by -2");
+    assert_eq!(cli.text(consume), lines(4..7));
+    cli.text("group delete workers");
+    assert!(!cli.text("group list").contains("workers"));
+}
+
+/// Consumes from whichever node leads. It rejects one record in ten, and always releases another.
+struct Worker {
+    nodes: Vec<String>,
+    topic: Uuid,
+    /// Accepted, with or without a response.
+    processed: BTreeSet<i64>,
+    confirmed: BTreeSet<i64>,
+}
+
+impl Worker {
+    /// Returns when the next node has nothing to deliver, or at `goal` processed records.
+    fn visit(&mut self, goal: usize) -> io::Result<()> {
+        self.nodes.rotate_left(1);
+        let mut session = Session::new(Client::connect(&self.nodes[0])?, "workers", 0, self.topic);
+        while self.processed.len() < goal {
+            let (_, records) = session.fetch(7, true)?;
+            if records.is_empty() {
+                break;
+            }
+            let offsets = Vec::from_iter(records.iter().map(|(offset, _)| {
+                assert!(
+                    !self.confirmed.contains(offset),
+                    "{offset} is delivered after its acceptance"
+                );
+                (
+                    *offset,
+                    *[REJECT, RELEASE]
+                        .get(*offset as usize % 10)
+                        .unwrap_or(&ACCEPT),
+                )
+            }));
+            let accepted = offsets
+                .iter()
+                .filter(|(_, kind)| *kind == ACCEPT)
+                .map(|(offset, _)| *offset);
+            self.processed.extend(accepted.clone());
+            if session.acknowledge(&offsets)? == ErrorCode::NONE {
+                self.confirmed.extend(accepted);
+            }
+        }
+        Ok(())
+    }
+
+    fn process(&mut self, count: usize) {
+        let goal = self.processed.len() + count;
+        until("the worker makes progress", || {
+            self.visit(goal).is_ok() && self.processed.len() >= goal
+        });
+    }
+}
+
+#[test]
+fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
+    const RECORDS: i64 = 1000;
+    let properties = [
+        ONE_PARTITION,
+        ("broker.session.timeout.ms", "3000"),
+        ("broker.heartbeat.interval.ms", "500"),
+        ("default.replication.factor", "3"),
+        ("min.insync.replicas", "2"),
+        ("offsets.topic.replication.factor", "3"),
+        ("share.coordinator.state.topic.replication.factor", "3"),
+        ("share.coordinator.state.topic.min.isr", "2"),
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+    ];
+    let (mut disk, mut links) = (CrashFs::mount().expect("a mount"), Links::default());
+    let mut cluster = Cluster::start_apart(&disk.path(), &mut links, &properties);
+    let cli = Cli(cluster.bootstraps().join(","));
+    cli.pipe("produce jobs", lines(0..RECORDS));
+    let topic = Uuid(
+        *cluster.running(0).client().metadata().unwrap().topics[0]
+            .topic_id
+            .as_bytes(),
+    );
+    cli.text("group config workers -X errors.deadletterqueue.topic.name=dlq.jobs -X errors.deadletterqueue.copy.record.enable=true");
+    cli.text("group reset workers --share --topic jobs --to start");
+    let mut worker = Worker {
+        nodes: cluster.bootstraps(),
+        topic,
+        processed: BTreeSet::new(),
+        confirmed: BTreeSet::new(),
+    };
+    worker.process(30);
+    until("the dead-letter topic is created", || {
+        cluster.topics(0).contains_key("dlq.jobs")
+    });
+    for fault in 0..4 {
+        worker.process(30);
+        std::thread::scope(|scope| {
+            scope.spawn(|| worker.process(100));
+            if fault < 3 {
+                cluster.kill(fault);
+                cluster.restart(fault);
+            } else {
+                disk.power_cut(Plan::lost(), || cluster.kill_all())
+                    .expect("a power cut");
+                cluster.start_all();
+            }
+        });
+    }
+    until("the group has no lag", || {
+        worker.visit(usize::MAX).is_ok()
+            && cli.json("group describe workers")["partitions"][0]["lag"] == 0
+    });
+    let dead_letters =
+        BTreeSet::from_iter(numbers(&cli.text("consume dlq.jobs --offset start -e")));
+    assert_eq!(&worker.processed | &dead_letters, (0..RECORDS).collect());
+}
