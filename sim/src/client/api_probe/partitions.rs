@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
+use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::partition::Partition;
 use trialog_core::wire::ErrorCode;
 use trialog_core::wire::batch::Compression;
@@ -168,7 +168,7 @@ fn misdirected_read(target: &mut Target<'_>) -> Option<Probe> {
 }
 
 fn is_internal(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
+    [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
 }
 
 fn misdirected_write(target: &mut Target<'_>) -> Option<Probe> {
