@@ -76,7 +76,12 @@ impl Fixture {
         fixture.create_topics(&share::IDLE);
         for group in share::GROUPS {
             for topic in share::IDLE {
-                crate::share::start_at(&mut fixture.admin, group, topic, 0);
+                let id = crate::share::start_at(&mut fixture.admin, group, topic, 0);
+                // Apache Kafka omits a partition from its responses until it has loaded the state.
+                let request = crate::share::fetch(group, 0, 0, &[id]);
+                until("the share partition is loaded", || {
+                    !call(&mut fixture.admin, 2, &request).responses.is_empty()
+                });
             }
         }
         fixture.repeat(1, &admin::initial_quotas(), |response| {

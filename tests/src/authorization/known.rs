@@ -27,6 +27,11 @@ pub fn is_known_difference(kafka: &Outcome, ours: &Outcome) -> bool {
             kafka.response.contains("ILLEGAL_SASL_STATE")
                 && ours.response.contains("error_code: NONE")
         }
+        // Kafka reveals the id of a denied topic.
+        ApiKey::AlterShareGroupOffsets => {
+            ours.response.contains("TOPIC_AUTHORIZATION_FAILED")
+                && ours.response.replace("topic_id: unset", "topic_id: set") == kafka.response
+        }
         _ => false,
     }
 }

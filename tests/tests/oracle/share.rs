@@ -1,15 +1,19 @@
 //! Compares share groups with Apache Kafka's: the responses to random requests, dead letters, and the stored state.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::records::Compression;
 use trialog_core::ids::Uuid;
-use trialog_core::wire::ErrorCode;
+use trialog_core::wire::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use trialog_core::wire::write_share_group_state_request::StateBatch;
+use trialog_core::wire::{CreateTopicsRequest, ErrorCode, FindCoordinatorRequest};
 use trialog_tests::broker::{Broker, Kind, Setup, full_or_smoke};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::until;
+use trialog_tests::cluster::{Cluster, until};
 use trialog_tests::codec::random::Random;
 use trialog_tests::share::{self, ACCEPT, REJECT, RELEASE, Session};
 use trialog_tests::transactional::call;
@@ -251,5 +255,101 @@ fn each_broker_continues_from_the_state_of_the_other() {
         let offsets = call(client, 1, &share::describe_offsets("g", None));
         assert_eq!(offsets.groups[0].topics[0].partitions[0].start_offset, 2);
         broker.stop();
+    }
+}
+
+/// Node 1 is Kafka. The partition's leader has one kind, and its share coordinator and dead-letter topic have the other.
+#[test]
+fn leaders_and_share_coordinators_of_both_kinds_work_together() {
+    let is_first = Cell::new(true);
+    let properties = [
+        ("offsets.topic.num.partitions", "3"),
+        ("share.coordinator.state.topic.num.partitions", "3"),
+    ];
+    let mut cluster = Cluster::start_with(Kind::Trialog, &properties, |setup| {
+        if is_first.take() {
+            setup.as_kind(Kind::Kafka)
+        } else {
+            setup
+        }
+    });
+    let cli = Cli(cluster.bootstraps().join(","));
+    for (leader, other) in [(1, 2), (2, 1)] {
+        let (name, client) = (
+            format!("t{leader}"),
+            &mut cluster.running(leader as usize - 1).client(),
+        );
+        let topics =
+            [(name.clone(), leader), (format!("dlq.{name}"), other)].map(|(name, broker)| {
+                CreatableTopic {
+                    name: name.into(),
+                    num_partitions: -1,
+                    replication_factor: -1,
+                    assignments: vec![CreatableReplicaAssignment {
+                        broker_ids: vec![broker],
+                        ..Default::default()
+                    }],
+                    configs: vec![CreatableTopicConfig {
+                        name: "errors.deadletterqueue.group.enable".into(),
+                        value: Some("true".into()),
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                }
+            });
+        let topic = call(
+            client,
+            7,
+            &CreateTopicsRequest {
+                topics: topics.into(),
+                ..Default::default()
+            },
+        )
+        .topics[0]
+            .topic_id;
+        cli.pipe(&format!("produce {name}"), "a\nb\nc\n");
+        let (mut group, mut candidates) =
+            (String::new(), (0..).map(|index| format!("{name}-{index}")));
+        until(
+            "a group has the other node as its share coordinator",
+            || {
+                group = candidates.next().unwrap();
+                let request = FindCoordinatorRequest {
+                    key_type: 2,
+                    coordinator_keys: vec![format!("{group}:{topic}:0").into()],
+                    ..Default::default()
+                };
+                call(client, 6, &request).coordinators[0].node_id == other
+            },
+        );
+        cli.text(&format!("group config {group} -X errors.deadletterqueue.topic.name=dlq.{name} -X errors.deadletterqueue.copy.record.enable=true"));
+        cli.text(&format!(
+            "group reset {group} --share --topic {name} --to start"
+        ));
+        let mut session = Session::new(
+            cluster.running(leader as usize - 1).client(),
+            &group,
+            0,
+            topic,
+        );
+        for (offset, kind) in [(0, ACCEPT), (1, REJECT)] {
+            assert_eq!(acquire(&mut session, 1, true), [(offset, 1)]);
+            assert_eq!(
+                session.acknowledge(&[(offset, kind)]).unwrap(),
+                ErrorCode::NONE
+            );
+        }
+        assert_eq!(
+            cli.text(&format!("consume dlq.{name} --offset start --count 1")),
+            "b\n"
+        );
+        until("one record is left", || {
+            cli.json(&format!("group describe {group}"))["partitions"][0]["lag"] == 1
+        });
+        assert_eq!(
+            cli.text(&format!("consume {name} --share {group} --count 1")),
+            "c\n"
+        );
+        cli.text(&format!("group delete {group}"));
     }
 }
