@@ -294,7 +294,7 @@ fn add_partitions_to_txn<'a>(c: &'a Case<'a>) -> Expected<'a> {
         "v3_and_below_topics",
         "results_by_topic_v3_and_below",
         |topic| match name_of(topic) {
-            Some("__consumer_offsets" | "__transaction_state") => Fails,
+            Some("__consumer_offsets" | "__transaction_state" | "__share_group_state") => Fails,
             _ => c.topic(Write, topic),
         },
     )
