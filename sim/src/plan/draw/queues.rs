@@ -39,7 +39,7 @@ pub(super) fn queue(
         partitions: draws.pick(&[1, 1, 2]),
         replication_factor: config.share_coordinator_state_topic_replication_factor() as i16,
         // Without that pipeline, the group subscribes to a topic that never exists.
-        pipeline: (!draws.one_in(4)).then_some(0),
+        pipeline: Some(0),
         from_earliest: !draws.one_in(3),
         read_committed: !draws.one_in(3),
         dead_letters: !draws.one_in(4),
