@@ -165,6 +165,50 @@ impl Worker {
     }
 }
 
+/// Starts the group `g` at `offset` of `jobs`, and rejects `count` records.
+fn reject(broker: &trialog_tests::broker::Broker, offset: i64, count: i64) {
+    let topic = trialog_tests::share::start_at(&mut broker.client(), "g", "jobs", offset);
+    let mut session = Session::new(broker.client(), "g", 0, topic);
+    for offset in offset..offset + count {
+        until("a record is acquired", || {
+            !session.fetch(1, true).unwrap().1.is_empty()
+        });
+        assert_eq!(
+            session.acknowledge(&[(offset, REJECT)]).unwrap(),
+            ErrorCode::NONE
+        );
+    }
+}
+
+#[test]
+fn late_and_oversized_dead_letters_neither_block_nor_skip_records() {
+    let (_home, broker) = Setup::serve_with(target(), &[ONE_PARTITION]);
+    let cli = Cli(broker.bootstrap());
+    let create = |topic| {
+        cli.text(&format!("topic create {topic} -X errors.deadletterqueue.group.enable=true -X max.message.bytes=1000"))
+    };
+    let letters =
+        |topic, count| cli.text(&format!("consume {topic} --offset start --count {count}"));
+    cli.pipe("produce jobs", format!("0\n{}\n2\n3\n", "x".repeat(2000)));
+    create("dlq.a");
+    cli.text("group config g -X errors.deadletterqueue.topic.name=dlq.a -X errors.deadletterqueue.copy.record.enable=true");
+    reject(&broker, 0, 3);
+    let copies = letters("dlq.a", 3);
+    assert!(
+        numbers(&copies) == [0, 2] && !copies.contains('x'),
+        "{copies}"
+    );
+
+    // This letter is written only after the group has been deleted and created again.
+    cli.text("group config g -X errors.deadletterqueue.topic.name=dlq.b");
+    reject(&broker, 3, 1);
+    cli.text("group delete g");
+    cli.text("group reset g --share --topic jobs --to start");
+    create("dlq.b");
+    assert_eq!(letters("dlq.b", 1), "3\n");
+    assert_eq!(cli.text("consume jobs --share g --count 1"), "0\n");
+}
+
 #[test]
 fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
     const RECORDS: i64 = 1000;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::config::{broker_key, topic_key};
-use trialog_base::event::{Delivery, Event, ShareEvent};
+use trialog_base::event::{Delivery, Event, Level, ShareEvent};
 use trialog_base::io::{Component, Cx, Effect};
 use trialog_base::time::Instant;
 use trialog_base::work::dead_letters::{DeadLetters, Letter};
@@ -32,7 +32,20 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause while the broker is busy with other batches, or a new leader learns its high watermark.
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 
-type Destination = (Uuid, PartitionIndex);
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Destination {
+    partition: (Uuid, PartitionIndex),
+    /// The topic's `max.message.bytes`.
+    max_bytes: usize,
+}
+
+/// What a batch holds. A record that cannot be copied moves it one step down, so that it does not block the partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    First,
+    FirstWithoutCopy,
+}
 
 /// The progress of the current batch.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +53,12 @@ pub(super) enum Stage {
     #[default]
     Idle,
     Reading(Destination, Box<DeadLetters>),
-    Building(Destination, Vec<Letter>),
+    Building {
+        destination: Destination,
+        letters: Vec<Letter>,
+        has_copies: bool,
+    },
+    Narrowed(Scope),
     Built(Destination, Vec<Letter>, Bytes),
     Sending(Vec<Letter>),
     Backoff(Instant),
@@ -64,9 +82,10 @@ impl SharePartition {
         producer: &mut InternalProducer,
     ) {
         match std::mem::take(&mut self.dead_letters) {
-            Stage::Idle => self.start_dead_letters(cx, logs, resources),
+            Stage::Idle => self.start_dead_letters(cx, logs, resources, Scope::All),
+            Stage::Narrowed(scope) => self.start_dead_letters(cx, logs, resources, scope),
             Stage::Built(destination, letters, batch) => {
-                let send = producer.send(cx, logs, Component::Share, destination, batch);
+                let send = producer.send(cx, logs, Component::Share, destination.partition, batch);
                 resources.sends.insert(send, self.id);
                 self.dead_letters = Stage::Sending(letters);
             }
@@ -74,8 +93,19 @@ impl SharePartition {
         }
     }
 
-    fn start_dead_letters(&mut self, cx: &mut Cx, logs: &mut LocalLogs, resources: &mut Resources) {
-        let letters = Vec::from_iter(self.window.dead_letters().take(LETTERS_PER_BATCH));
+    fn start_dead_letters(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        resources: &mut Resources,
+        scope: Scope,
+    ) {
+        let count = if scope == Scope::All {
+            LETTERS_PER_BATCH
+        } else {
+            1
+        };
+        let letters = Vec::from_iter(self.window.dead_letters().take(count));
         let Some(first) = letters.first().map(|letter| letter.offset) else {
             return;
         };
@@ -84,13 +114,16 @@ impl SharePartition {
             .dead_letter_topic
             .as_ref()
             .map(|topic| self.destination(logs, resources, topic));
-        let (destination, max_bytes) = match destination {
+        let destination = match destination {
             Some(Ok(destination)) => destination,
             Some(Err(reason)) if !cx.mutants.has(Mutant::ArchiveWithoutDeadLetter) => {
                 return self.on_blocked(cx, reason);
             }
             // The operator has turned the dead-letter queue off.
-            _ => return self.window.archive(&letters),
+            _ => {
+                self.warn(cx, &format!("skips {} pending dead letters from offset {first}: its dead-letter topic is unset, or share.version is below 2", letters.len()));
+                return self.window.archive(&letters);
+            }
         };
         let log = logs
             .view(self.log)
@@ -99,7 +132,9 @@ impl SharePartition {
             .partitions
             .of(self.log)
             .map_or(0, |replica| replica.high_watermark().0);
-        let copies = self.settings.copies_dead_letters && log.contains(&first);
+        let copies = self.settings.copies_dead_letters
+            && log.contains(&first)
+            && scope != Scope::FirstWithoutCopy;
         if !resources.may_read()
             || resources.sends.len() >= SENDS_MAX
             || (copies && first >= high_watermark)
@@ -114,7 +149,7 @@ impl SharePartition {
             letters,
             originals: Parts::new(),
             timestamp: cx.now.wall.0,
-            max_bytes,
+            max_bytes: BATCH_BYTES.min(destination.max_bytes),
         });
         if copies {
             self.dead_letters = Stage::Reading(destination, job);
@@ -139,7 +174,7 @@ impl SharePartition {
         logs: &LocalLogs,
         resources: &mut Resources,
         name: &Str,
-    ) -> Result<(Destination, usize), String> {
+    ) -> Result<Destination, String> {
         let prefix = logs.config.errors_deadletterqueue_topic_name_prefix();
         if name.starts_with("__") {
             return Err(format!("the name {name} is reserved for internal topics"));
@@ -171,7 +206,10 @@ impl SharePartition {
         let max_bytes = logs
             .config
             .topic_value(topic_key::MAX_MESSAGE_BYTES, overrides);
-        Ok(((topic.id, index), BATCH_BYTES.min(max_bytes as usize)))
+        Ok(Destination {
+            partition: (topic.id, index),
+            max_bytes: max_bytes as usize,
+        })
     }
 
     pub(super) fn on_originals_read(
@@ -204,7 +242,11 @@ impl SharePartition {
         destination: Destination,
         job: Box<DeadLetters>,
     ) {
-        self.dead_letters = Stage::Building(destination, job.letters.clone());
+        self.dead_letters = Stage::Building {
+            destination,
+            letters: job.letters.clone(),
+            has_copies: !job.originals.is_empty(),
+        };
         cx.out.push(Effect::Work {
             token: resources.jobs.wait(self.id),
             job: Job::DeadLetters(job),
@@ -216,11 +258,23 @@ impl SharePartition {
         cx: &mut Cx,
         built: Result<(Bytes, Offset), RecordsFault>,
     ) {
-        let Stage::Building(destination, mut letters) = std::mem::take(&mut self.dead_letters)
+        let Stage::Building {
+            destination,
+            mut letters,
+            has_copies,
+        } = std::mem::take(&mut self.dead_letters)
         else {
             return;
         };
         match built {
+            // Only a batch of one letter can exceed the limit.
+            Ok((batch, _)) if has_copies && batch.len() > destination.max_bytes => {
+                self.omit_copy(cx, letters[0], "it exceeds the topic's max.message.bytes")
+            }
+            Err(_) if has_copies && letters.len() > 1 => {
+                self.dead_letters = Stage::Narrowed(Scope::First)
+            }
+            Err(fault) if has_copies => self.omit_copy(cx, letters[0], &fault.message),
             Ok((batch, end)) => {
                 letters.retain(|letter| letter.offset < end.0);
                 self.dead_letters = Stage::Built(destination, letters, batch);
@@ -243,6 +297,26 @@ impl SharePartition {
                 format!("the write to the dead-letter topic failed with {error}"),
             ),
         }
+    }
+
+    fn omit_copy(&mut self, cx: &mut Cx, letter: Letter, reason: &str) {
+        self.dead_letters = Stage::Narrowed(Scope::FirstWithoutCopy);
+        self.warn(
+            cx,
+            &format!(
+                "writes the dead letter of offset {} without its key and value: {reason}",
+                letter.offset
+            ),
+        );
+    }
+
+    fn warn(&self, cx: &mut Cx, action: &str) {
+        let group: String = self.key.group.chars().take(100).collect();
+        let message = format!("in {}, the share group {group:?} {action}", self.log_name());
+        cx.out.event(Event::Note {
+            level: Level::Warn,
+            message,
+        });
     }
 
     fn on_blocked(&mut self, cx: &mut Cx, reason: String) {

@@ -54,6 +54,8 @@ pub(super) struct Storing {
     stored_start: i64,
     in_flight: Option<Call>,
     needs_read: bool,
+    /// A read has just ended, so the next write needs no other.
+    is_verified: bool,
     /// When the last need for a read arose.
     requested_at: Instant,
     pub retry_at: Option<Instant>,
@@ -67,6 +69,7 @@ impl Storing {
             stored_start: NO_START,
             in_flight: None,
             needs_read: true,
+            is_verified: false,
             requested_at: now,
             retry_at: None,
         }
@@ -115,6 +118,13 @@ impl SharePartition {
         {
             self.storing.retry_at = Some(cx.now.mono + RETRY_BACKOFF);
         }
+        // If no request waits for a write, the group may have been deleted and created again. Its state epoch would not fence the write.
+        if !std::mem::take(&mut self.storing.is_verified)
+            && self.waiters.is_empty()
+            && !self.window.is_committed(self.window.needed_write())
+        {
+            self.storing.verify(cx.now.mono);
+        }
         let (state_epoch, leader_epoch) = (self.storing.state_epoch, self.leader_epoch.0);
         let (call, operation) = if self.storing.needs_read {
             (
@@ -160,6 +170,7 @@ impl SharePartition {
             }
             (Call::Read(requested_at), Ok(state)) => {
                 storing.needs_read = requested_at < storing.requested_at;
+                storing.is_verified = true;
                 if storing.stage != Stage::Loading {
                     // A group that was deleted and created again may have its former epoch.
                     let expected = storing.stored_start..=self.window.start();

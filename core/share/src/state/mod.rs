@@ -108,6 +108,8 @@ pub type Outcome = Result<State, ErrorCode>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareStates {
     entries: BTreeMap<ShareKey, Entry>,
+    /// The number of entries of each group. Their keys share this copy of its id, which may be long.
+    groups: BTreeMap<trialog_wire::Str, usize>,
     /// A lower bound on the offset of the record that is being applied.
     position: Offset,
     /// The position of the last record that did more than repeat a snapshot.

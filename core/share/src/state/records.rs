@@ -37,7 +37,7 @@ impl ShareStates {
                 self.apply_snapshot(key, snapshot);
             }
             Some((ShareRecordValue::ShareUpdate(update), _)) => self.apply_update(&key, update),
-            None => drop(self.entries.remove(&key)),
+            None => self.remove_entry(&key),
         }
         if is_change {
             self.last_change = self.position;
@@ -45,7 +45,18 @@ impl ShareStates {
         Ok(())
     }
 
-    fn apply_snapshot(&mut self, key: ShareKey, snapshot: ShareSnapshotValue) {
+    fn remove_entry(&mut self, key: &ShareKey) {
+        if self.entries.remove(key).is_some()
+            && let Some(count) = self.groups.get_mut(&key.group)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.groups.remove(&key.group);
+            }
+        }
+    }
+
+    fn apply_snapshot(&mut self, mut key: ShareKey, snapshot: ShareSnapshotValue) {
         let mut ranges = Vec::new();
         merge(
             &mut ranges,
@@ -66,7 +77,9 @@ impl ShareStates {
             written_at: snapshot.write_timestamp,
             updates: 0,
         };
-        self.entries.insert(key, entry);
+        let group = self.groups.entry(key.group);
+        key.group = group.key().clone();
+        *group.or_default() += usize::from(self.entries.insert(key, entry).is_none());
     }
 
     fn apply_update(&mut self, key: &ShareKey, update: ShareUpdateValue) {
