@@ -7,6 +7,7 @@
 mod admin;
 pub mod classic;
 pub mod consumer;
+mod epochs;
 pub mod errors;
 mod foreign;
 mod gauges;

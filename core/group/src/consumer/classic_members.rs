@@ -15,11 +15,12 @@ use trialog_wire::{
     Str, SyncGroupRequest, SyncGroupResponse,
 };
 
-use super::member::{Member, MemberState, Subscription};
+use super::member::{Member, Subscription};
 use super::migration::Policy;
 use super::timers::Awaited;
 use super::{ConsumerGroup, RequestContext, TopicPartition, embedded};
 use crate::classic::{SKIP_ASSIGNMENT_FROM, distinct};
+use crate::epochs::{EpochMember, MemberState};
 use crate::{CoordinatorContext, Groups, record_bytes_max};
 
 /// The only protocol type that a classic member of a consumer group may have.
@@ -126,9 +127,7 @@ impl Groups {
         }
         // The member must rejoin for the new epoch, unless it first has partitions to revoke.
         let current = &member.current;
-        if group.assignment_epoch > current.epoch
-            && current.state != MemberState::UnrevokedPartitions
-        {
+        if group.assignment_epoch > current.epoch && current.state != MemberState::Unrevoked {
             self.await_join(ctx, name, id);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
@@ -156,8 +155,8 @@ impl Groups {
         let member = group.classic_member(id, instance, request.generation_id)?;
         let has_next_step = group.assignment_epoch > member.current.epoch
             || match member.current.state {
-                MemberState::UnrevokedPartitions => true,
-                MemberState::UnreleasedPartitions => !group.waits_for_others(id, member),
+                MemberState::Unrevoked => true,
+                MemberState::Unreleased => !group.waits_for_others(id, member),
                 MemberState::Stable | MemberState::Unknown => false,
             };
         self.await_heartbeat(ctx, name, id);
@@ -204,7 +203,8 @@ impl ConsumerGroup {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         let max = ctx.config.group_consumer_max_size();
-        self.check_size(id, request.group_instance_id.as_ref(), max)
+        self.roster()
+            .check_size(id, request.group_instance_id.as_ref(), max)
             .map_err(|rejection| rejection.error_code)?;
         // The metadata of all of a member's protocols is stored in one record.
         let protocols = request.protocols.iter();
@@ -237,7 +237,7 @@ impl ConsumerGroup {
         if request.member_id.is_empty() {
             return Ok(self.static_members.get(instance).cloned());
         }
-        let member = self.static_member(instance, id);
+        let member = self.roster().member(id, Some(instance));
         member
             .map(|_| None)
             .map_err(|rejection| rejection.error_code)
@@ -258,10 +258,7 @@ impl ConsumerGroup {
         instance: Option<&Str>,
         generation: i32,
     ) -> Result<&Member, ErrorCode> {
-        let member = match instance {
-            Some(instance) => self.static_member(instance, id),
-            None => self.member(id),
-        };
+        let member = self.roster().member(id, instance);
         let member = member.map_err(|rejection| rejection.error_code)?;
         if !member.is_classic() {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
@@ -281,12 +278,12 @@ impl ConsumerGroup {
     /// Validates a leaving member and returns its id. An operator can identify a static member by its instance id alone.
     fn leaving_member_id(&self, member: &MemberIdentity) -> Result<Str, ErrorCode> {
         let known = match &member.group_instance_id {
-            None => self.member(&member.member_id),
+            None => self.roster().member(&member.member_id, None),
             Some(instance) if member.member_id.is_empty() => {
                 let id = self.static_members.get(instance);
                 return id.cloned().ok_or(ErrorCode::UNKNOWN_MEMBER_ID);
             }
-            Some(instance) => self.static_member(instance, &member.member_id),
+            Some(instance) => self.roster().member(&member.member_id, Some(instance)),
         };
         known.map_err(|rejection| rejection.error_code)?;
         Ok(member.member_id.clone())

@@ -3,9 +3,8 @@
 use trialog_base::event::RebalanceReason;
 use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
 
-use super::admission::Rejection;
-use super::member::{CurrentAssignment, STATIC_LEAVE};
 use super::timers::Awaited;
+use crate::epochs::{Rejection, STATIC_LEAVE};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups};
 
@@ -17,23 +16,9 @@ impl Groups {
     ) -> Result<ConsumerGroupHeartbeatResponse, Rejection> {
         let (name, id) = (&request.group_id, &request.member_id);
         let group = self.group_for_heartbeat(ctx, name, false)?;
-        let member = match &request.instance_id {
-            None => group.member(id)?,
-            Some(instance) => group.static_member(instance, id)?,
-        };
+        let member = group.roster().member(id, request.instance_id.as_ref())?;
         if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE {
-            // Keep the partitions for the instance's next incarnation. Epoch -2 fences further commits from this one.
-            let current = CurrentAssignment {
-                epoch: STATIC_LEAVE,
-                assigned: member
-                    .current
-                    .assigned
-                    .keys()
-                    .map(|partition| (*partition, 0))
-                    .collect(),
-                revoking: Default::default(),
-                ..member.current.clone()
-            };
+            let current = member.current.suspended();
             self.put_current_assignment(ctx, name, id, &current);
             self.stop_awaiting(name, id, Awaited::Revocation);
         } else {

@@ -7,8 +7,8 @@ use trialog_wire::consumer_group_describe_response::{
 use trialog_wire::{ErrorCode, Str};
 
 use super::member::{CurrentAssignment, Member};
-use super::records::by_topic;
 use super::{ConsumerGroup, RequestContext, Target, TopicPartition};
+use crate::epochs::{EpochMember, grouped};
 use crate::{CoordinatorContext, Groups, Response};
 
 /// The values of `MemberType`: the member uses the classic protocol or the consumer protocol.
@@ -91,7 +91,7 @@ fn owned_partitions(current: &CurrentAssignment) -> impl Iterator<Item = TopicPa
 
 /// Omits deleted topics.
 fn assignment(partitions: impl Iterator<Item = TopicPartition>, image: &Image) -> Assignment {
-    let topics = by_topic(partitions).into_iter();
+    let topics = grouped(partitions).into_iter();
     let topics = topics.filter_map(|(topic_id, partitions)| {
         let topic_name = image.topics.by_id(topic_id)?.name.clone();
         Some(TopicPartitions {

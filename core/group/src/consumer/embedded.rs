@@ -7,8 +7,8 @@ use trialog_wire::{
     ApiKey, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
 };
 
-use super::records::by_topic;
 use super::{Target, TopicPartition};
+use crate::epochs::grouped;
 
 /// Decodes a member's subscription and owned partitions; `None` if they are malformed.
 pub(super) fn subscription(metadata: &Bytes) -> Option<ConsumerProtocolSubscription> {
@@ -35,7 +35,7 @@ pub(super) fn assigned(
     metadata: &Bytes,
     image: &Image,
 ) -> Bytes {
-    let topics = by_topic(partitions).into_iter();
+    let topics = grouped(partitions).into_iter();
     let topics = topics.filter_map(|(id, partitions)| {
         let topic = image.topics.by_id(id)?.name.clone();
         Some(AssignedTopic {

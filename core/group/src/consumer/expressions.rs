@@ -13,8 +13,8 @@ use trialog_base::event::RebalanceReason;
 use trialog_metadata::Image;
 use trialog_wire::{ErrorCode, Str};
 
-use super::admission::{Rejection, reject};
 use super::{GroupTimer, Timer};
+use crate::epochs::{Rejection, reject};
 use crate::instrumentation::Mark;
 use crate::{CoordinatorContext, Groups, RequestContext};
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use trialog_wire::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use trialog_wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
-use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, Str};
+use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
 
-use super::admission::{Rejection, check, reject};
-use super::member::{CurrentAssignment, JOIN, LEAVE, STATIC_LEAVE, Subscription};
-use super::records::by_topic;
+use super::admission::check;
+use super::member::{CurrentAssignment, Subscription};
 use super::{RequestContext, TopicPartition, settings};
+use crate::epochs::{JOIN, LEAVE, Rejection, STATIC_LEAVE, grouped};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
 
@@ -48,20 +48,15 @@ impl Groups {
         let owned = request.topic_partitions.as_deref().map(flattened);
         let owned = owned.as_deref();
         let group = self.group_for_heartbeat(ctx, &request.group_id, joins)?;
-        self.check_limits(ctx, &request.group_id).map_err(|limit| {
-            let message = format!(
-                "The coordinator accepts no new group, because it has reached {}.",
-                limit.property()
-            );
-            reject(ErrorCode::POLICY_VIOLATION, message)
-        })?;
+        self.admit_group(ctx, &request.group_id)?;
         let id = match &request.member_id {
             id if id.is_empty() => Str::from(ctx.new_id().to_string()),
             id => id.clone(),
         };
         let max = ctx.config.group_consumer_max_size();
-        group.check_size(&id, request.instance_id.as_ref(), max)?;
-        let replaced = group.check_member(&id, request, owned)?;
+        let (roster, instance) = (group.roster(), request.instance_id.as_ref());
+        roster.check_size(&id, instance, max)?;
+        let replaced = roster.check_member(&id, instance, request.member_epoch, owned)?;
         if let Some(expression) = &request.subscribed_topic_regex {
             group.expressions.check(expression)?;
         }
@@ -95,7 +90,7 @@ impl Groups {
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.clone()),
             member_epoch: current.map_or(0, |current| current.epoch),
-            heartbeat_interval_ms: heartbeat_interval_ms(ctx, &name),
+            heartbeat_interval_ms: settings::HEARTBEAT_INTERVAL.int32_of(ctx, &name),
             assignment: current.filter(|_| sends_assignment).map(assignment),
             ..Default::default()
         })
@@ -140,11 +135,6 @@ impl Subscription {
     }
 }
 
-fn heartbeat_interval_ms(ctx: &CoordinatorContext, group: &Str) -> i32 {
-    let interval = settings::HEARTBEAT_INTERVAL.ms(ctx, group);
-    i32::try_from(interval).unwrap_or(i32::MAX)
-}
-
 fn flattened(topics: &[OwnedPartitions]) -> Vec<TopicPartition> {
     let topics = topics.iter();
     topics
@@ -158,7 +148,7 @@ fn flattened(topics: &[OwnedPartitions]) -> Vec<TopicPartition> {
 }
 
 fn assignment(current: &CurrentAssignment) -> Assignment {
-    let topics = by_topic(current.assigned.keys().copied()).into_iter();
+    let topics = grouped(current.assigned.keys().copied()).into_iter();
     let topics = topics.map(|(topic_id, partitions)| TopicPartitions {
         topic_id,
         partitions,

@@ -8,10 +8,10 @@ use trialog_wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, 
 use trialog_wire::group_metadata_value::MemberMetadata;
 use trialog_wire::{ErrorCode, GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
 
-use super::admission::{Rejection, reject};
-use super::member::{CurrentAssignment, Member, MemberState, Subscription};
+use super::member::{CurrentAssignment, Member, Subscription};
 use super::{ConsumerGroup, Target, embedded};
 use crate::classic::{ClassicGroup, Member as ClassicMember, Protocol};
+use crate::epochs::{EpochMember, MemberState, Rejection, reject};
 use crate::instrumentation::Mark;
 use crate::{CoordinatorContext, Group, Groups, encode, record_bytes_max};
 

@@ -1,8 +1,6 @@
 //! Consumer groups: the coordinator assigns the partitions, and each member converges on its assignment independently. KIP-848.
 //!
-//! A change of the subscriptions, the members or the topics bumps the *group epoch*. A *target assignment* is computed for that epoch, and each
-//! member is reconciled towards its part of it, heartbeat by heartbeat: it first revokes the partitions that it loses, then gets those that
-//! other members have revoked. So no partition is ever owned by two members.
+//! [`crate::epochs`] has the reconciliation, by which no partition is ever owned by two members.
 
 mod admission;
 mod assignors;
@@ -17,12 +15,10 @@ mod member;
 mod membership;
 mod migration;
 mod rebalance;
-mod reconciliation;
 mod records;
 mod settings;
 mod target;
 mod timers;
-mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,12 +27,12 @@ use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, Str};
 
 use super::{CoordinatorContext, Group, Groups, RequestContext, Timer as GroupTimer};
+use crate::epochs::{EpochMember, MemberState, Roster, Topics, Unit};
 use crate::instrumentation::Mutant;
 pub use target::unknown_assignors;
 
 use expressions::Expressions;
-use member::{Member, MemberState};
-use topics::Topics;
+use member::Member;
 
 pub use expressions::compile as compile_expression;
 pub use timers::Awaited;
@@ -47,8 +43,7 @@ type TopicPartition = (Uuid, i32);
 /// The target assignment of one member.
 type Target = BTreeSet<TopicPartition>;
 
-/// The first version of OffsetCommit that supports member epochs.
-const COMMIT_WITH_EPOCH_FROM: i16 = 9;
+impl Unit for TopicPartition {}
 
 /// A timer of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,80 +123,15 @@ impl ConsumerGroup {
     /// `Empty`, `Assigning`, `Reconciling` or `Stable`.
     #[must_use]
     pub fn state(&self) -> &'static str {
-        let reconciled = |member: &Member| member.current.is_reconciled_to(self.assignment_epoch);
-        if self.members.is_empty() {
-            "Empty"
-        } else if self.epoch > self.assignment_epoch {
-            "Assigning"
-        } else if self.members.values().all(reconciled) {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
+        self.roster().state()
     }
 
-    /// Checks that the member can commit offsets now, like Kafka's `ConsumerGroup.validateOffsetCommit`.
-    ///
-    /// After STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for a classic member), individual partitions may still be accepted: see
-    /// [`ConsumerGroup::check_partition_commit`].
-    ///
-    /// # Errors
-    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH and the others that Kafka gives.
-    pub fn check_commit(
-        &self,
-        member: &str,
-        _instance: Option<&str>,
-        epoch: i32,
-        version: i16,
-    ) -> Result<(), ErrorCode> {
-        // An admin client, or a consumer that assigns its partitions manually.
-        if epoch < 0 && self.members.is_empty() {
-            return Ok(());
-        }
-        let member = self
-            .members
-            .get(member)
-            .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        if !member.is_classic() && version < COMMIT_WITH_EPOCH_FROM {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
-        }
-        member.check_epoch(epoch)
-    }
-
-    /// Accepts a commit with a stale member epoch, which [`ConsumerGroup::check_commit`] rejected, if the member has owned the partition since
-    /// `epoch` or earlier (KIP-1251).
-    ///
-    /// # Errors
-    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
-    pub fn check_partition_commit(
-        &self,
-        member: &str,
-        epoch: i32,
-        topic: Uuid,
-        partition: i32,
-    ) -> Result<(), ErrorCode> {
-        let member = self
-            .members
-            .get(member)
-            .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let since = member.current.assigned_since(&(topic, partition));
-        if epoch < member.current.epoch && since.is_some_and(|since| since <= epoch) {
-            return Ok(());
-        }
-        member.check_epoch(epoch)
-    }
-
-    /// Checks that the member can fetch offsets, like Kafka's `ConsumerGroup.validateOffsetFetch`.
-    ///
-    /// # Errors
-    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
-    pub fn check_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        match member {
-            None if epoch < 0 => Ok(()),
-            member => member
-                .and_then(|member| self.members.get(member))
-                .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
-                .check_epoch(epoch),
+    pub(crate) fn roster(&self) -> Roster<'_, Member> {
+        Roster {
+            members: &self.members,
+            static_members: &self.static_members,
+            epoch: self.epoch,
+            assignment_epoch: self.assignment_epoch,
         }
     }
 
@@ -272,7 +202,7 @@ impl Groups {
         };
         let group = group.clone();
         let members = state.members.iter().map(|(id, member)| {
-            let revokes = member.current.state == MemberState::UnrevokedPartitions;
+            let revokes = member.current.state == MemberState::Unrevoked;
             (id.clone(), revokes && !member.is_classic())
         });
         for (member, revokes) in members.collect::<Vec<_>>() {

@@ -1,12 +1,14 @@
 //! The steps that both protocols share: update the member's subscription, bump the group epoch, and reconcile the member.
 
+use std::collections::BTreeSet;
+
 use trialog_base::event::{Event, GroupEvent, RebalanceReason};
 use trialog_wire::Str;
 
-use super::member::{CurrentAssignment, Member, MemberState, Subscription};
-use super::reconciliation::{self, Goal};
+use super::member::{Member, Subscription};
 use super::timers::Awaited;
 use super::{Target, TopicPartition};
+use crate::epochs::{EpochMember, Goal, MemberState};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups};
 
@@ -43,16 +45,11 @@ impl Groups {
             return;
         };
         let target = state.targets.get(old).cloned().unwrap_or_default();
-        let current = CurrentAssignment {
-            epoch: 0,
-            previous_epoch: 0,
-            ..current
-        };
         self.delete_member(ctx, group, old);
         self.stop_awaiting_all(group, old);
         self.put_subscription(ctx, group, new, &subscription);
         self.put_target(ctx, group, new, &target);
-        self.put_current_assignment(ctx, group, new, &current);
+        self.put_current_assignment(ctx, group, new, &current.inherited());
     }
 
     /// Applies `update` to a member's subscription, and writes the result if it changed or the member is new.
@@ -201,20 +198,23 @@ impl Groups {
             return false;
         }
         let none = Target::new();
-        let image = ctx.image;
+        let target = group.targets.get(id).unwrap_or(&none);
+        let partitions = target.iter().chain(before.assigned.keys());
+        let mut subscribed = BTreeSet::from_iter(partitions.map(|(topic, _)| *topic));
+        subscribed.retain(|topic| {
+            let topic = ctx.image.topics.by_id(*topic);
+            topic.is_some_and(|topic| group.is_member_subscribed(member, &topic.name))
+        });
         let next = |is_taken: &dyn Fn(&TopicPartition) -> bool| {
             let goal = Goal {
                 epoch: group.assignment_epoch,
-                target: group.targets.get(id).unwrap_or(&none),
-                is_subscribed: &|topic| {
-                    let topic = image.topics.by_id(topic);
-                    topic.is_some_and(|topic| group.is_member_subscribed(member, &topic.name))
-                },
+                target,
+                is_subscribed: &|(topic, _)| subscribed.contains(topic),
                 is_taken,
                 subscription_changed,
                 owned,
             };
-            reconciliation::next(before, &goal)
+            goal.next(before)
         };
         let owner = |partition: &_| group.owners.get(partition).filter(|owner| *owner != id);
         let correct = next(&|partition| owner(partition).is_some());
@@ -231,7 +231,7 @@ impl Groups {
         let is_classic = member.is_classic();
         self.put_current_assignment(ctx, name, id, &next);
         // A classic member revokes partitions by rejoining, which has a timer of its own.
-        if next.state == MemberState::UnrevokedPartitions && !is_classic {
+        if next.state == MemberState::Unrevoked && !is_classic {
             self.await_revocation(ctx, name, id);
         } else {
             self.stop_awaiting(name, id, Awaited::Revocation);

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use trialog_wire::consumer_group_current_member_assignment_value::TopicPartitions;
 use trialog_wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use trialog_wire::consumer_group_target_assignment_member_value::TopicPartition as TargetTopic;
-use trialog_wire::ids::Uuid;
 use trialog_wire::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey,
@@ -20,8 +19,9 @@ use trialog_wire::{
 };
 
 use super::expressions::Resolved;
-use super::member::{CurrentAssignment, LEAVE, MemberState, Subscription};
+use super::member::{CurrentAssignment, Subscription};
 use super::{ConsumerGroup, Target, TopicPartition};
+use crate::epochs::{LEAVE, MemberState, grouped, with_stored_epochs};
 use crate::{CoordinatorContext, Group, Groups};
 
 /// Every value of a consumer group has one version.
@@ -245,12 +245,7 @@ impl Groups {
                 if let Some(group) = self.consumer_group_mut(&key.group_id)
                     && group.members.contains_key(&key.member_id)
                 {
-                    let gone = CurrentAssignment {
-                        epoch: LEAVE,
-                        previous_epoch: LEAVE,
-                        ..CurrentAssignment::default()
-                    };
-                    group.set_current_assignment(&key.member_id, gone);
+                    group.set_current_assignment(&key.member_id, CurrentAssignment::deleted());
                 }
             }
             _ => {}
@@ -353,7 +348,7 @@ fn target_key(group: &Str, member: &Str) -> GroupRecordKey {
 }
 
 fn target_value(target: &Target) -> (GroupRecordValue, i16) {
-    let topics = by_topic(target.iter().copied());
+    let topics = grouped(target.iter().copied());
     let topics = topics
         .into_iter()
         .map(|(topic_id, partitions)| TargetTopic {
@@ -396,8 +391,8 @@ impl CurrentAssignment {
             previous_member_epoch: self.previous_epoch,
             state: match self.state {
                 MemberState::Stable => 0,
-                MemberState::UnrevokedPartitions => 1,
-                MemberState::UnreleasedPartitions => 2,
+                MemberState::Unrevoked => 1,
+                MemberState::Unreleased => 2,
                 MemberState::Unknown => 127,
             },
             assigned_partitions: with_epochs(&self.assigned),
@@ -414,8 +409,8 @@ impl CurrentAssignment {
             previous_epoch: value.previous_member_epoch,
             state: match value.state {
                 0 => MemberState::Stable,
-                1 => MemberState::UnrevokedPartitions,
-                2 => MemberState::UnreleasedPartitions,
+                1 => MemberState::Unrevoked,
+                2 => MemberState::Unreleased,
                 _ => MemberState::Unknown,
             },
             assigned: assignment_epochs(&value.assigned_partitions, epoch),
@@ -442,35 +437,19 @@ fn with_epochs(partitions: &BTreeMap<TopicPartition, i32>) -> Vec<TopicPartition
     topics
 }
 
-/// Maps each partition to its assignment epoch. Kafka wrote none before 4.3: the member epoch is used then.
+/// Maps each partition to its assignment epoch.
 fn assignment_epochs(
     topics: &[TopicPartitions],
     member_epoch: i32,
 ) -> BTreeMap<TopicPartition, i32> {
     let mut partitions = BTreeMap::new();
     for topic in topics {
-        let epochs = topic.assignment_epochs.as_deref().unwrap_or_default();
-        for (nth, partition) in topic.partitions.iter().enumerate() {
-            let epoch = match epochs.get(nth) {
-                Some(epoch) if epochs.len() == topic.partitions.len() => *epoch,
-                _ => member_epoch.max(0),
-            };
-            partitions.insert((topic.topic_id, *partition), epoch);
+        let epochs = topic.assignment_epochs.as_deref();
+        for (partition, epoch) in with_stored_epochs(&topic.partitions, epochs, member_epoch) {
+            partitions.insert((topic.topic_id, partition), epoch);
         }
     }
     partitions
-}
-
-/// Groups sorted partitions by topic.
-pub(super) fn by_topic(partitions: impl Iterator<Item = TopicPartition>) -> Vec<(Uuid, Vec<i32>)> {
-    let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
-    for (topic, partition) in partitions {
-        match topics.last_mut() {
-            Some((last, numbers)) if *last == topic => numbers.push(partition),
-            _ => topics.push((topic, vec![partition])),
-        }
-    }
-    topics
 }
 
 impl Subscription {

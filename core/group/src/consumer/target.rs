@@ -13,6 +13,7 @@ use super::assignors::{Assignor, Group, Subscriber};
 use super::expressions::Expressions;
 use super::member::Subscription;
 use super::{ConsumerGroup, Target, settings};
+use crate::epochs::is_recent;
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups};
 
@@ -33,11 +34,8 @@ impl Groups {
             return;
         };
         let now = ctx.now.wall.0;
-        let interval = settings::ASSIGNMENT_INTERVAL.ms(ctx, name);
-        let age = now - group.assigned_at;
-        // A clock that was set back must not keep the group from an assignment.
-        let is_recent = group.assigned_at != 0 && 0 <= age && age < interval;
-        if group.assignment_epoch >= group.epoch || is_recent {
+        let interval = settings::ASSIGNMENT_INTERVAL.of(ctx, name);
+        if group.assignment_epoch >= group.epoch || is_recent(ctx, group.assigned_at, interval) {
             return;
         }
         let epoch = group.epoch;

@@ -4,6 +4,7 @@ use trialog_wire::Str;
 
 use super::member::Member;
 use super::{Timer, settings};
+use crate::epochs::millis;
 use crate::{CoordinatorContext, Group, Groups, Timer as GroupTimer};
 
 /// An action that a member must take before a deadline.
@@ -26,7 +27,7 @@ impl Groups {
         let classic = known.and_then(|(.., member)| member.subscription.classic.as_ref());
         let timeout_ms = match classic {
             Some(classic) => classic.session_timeout_ms.into(),
-            None => settings::SESSION_TIMEOUT.ms(ctx, group),
+            None => settings::SESSION_TIMEOUT.of(ctx, group),
         };
         self.wait(ctx, group, member, Awaited::Heartbeat, timeout_ms);
     }
@@ -83,7 +84,7 @@ impl Groups {
     ) {
         if let Some((group, member, _)) = self.named_member(group, member) {
             let timer = timer(group.clone(), member.clone(), awaited);
-            let due = ctx.now.mono + settings::millis(timeout_ms);
+            let due = ctx.now.mono + millis(timeout_ms);
             self.timers.set(timer, due);
         }
     }

@@ -245,7 +245,8 @@ impl Groups {
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                match group.check_commit(member, instance, generation, version) {
+                let roster = group.roster();
+                match roster.check_commit(member, generation, version) {
                     Err(ErrorCode::STALE_MEMBER_EPOCH)
                         if ctx.mutants.has(Mutant::AcceptStaleMemberEpoch) =>
                     {
@@ -260,8 +261,8 @@ impl Groups {
                         });
                         let written: Vec<_> = written.collect();
                         let check = |epoch| {
-                            written.iter().try_for_each(|(topic, index)| {
-                                group.check_partition_commit(member, epoch, *topic, *index)
+                            written.iter().try_for_each(|partition| {
+                                roster.check_unit_commit(member, epoch, partition)
                             })
                         };
                         let (checked, rule) =

@@ -69,7 +69,7 @@ impl Assignor {
 
 impl Group<'_> {
     /// The subscribers of each topic, as indexes into `subscribers`.
-    fn by_topic(&self) -> BTreeMap<Uuid, Vec<usize>> {
+    fn grouped(&self) -> BTreeMap<Uuid, Vec<usize>> {
         let mut topics: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (index, subscriber) in self.subscribers.iter().enumerate() {
             for topic in subscriber.topics.iter() {

@@ -16,7 +16,7 @@ pub(super) fn assign(group: &Group) -> Vec<Target> {
     }
 
     let mut targets = vec![Target::new(); order.len()];
-    for (topic, mut subscribers) in group.by_topic() {
+    for (topic, mut subscribers) in group.grouped() {
         subscribers.sort_unstable_by_key(|index| rank[*index]);
         let partitions = group.partitions.get(&topic).copied().unwrap_or(0);
         let members = i32::try_from(subscribers.len()).unwrap_or(i32::MAX);

@@ -101,7 +101,7 @@ impl<'a> Heterogeneous<'a> {
                 }
             }
         }
-        let topics = group.by_topic().into_iter().map(|(id, subscribers)| Topic {
+        let topics = group.grouped().into_iter().map(|(id, subscribers)| Topic {
             id,
             subscribers,
             owners: owners.remove(&id).unwrap_or_default(),

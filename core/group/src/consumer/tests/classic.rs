@@ -224,7 +224,7 @@ impl Classic {
     }
 
     fn subscription(&self, fleet: &Fleet) -> Bytes {
-        let owned = by_topic(self.owned.iter().copied()).into_iter();
+        let owned = grouped(self.owned.iter().copied()).into_iter();
         let owned =
             owned.map(
                 |(topic, partitions)| consumer_protocol_subscription::TopicPartition {

@@ -113,7 +113,7 @@ fn only_members_at_their_epoch_commit_and_fetch_offsets() {
     fleet.settle();
     let group = fleet.group();
     assert_eq!(group.members["a"].current.epoch, 3);
-    let commit = |member, epoch, version| group.check_commit(member, None, epoch, version);
+    let commit = |member, epoch, version| group.roster().check_commit(member, epoch, version);
     assert_eq!(commit("a", 3, 9), Ok(()));
     assert_eq!(commit("a", 2, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(commit("a", 3, 8), Err(ErrorCode::UNSUPPORTED_VERSION));
@@ -122,25 +122,28 @@ fn only_members_at_their_epoch_commit_and_fetch_offsets() {
 
     // KIP-1251: a has had partition 0 since epoch 2, b partition 1 since epoch 3.
     let topic = *fleet.names.keys().next().unwrap();
-    let commit_of =
-        |member, epoch, partition| group.check_partition_commit(member, epoch, topic, partition);
+    let commit_of = |member, epoch, partition| {
+        group
+            .roster()
+            .check_unit_commit(member, epoch, &(topic, partition))
+    };
     assert_eq!(commit_of("a", 2, 0), Ok(()));
     assert_eq!(commit_of("a", 2, 1), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(commit_of("b", 2, 1), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(commit_of("a", 4, 0), Err(ErrorCode::STALE_MEMBER_EPOCH));
 
-    assert_eq!(group.check_fetch(None, -1), Ok(()));
-    assert_eq!(group.check_fetch(Some("a"), 3), Ok(()));
+    assert_eq!(group.roster().check_fetch(None, -1), Ok(()));
+    assert_eq!(group.roster().check_fetch(Some("a"), 3), Ok(()));
     assert_eq!(
-        group.check_fetch(Some("a"), 2),
+        group.roster().check_fetch(Some("a"), 2),
         Err(ErrorCode::STALE_MEMBER_EPOCH)
     );
     assert_eq!(
-        group.check_fetch(Some("c"), 3),
+        group.roster().check_fetch(Some("c"), 3),
         Err(ErrorCode::UNKNOWN_MEMBER_ID)
     );
 
     fleet.leave("a", -1);
     fleet.leave("b", -1);
-    assert_eq!(fleet.group().check_commit("", None, -1, 9), Ok(()));
+    assert_eq!(fleet.group().roster().check_commit("", -1, 9), Ok(()));
 }

@@ -24,8 +24,8 @@ use trialog_wire::{
     MetadataRecord, PartitionRecord, RemoveTopicRecord, Str,
 };
 
-use super::records::by_topic;
 use super::{ConsumerGroup, TopicPartition};
+use crate::epochs::grouped;
 use crate::testing::Bench;
 use crate::{Request, Response};
 
@@ -409,7 +409,7 @@ impl Consumer {
 }
 
 fn to_wire(owned: &BTreeSet<TopicPartition>) -> Vec<TopicPartitions> {
-    let topics = by_topic(owned.iter().copied()).into_iter();
+    let topics = grouped(owned.iter().copied()).into_iter();
     let topics = topics.map(|(topic_id, partitions)| TopicPartitions {
         topic_id,
         partitions,

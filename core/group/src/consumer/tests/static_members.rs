@@ -32,7 +32,7 @@ fn a_static_member_cannot_commit_after_it_left() {
     let mut fleet = two_static_members();
     let epoch = fleet.epoch();
     fleet.leave("a1", -2);
-    let commit = fleet.group().check_commit("a1", None, epoch, 9);
+    let commit = fleet.group().roster().check_commit("a1", epoch, 9);
     assert_eq!(commit, Err(ErrorCode::STALE_MEMBER_EPOCH));
 }
 

@@ -7,7 +7,7 @@ use trialog_wire::Str;
 
 /// The topics of a group by name, whether they exist or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Topics {
+pub(crate) struct Topics {
     subscribed: BTreeMap<Str, Subscribed>,
 }
 
@@ -20,24 +20,24 @@ struct Subscribed {
 }
 
 impl Topics {
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.subscribed.contains_key(name)
     }
 
     /// The group's existing copy of `name`, or a new copy.
-    pub(super) fn interned(&self, name: &Str) -> Str {
+    pub(crate) fn interned(&self, name: &Str) -> Str {
         let known = self.subscribed.get_key_value(name.as_str());
         known.map_or_else(|| name.detached(), |(known, _)| known.clone())
     }
 
-    pub(super) fn add(&mut self, names: &[Str]) {
+    pub(crate) fn add(&mut self, names: &[Str]) {
         for name in names {
             let subscribed = self.subscribed.entry(name.clone()).or_default();
             subscribed.subscribers += 1;
         }
     }
 
-    pub(super) fn remove(&mut self, names: &[Str]) {
+    pub(crate) fn remove(&mut self, names: &[Str]) {
         for name in names {
             if let Some(subscribed) = self.subscribed.get_mut(name) {
                 subscribed.subscribers -= 1;
@@ -49,7 +49,7 @@ impl Topics {
     }
 
     /// Invalidates the cached hashes of changed topics. Returns true if the group subscribes to any of them.
-    pub(super) fn forget_hashes(&mut self, changed: &BTreeSet<&Str>) -> bool {
+    pub(crate) fn forget_hashes(&mut self, changed: &BTreeSet<&Str>) -> bool {
         let mut any = false;
         if changed.len() < self.subscribed.len() {
             for name in changed {
@@ -71,7 +71,7 @@ impl Topics {
 
     /// A hash of the ids, partitions and racks of the subscribed topics that exist; 0 if none does. It is only compared with itself, so it need
     /// not equal Apache Kafka's hash: a migration between the two causes one extra assignment.
-    pub(super) fn hash(&mut self, image: &Image) -> i64 {
+    pub(crate) fn hash(&mut self, image: &Image) -> i64 {
         let mut hash = Hash::default();
         let mut any = false;
         for (name, subscribed) in &mut self.subscribed {
