@@ -394,7 +394,13 @@ mod tests {
                 &[("metadata.version", 22), ("group.version", 1)],
             ),
             (
-                &[("group.version", 0), (ELR, 0), ("transaction.version", 0)],
+                &[
+                    ("group.version", 0),
+                    (ELR, 0),
+                    ("share.version", 0),
+                    ("streams.version", 0),
+                    ("transaction.version", 0),
+                ],
                 &[("metadata.version", features::METADATA_VERSION_MAX)],
             ),
             (
@@ -441,6 +447,8 @@ mod tests {
                 ("metadata.version", features::METADATA_VERSION_MAX),
                 (ELR, 1),
                 ("group.version", 1),
+                ("share.version", 2),
+                ("streams.version", 1),
                 ("transaction.version", 2),
             ];
             assert_eq!(finalized(&checkpoint), levels);
@@ -498,9 +506,9 @@ mod tests {
         type Levels<'a> = &'a [(&'a str, i16)];
         let cases: [(Levels, bool, &str); 6] = [
             (
-                &[("share.version", 1)],
+                &[("future.version", 1)],
                 false,
-                "this release does not support the feature share.version: leave it out",
+                "this release does not support the feature future.version: leave it out",
             ),
             (
                 &[("group.version", 2)],
@@ -514,7 +522,7 @@ mod tests {
             ),
             (&[("kraft.version", 1)], false, "kraft.version is 0 here"),
             (&[], true, "--standalone makes a dynamic quorum"),
-            (&[("group.version", 0), ("share.version", 0)], false, ""),
+            (&[("group.version", 0), ("future.version", 0)], false, ""),
         ];
         for (features, standalone, expected) in cases {
             let message = format(&[], features, standalone).err().unwrap_or_default();

@@ -96,6 +96,8 @@ trialog_base::mutants! {
     AwaitMoveFromStalledDirectory = 356,
     AcknowledgeUncommittedMarker = 338,
     IgnoreTransactionalMember = 339,
+    DropInternalTopicConfigs = 466,
+    AcceptInternalTopicInTopology = 467,
 }
 
 trialog_base::marks! {

@@ -160,6 +160,9 @@ error_fields! {
     ShareFetchRequest: [] [responses.partitions];
     ShareGroupDescribeRequest: [groups];
     ShareGroupHeartbeatRequest: [];
+    StreamsGroupDescribeRequest: [groups];
+    StreamsGroupHeartbeatRequest: [];
+    StreamsGroupTopologyDescriptionUpdateRequest: [];
     SyncGroupRequest: [];
     TxnOffsetCommitRequest: [topics.partitions];
     UnregisterBrokerRequest: [];

@@ -195,6 +195,13 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError>
             values.insert(row.name, number);
         }
     }
+    let assignor = group_key::STREAMS_ASSIGNOR_NAME;
+    if properties
+        .get(assignor.name)
+        .is_some_and(|name| name.trim() != "sticky")
+    {
+        return Err(invalid(format!("{assignor} must be sticky")));
+    }
     for (key, min, max) in GROUP_BOUNDS {
         let Some(value) = values.get(key.name) else {
             continue;

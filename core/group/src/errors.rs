@@ -7,12 +7,14 @@ use trialog_wire::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use trialog_wire::offset_fetch_response::OffsetFetchResponseGroup;
+use trialog_wire::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
 use trialog_wire::{
     ConsumerGroupHeartbeatResponse, ErrorCode, HeartbeatResponse, JoinGroupResponse,
     LeaveGroupRequest, LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetDeleteResponse, SyncGroupResponse,
 };
 
+use super::streams::HeartbeatResult;
 use super::{Request, Response};
 
 /// A LeaveGroup response with a top-level error.
@@ -88,6 +90,14 @@ impl Request {
                 error_code,
                 ..Default::default()
             }),
+            Request::StreamsGroupHeartbeat(_) => HeartbeatResult::failure(error_code, None),
+            Request::StreamsGroupDescribe(group) => {
+                Response::StreamsGroupDescribe(DescribedStreamsGroup {
+                    group_id: group.clone(),
+                    error_code,
+                    ..Default::default()
+                })
+            }
             Request::OffsetDelete(_) => Response::OffsetDelete(OffsetDeleteResponse {
                 error_code,
                 ..Default::default()
@@ -159,6 +169,10 @@ impl Response {
                 error_code,
                 ..Default::default()
             }),
+            Response::StreamsGroupHeartbeat(_) => HeartbeatResult::failure(error_code, None),
+            Response::StreamsGroupDescribe(group) => {
+                Request::StreamsGroupDescribe(group.group_id).error_response(error_code)
+            }
             Response::OffsetDelete(_) => Response::OffsetDelete(OffsetDeleteResponse {
                 error_code,
                 ..Default::default()

@@ -16,6 +16,7 @@ impl Groups {
             .map(|(id, group)| match group {
                 Group::Classic(group) => (id, group.members().len()),
                 Group::Consumer(group) => (id, group.member_count()),
+                Group::Streams(group) => (id, group.member_count()),
             })
     }
 

@@ -32,6 +32,22 @@ trialog_base::mutants! {
     AcceptCommitBeforeOwnership = 367,
     ForgetMemberRack = 368,
     ForgetEmptySince = 369,
+    OmitRepeatedTasks = 460,
+    AssignTaskBeforeRevoked = 461,
+    IgnoreTaskProcess = 462,
+    AcceptCommitOfFormerTaskOwner = 463,
+    RejectLateRepartitionCommit = 464,
+    AssignWithoutInternalTopics = 465,
+    SkipCopartitioning = 468,
+    IgnoreGrownSource = 469,
+    AcceptOtherTopology = 470,
+    NormalizeStoredTopology = 471,
+    TrustEndpointEpoch = 472,
+    KeepShutdownRequest = 473,
+    ReverseStreamsTombstones = 474,
+    ExpireRepartitionOffsets = 475,
+    DropOffsetsOfClassicGroup = 476,
+    AssignTasksFromScratch = 477,
 }
 
 trialog_base::marks! {
@@ -49,4 +65,8 @@ trialog_base::marks! {
     OffsetsExpired = 370,
     /// A regular expression that was resolved before matched other topics.
     RegexMatchesChanged = 371,
+    /// An empty classic group became a streams group.
+    ClassicGroupBecameStreams = 460,
+    /// A member's standby task became active, or the reverse.
+    TaskRoleChanged = 461,
 }

@@ -1,7 +1,7 @@
 //! The group coordinator: membership, partition assignment and committed offsets.
 //!
 //! [`Groups`] is the state machine of one partition of `__consumer_offsets`. All state that must survive a restart is in the records that it
-//! writes; replaying them gives the same persistent state. KIP-62, KIP-345, KIP-848.
+//! writes; replaying them gives the same persistent state. KIP-62, KIP-345, KIP-848, KIP-1071.
 #![forbid(unsafe_code)]
 
 mod admin;
@@ -9,13 +9,13 @@ pub mod classic;
 pub mod consumer;
 mod epochs;
 pub mod errors;
-mod foreign;
 mod gauges;
 mod instrumentation;
 mod limits;
 pub mod offsets;
 mod reads;
 pub mod share;
+pub mod streams;
 
 pub use instrumentation::{Mark, Mutant};
 
@@ -45,6 +45,7 @@ use trialog_wire::{
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use offsets::Offsets;
+use streams::StreamsGroup;
 
 /// The coordinator context for one call of the group state machine.
 pub type CoordinatorContext<'a> =
@@ -96,6 +97,10 @@ pub enum Request {
         /// Return UNSTABLE_OFFSET_COMMIT for partitions with pending transactional offsets.
         require_stable: bool,
     },
+    /// KIP-1071.
+    StreamsGroupHeartbeat(Box<trialog_wire::StreamsGroupHeartbeatRequest>),
+    /// One group of StreamsGroupDescribe.
+    StreamsGroupDescribe(Str),
     /// Deletes committed offsets.
     OffsetDelete(OffsetDeleteRequest),
     /// One group of DescribeGroups.
@@ -125,6 +130,8 @@ pub enum Response {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     OffsetCommit(OffsetCommitResponse),
     OffsetFetch(OffsetFetchResponseGroup),
+    StreamsGroupHeartbeat(Box<streams::HeartbeatResult>),
+    StreamsGroupDescribe(trialog_wire::streams_group_describe_response::DescribedGroup),
     OffsetDelete(OffsetDeleteResponse),
     DescribeGroup(DescribedGroup),
     ConsumerGroupDescribe(DescribedConsumerGroup),
@@ -139,6 +146,8 @@ pub enum Group {
     Classic(ClassicGroup),
     /// KIP-848.
     Consumer(ConsumerGroup),
+    /// KIP-1071.
+    Streams(Box<StreamsGroup>),
 }
 
 /// A timer of the group coordinator.
@@ -148,6 +157,8 @@ pub enum Timer {
     Classic(classic::Timer),
     /// A timer of a consumer group.
     Consumer(consumer::Timer),
+    /// A timer of a streams group.
+    Streams(streams::Timer),
     /// The next scan for expired offsets and offsets of deleted topics.
     ExpireOffsets,
     /// A timer of a share group.
@@ -161,8 +172,8 @@ pub struct Groups {
     share: share::ShareGroups,
     offsets: Offsets,
     timers: Timers<Timer>,
-    /// Records of group types that this release does not serve, kept unchanged for a broker that does.
-    foreign: BTreeMap<Bytes, Bytes>,
+    /// Records of unknown types, kept unchanged for a later release.
+    unknown: BTreeMap<Bytes, Bytes>,
 }
 
 impl Groups {
@@ -192,9 +203,13 @@ impl Groups {
             Request::TxnOffsetCommit { commit, producer } => {
                 self.commit_transactional_offsets(ctx, request_ctx, commit, producer);
             }
+            Request::StreamsGroupHeartbeat(request) => {
+                self.streams_group_heartbeat(ctx, &request_ctx, &request)
+            }
             Request::OffsetDelete(request) => self.delete_offsets(ctx, request_ctx, request),
             Request::DeleteGroup(group) => self.delete_group(ctx, request_ctx, group),
             Request::OffsetFetch { .. }
+            | Request::StreamsGroupDescribe(_)
             | Request::DescribeGroup(_)
             | Request::ConsumerGroupDescribe(_)
             | Request::ListGroups { .. } => self.read(self, ctx, request_ctx, request),
@@ -213,11 +228,16 @@ impl Groups {
         let key = match GroupRecordKey::decode(record.key.clone()) {
             Ok(key) => key,
             Err(error) if error.kind == DecodeErrorKind::UnknownRecord => {
-                self.keep_foreign(record);
+                self.keep_unknown(record);
                 return Ok(());
             }
             Err(error) => return Err(unreadable(error)),
         };
+        if streams::is_streams_key(&key) {
+            return self
+                .replay_streams(&key, record.value.as_deref())
+                .map_err(unreadable);
+        }
         let value = match record.value.clone() {
             Some(value) => Some(key.decode_value(value).map_err(unreadable)?.0),
             None => None,
@@ -226,17 +246,14 @@ impl Groups {
             self.share.replay(id, &key, value);
             return Ok(());
         }
-        match Family::of(&key) {
-            Family::Served => self.apply(key, value, producer),
-            Family::Foreign => self.keep_foreign(record),
-        }
+        self.apply(key, value, producer);
         Ok(())
     }
 
-    fn keep_foreign(&mut self, record: &Record) {
+    fn keep_unknown(&mut self, record: &Record) {
         match &record.value {
-            Some(value) => self.foreign.insert(record.key.clone(), value.clone()),
-            None => self.foreign.remove(&record.key),
+            Some(value) => self.unknown.insert(record.key.clone(), value.clone()),
+            None => self.unknown.remove(&record.key),
         };
     }
 
@@ -305,7 +322,7 @@ impl Groups {
         self.offsets.end_transaction(producer, commit);
     }
 
-    /// The next group after `after`, by id, and the records whose replay rebuilds it. Foreign records are returned with the first group, or
+    /// The next group after `after`, by id, and the records whose replay rebuilds it. Unknown records are returned with the first group, or
     /// alone if there is none.
     #[must_use]
     pub fn records_after(&self, after: Option<&Str>) -> Option<(Str, Vec<Record>)> {
@@ -319,12 +336,12 @@ impl Groups {
             .min();
         let name = match name {
             Some(name) => name.clone(),
-            None if after.is_none() && !self.foreign.is_empty() => Str::EMPTY,
+            None if after.is_none() && !self.unknown.is_empty() => Str::EMPTY,
             None => return None,
         };
         let mut records = Vec::new();
         if after.is_none() {
-            records.extend(self.foreign.iter().map(|(key, value)| Record {
+            records.extend(self.unknown.iter().map(|(key, value)| Record {
                 key: key.clone(),
                 value: Some(value.clone()),
             }));
@@ -338,6 +355,10 @@ impl Groups {
                     });
                     records.push(encode(&key, Some(&(value.into(), version))));
                 }
+            }
+            Some(Group::Streams(group)) => {
+                let entries = group.records(&name).into_iter();
+                records.extend(entries.map(|(key, value)| encode(&key, Some(&value))));
             }
             Some(Group::Consumer(group)) => {
                 let entries = group.records(&name).into_iter();
@@ -360,10 +381,10 @@ impl Groups {
             match self.groups.get(&name) {
                 Some(Group::Classic(_)) => self.resume_classic(ctx, &name),
                 Some(Group::Consumer(_)) => self.resume_consumer(ctx, &name),
+                Some(Group::Streams(_)) => self.resume_streams(ctx, &name),
                 None => {}
             }
         }
-        self.report_foreign_groups(ctx);
         self.resume_share_groups(ctx);
         self.expire_offsets(ctx);
     }
@@ -376,7 +397,7 @@ impl Groups {
             match self.groups.get(&name) {
                 Some(Group::Classic(_)) => self.release_classic(ctx, &name, error),
                 Some(Group::Consumer(_)) => self.release_consumer(ctx, &name, error),
-                None => {}
+                Some(Group::Streams(_)) | None => {}
             }
         }
     }
@@ -396,6 +417,7 @@ impl Groups {
             Timer::Share(timer) => self.on_share_timer(ctx, timer),
             Timer::Classic(timer) => self.on_classic_timer(ctx, timer),
             Timer::Consumer(timer) => self.on_consumer_timer(ctx, timer),
+            Timer::Streams(timer) => self.on_streams_timer(ctx, timer),
             Timer::ExpireOffsets => self.expire_offsets(ctx),
         }
         true
@@ -409,6 +431,12 @@ impl Groups {
         }
         let all: Vec<Str> = changed.iter().chain(removed).cloned().collect();
         self.topics_changed(ctx, &all);
+        let all = all.iter().collect();
+        for group in self.groups.values_mut() {
+            if let Group::Streams(group) = group {
+                group.on_topics(&all);
+            }
+        }
     }
 
     /// Writes a record, and applies it by replaying the encoded bytes, so that the state never keeps a request frame in memory.
@@ -465,6 +493,7 @@ impl Machine for Groups {
             match group {
                 Group::Classic(group) => group.check(name, &self.timers),
                 Group::Consumer(group) => group.check(name),
+                Group::Streams(group) => group.check(name),
             }
         }
         assert!(
@@ -521,31 +550,6 @@ fn record_bytes_max(ctx: &CoordinatorContext) -> usize {
     let topic_max = topic_max.and_then(|text| text.trim().parse().ok());
     let max = topic_max.unwrap_or_else(|| ctx.config.message_max_bytes());
     usize::try_from(max).unwrap_or(0)
-}
-
-/// Whether this release serves the group type that a record belongs to.
-enum Family {
-    Served,
-    /// Share and streams groups.
-    Foreign,
-}
-
-impl Family {
-    fn of(key: &GroupRecordKey) -> Family {
-        match key {
-            GroupRecordKey::LegacyOffsetCommit(_)
-            | GroupRecordKey::OffsetCommit(_)
-            | GroupRecordKey::GroupMetadata(_)
-            | GroupRecordKey::ConsumerGroupMetadata(_)
-            | GroupRecordKey::ConsumerGroupPartitionMetadata(_)
-            | GroupRecordKey::ConsumerGroupMemberMetadata(_)
-            | GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(_)
-            | GroupRecordKey::ConsumerGroupTargetAssignmentMember(_)
-            | GroupRecordKey::ConsumerGroupCurrentMemberAssignment(_)
-            | GroupRecordKey::ConsumerGroupRegularExpression(_) => Family::Served,
-            _ => Family::Foreign,
-        }
-    }
 }
 
 /// Encodes a record.

@@ -17,6 +17,7 @@ impl Request {
                 require_stable: false,
                 ..
             } | Request::DescribeGroup(_)
+                | Request::StreamsGroupDescribe(_)
                 | Request::ConsumerGroupDescribe(_)
                 | Request::ListGroups { .. }
                 | Request::Share(share::Request::Describe(_))
@@ -37,7 +38,9 @@ impl Request {
             Request::TxnOffsetCommit { commit, .. } => &commit.group_id,
             Request::OffsetDelete(request) => &request.group_id,
             Request::OffsetFetch { group, .. } => &group.group_id,
-            Request::DescribeGroup(group)
+            Request::StreamsGroupHeartbeat(request) => &request.group_id,
+            Request::StreamsGroupDescribe(group)
+            | Request::DescribeGroup(group)
             | Request::ConsumerGroupDescribe(group)
             | Request::DeleteGroup(group) => group,
             Request::ListGroups { .. } => return None,
@@ -59,6 +62,10 @@ impl Groups {
                 group,
                 require_stable,
             } => self.fetch_offsets(ctx, request_ctx, group, require_stable),
+            Request::StreamsGroupDescribe(group) => {
+                let group = self.describe_streams_group(latest, ctx, group);
+                ctx.reply(request_ctx.waiter, Response::StreamsGroupDescribe(group));
+            }
             Request::DescribeGroup(group) => self.describe_group(latest, ctx, request_ctx, group),
             Request::ConsumerGroupDescribe(group) => {
                 self.describe_consumer_group(ctx, request_ctx, group)
@@ -90,6 +97,9 @@ impl Groups {
         let responses = groups.flat_map(|(name, group)| {
             let description = match group {
                 Group::Classic(group) => Response::DescribeGroup(group.describe(name)),
+                Group::Streams(group) => {
+                    Response::StreamsGroupDescribe(group.described(group, name, ctx.image))
+                }
                 Group::Consumer(group) => {
                     Response::ConsumerGroupDescribe(group.described(name, ctx))
                 }

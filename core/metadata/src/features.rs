@@ -14,6 +14,8 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const SHARE_VERSION: &str = "share.version";
 /// The transaction protocol: level 1 adds tagged fields to its records, and level 2 an epoch for each transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// Level 1 enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 /// The version of the quorum's own protocol: a control record, not a metadata record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
@@ -30,6 +32,8 @@ pub const METADATA_VERSION_MAX: i16 = 33;
 const METADATA_CHANGED_AT: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 /// From here a new cluster has group.version 1 (4.0-IV0).
 const GROUP_VERSION_1_FROM: i16 = 22;
+/// From here a new cluster has streams.version 1 (4.2-IV1).
+const STREAMS_VERSION_1_FROM: i16 = 29;
 /// From here a new cluster has transaction.version 2 (4.0-IV2).
 const TRANSACTION_VERSION_2_FROM: i16 = 24;
 /// From here a new cluster has eligible.leader.replicas.version 1 (4.1-IV0).
@@ -72,7 +76,7 @@ pub struct Supported {
 }
 
 /// Every feature of which this release implements a level above 0.
-pub const SUPPORTED: [Supported; 6] = [
+pub const SUPPORTED: [Supported; 7] = [
     Supported {
         name: ELIGIBLE_LEADER_REPLICAS_VERSION,
         min: 0,
@@ -99,6 +103,11 @@ pub const SUPPORTED: [Supported; 6] = [
         max: 2,
     },
     Supported {
+        name: STREAMS_VERSION,
+        min: 0,
+        max: 1,
+    },
+    Supported {
         name: TRANSACTION_VERSION,
         min: 0,
         max: 2,
@@ -121,6 +130,7 @@ pub fn default_level(name: &str, metadata_version: i16) -> i16 {
         GROUP_VERSION => GROUP_VERSION_1_FROM,
         SHARE_VERSION if metadata_version >= SHARE_VERSION_2_FROM => return 2,
         SHARE_VERSION => SHARE_VERSION_1_FROM,
+        STREAMS_VERSION => STREAMS_VERSION_1_FROM,
         ELIGIBLE_LEADER_REPLICAS_VERSION => ELIGIBLE_LEADER_REPLICAS_VERSION_1_FROM,
         TRANSACTION_VERSION if metadata_version >= TRANSACTION_VERSION_2_FROM => return 2,
         _ => return 0,

@@ -382,13 +382,13 @@ fn levels_that_are_not_implemented_are_named() {
         }
         .into(),
         FeatureLevelRecord {
-            name: "share.version".into(),
+            name: "future.version".into(),
             feature_level: 1,
             ..Default::default()
         }
         .into(),
         FeatureLevelRecord {
-            name: "streams.version".into(),
+            name: "later.version".into(),
             feature_level: 0,
             ..Default::default()
         }
@@ -396,6 +396,6 @@ fn levels_that_are_not_implemented_are_named() {
     ]);
     assert_eq!(
         features::missing(image.features.iter()),
-        ["share.version=1"]
+        ["future.version=1"]
     );
 }

@@ -3,7 +3,7 @@
 use trialog_base::config::{Config, topic_key};
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
-use trialog_group::consumer::unknown_assignors;
+use trialog_group::{consumer, streams};
 use trialog_metadata::{Image, Resource, features};
 
 /// Fails if the cluster has finalized a feature level that this release lacks. A controller would reject the broker, and a voter could be
@@ -48,9 +48,12 @@ pub fn report_tiered_topics<'a>(
 /// Logs what a broker that has just become ready does not serve.
 pub fn report_unsupported(cx: &mut Cx, config: &Config, image: &Image) {
     report_tiered_topics(cx, image, image.configs.keys());
-    for name in unknown_assignors(config) {
+    let of_consumers =
+        consumer::unknown_assignors(config).map(|name| (name, "consumer", "uniform and range"));
+    let of_streams = streams::unknown_assignors(config).map(|name| (name, "streams", "sticky"));
+    for (name, kind, known) in of_consumers.chain(of_streams) {
         let message = format!(
-            "{name} in group.consumer.assignors has no effect: this release has only uniform and range"
+            "{name} in group.{kind}.assignors has no effect: this release has only {known}"
         );
         cx.out.event(Event::Note {
             level: Level::Warn,
@@ -68,15 +71,15 @@ mod tests {
         let mut image = Image::default();
         image.features.insert(features::METADATA_VERSION.into(), 33);
         assert_eq!(check_features(&image), Ok(()));
-        image.features.insert("share.version".into(), 2);
-        image.features.insert("streams.version".into(), 1);
+        image.features.insert("future.version".into(), 2);
+        image.features.insert("later.version".into(), 1);
         let error = check_features(&image).expect_err("two features");
         assert!(
-            error.contains(": share.version=2, streams.version=1."),
+            error.contains(": future.version=2, later.version=1."),
             "{error}"
         );
         assert!(
-            error.ends_with("downgrade --feature share.version=0 --feature streams.version=0"),
+            error.ends_with("downgrade --feature future.version=0 --feature later.version=0"),
             "{error}"
         );
     }

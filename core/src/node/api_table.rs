@@ -10,7 +10,7 @@ use trialog_wire::ApiKey;
 
 use super::Node;
 use crate::api::authorization::{
-    Cluster, InHandler, Open, admin, groups, records, share, transactions,
+    Cluster, InHandler, Open, admin, groups, records, share, streams, transactions,
 };
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
@@ -20,7 +20,7 @@ use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
 use crate::api::groups::share as share_group;
-use crate::api::groups::{find_coordinator, split};
+use crate::api::groups::{find_coordinator, split, streams as streams_groups};
 use crate::api::quorum;
 use crate::api::records::{
     alter_replica_log_dirs, delete_records, describe_log_dirs, list_offsets,
@@ -153,6 +153,9 @@ api_table! {
         ListGroups(Broker, Local, InHandler("Lists each Group with Describe, or all with Describe on Cluster")): split::list(request) => coordinate;
         DescribeGroups(Broker, Local, groups::DESCRIBE): split::describe(request) => coordinate;
         ConsumerGroupDescribe(Broker, Local, groups::CONSUMER_DESCRIBE): split::consumer_describe(request) => coordinate;
+        StreamsGroupHeartbeat(Broker, Local, streams::HEARTBEAT): streams_groups::heartbeat(cx, request) => coordinate;
+        StreamsGroupDescribe(Broker, Local, streams::DESCRIBE): streams_groups::describe(request) => coordinate;
+        StreamsGroupTopologyDescriptionUpdate(Broker, Local, streams::UPDATE_DESCRIPTION): streams_groups::update_description(&request) => respond;
         DeleteGroups(Broker, Local, groups::DELETE): split::delete(request) => coordinate;
 
         // Share groups
@@ -256,7 +259,6 @@ api_table! {
     unsupported {
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         GetTelemetrySubscriptions PushTelemetry
- StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate
     }
 }
 

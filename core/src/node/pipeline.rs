@@ -273,7 +273,13 @@ impl Node {
                     reply.decode::<AllocateProducerIdsRequest>(),
                 ),
                 Purpose::Registration => self.standby.on_reply(cx, &reply),
-                Purpose::Topics(names) => env.handlers.auto_creation.on_response(&names),
+                Purpose::Topics {
+                    names,
+                    is_enveloped,
+                } => env
+                    .handlers
+                    .auto_creation
+                    .on_response(&names, is_enveloped, &reply),
             }
         }
     }

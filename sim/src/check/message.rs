@@ -23,7 +23,7 @@ macro_rules! schema_files {
 }
 
 static MESSAGES: LazyLock<Vec<Message>> = LazyLock::new(|| {
-    let files = schema_files!("configs" "controller" "groups" "log" "metadata" "quorum" "security" "share_groups" "topics" "transactions");
+    let files = schema_files!("configs" "controller" "groups" "log" "metadata" "quorum" "security" "share_groups" "streams_groups" "topics" "transactions");
     let parsed = files.map(|(name, text)| parse::messages(name.as_ref(), text));
     parsed.into_iter().flatten().collect()
 });

@@ -213,6 +213,7 @@ impl Generator<'_> {
             ("key" | "coordinator_keys", _) => return self.transactional_id(),
             ("subscribed_topic_regex" | "transactional_id_pattern", _) => &[".*", ".*-.*", "g.*"],
             (name, _) if name.contains("transactional_id") => return self.transactional_id(),
+            ("source_topics" | "repartition_sink_topics", _) => return self.topic(),
             ("cluster_id", _) => &[CLUSTER_ID],
             ("entity_type", _) => &["user", "client-id"],
             ("feature", _) => &["metadata.version", "group.version"],

@@ -30,6 +30,7 @@ pub mod queue;
 pub mod quota_admin;
 pub mod replication_admin;
 pub mod session;
+pub mod streams;
 pub(crate) mod voters;
 
 use bytes::Bytes;
@@ -153,6 +154,8 @@ pub enum Client {
     Member(Box<group::GroupConsumer>),
     /// Misbehaves in a group, and sends every group API.
     GroupFuzzer(Box<group::fuzzer::GroupFuzzer>),
+    /// Runs the tasks that its streams group assigns to it.
+    Streams(Box<streams::Instance>),
     /// Writes transactions.
     TxnWriter(Box<pipeline::writer::Writer>),
     /// Reads committed transactions.
@@ -182,6 +185,7 @@ impl Client {
             Client::Producer(producer) => producer.on_event(cx, event),
             Client::Consumer(consumer) => consumer.on_event(cx, event),
             Client::Member(member) => member.on_event(cx, event),
+            Client::Streams(instance) => instance.on_event(cx, event),
             Client::TxnWriter(writer) => writer.on_event(cx, event),
             Client::TxnReader(reader) => reader.on_event(cx, event),
             Client::TxnFuzzer(fuzzer) => fuzzer.on_event(cx, event),
@@ -203,6 +207,7 @@ impl Client {
             Client::Producer(producer) => producer.next_wake(),
             Client::Consumer(consumer) => consumer.next_wake(),
             Client::Member(member) => member.next_wake(),
+            Client::Streams(instance) => instance.next_wake(),
             Client::TxnWriter(writer) => writer.next_wake(),
             Client::TxnReader(reader) => reader.next_wake(),
             Client::TxnFuzzer(fuzzer) => fuzzer.next_wake(),
@@ -223,6 +228,7 @@ impl Client {
             Client::Producer(producer) => producer.wind_down(now),
             Client::Consumer(consumer) => consumer.wind_down(now),
             Client::Member(member) => member.wind_down(now),
+            Client::Streams(instance) => instance.wind_down(),
             Client::TxnWriter(writer) => writer.wind_down(),
             Client::TxnReader(reader) => reader.wind_down(),
             Client::TxnFuzzer(fuzzer) => fuzzer.wind_down(),
@@ -243,6 +249,7 @@ impl Client {
             Client::Producer(producer) => producer.is_done(checker),
             Client::Consumer(consumer) => consumer.is_done(checker),
             Client::Member(member) => member.is_done(checker),
+            Client::Streams(instance) => instance.is_done(),
             Client::TxnWriter(writer) => writer.is_done(),
             Client::TxnReader(reader) => reader.is_done(checker),
             Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => true,
@@ -259,6 +266,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.on_deadline(checker),
             Client::Producer(_)
             | Client::Member(_)
+            | Client::Streams(_)
             | Client::TxnWriter(_)
             | Client::TxnReader(_)
             | Client::TxnFuzzer(_)
@@ -280,6 +288,7 @@ impl Client {
             Client::Producer(producer) => producer.name(),
             Client::Consumer(consumer) => consumer.name(),
             Client::Member(member) => member.name(),
+            Client::Streams(instance) => instance.name(),
             Client::TxnWriter(writer) => writer.name(),
             Client::TxnReader(reader) => reader.name(),
             Client::TxnFuzzer(_) => "a transaction fuzzer".to_owned(),
@@ -300,6 +309,7 @@ impl Client {
             Client::Producer(producer) => producer.restart(cx),
             Client::Consumer(consumer) => consumer.restart(cx),
             Client::Member(member) => member.restart(cx),
+            Client::Streams(instance) => instance.restart(cx),
             Client::TxnWriter(writer) => writer.restart(cx),
             Client::TxnReader(reader) => reader.restart(cx),
             Client::TxnFuzzer(fuzzer) => fuzzer.restart(cx),
@@ -321,6 +331,7 @@ impl Client {
             Client::Producer(producer) => producer.describe_wait(),
             Client::Consumer(consumer) => consumer.describe_wait(),
             Client::Member(member) => member.describe_wait(),
+            Client::Streams(instance) => instance.describe_wait(),
             Client::TxnWriter(writer) => writer.describe_wait(),
             Client::TxnReader(reader) => reader.describe_wait(),
             Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => String::new(),

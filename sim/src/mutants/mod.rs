@@ -76,6 +76,7 @@ mod registration;
 mod replication;
 mod requests;
 mod share;
+mod streams;
 mod transactions;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
@@ -95,6 +96,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         replication::ENTRIES,
         requests::ENTRIES,
         share::ENTRIES,
+        streams::ENTRIES,
         transactions::ENTRIES,
     ];
     families.into_iter().flatten()

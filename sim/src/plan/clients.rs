@@ -18,6 +18,7 @@ use crate::client::producer::{self, Producer};
 use crate::client::queue::{Queue, QueueClient};
 use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
 use crate::client::replication_admin::{self, ReplicationAdmin};
+use crate::client::streams::{Application, Instance};
 use crate::client::{Client, Profile};
 use crate::net::ClientId;
 use crate::text::Nanos;
@@ -42,6 +43,8 @@ pub struct Clients {
     pub queues: Vec<Queue>,
     /// Misbehaving members of one more group.
     pub fuzzers: Vec<fuzzer::Settings>,
+    /// Kafka Streams applications.
+    pub streams: Vec<Application>,
     /// Clients that send malformed frames.
     pub malformed: Vec<Malformed>,
     /// Clients that set quotas for the others.
@@ -124,6 +127,12 @@ impl Clients {
                 .iter()
                 .map(|admin| admin.id)
                 .collect(),
+            (self
+                .streams
+                .iter()
+                .flat_map(|application| &application.members))
+            .map(|member| member.id)
+            .collect(),
             self.consumers.iter().map(|consumer| consumer.id).collect(),
             self.member_ids(),
             self.queue_ids().collect(),
@@ -158,6 +167,9 @@ impl Clients {
         self.quota_admins.retain(|admin| !ids.contains(&admin.id));
         self.replication_admins
             .retain(|admin| !ids.contains(&admin.id));
+        self.streams.retain_mut(|application| {
+            any_left(&mut application.members, |member| !ids.contains(&member.id))
+        });
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
@@ -175,6 +187,8 @@ impl Clients {
             .retain_mut(|group| any_left(&mut group.topics, keep_topic));
         self.fuzzers
             .retain_mut(|fuzzer| any_left(&mut fuzzer.topics, keep_topic));
+        self.streams
+            .retain_mut(|application| any_left(&mut application.topics, keep_topic));
         self.admin.trimmed_topics.retain(keep_topic);
         self.admin.deleted_topics.retain(keep_topic);
     }
@@ -254,6 +268,12 @@ impl Clients {
                 fuzzer.id,
                 Client::GroupFuzzer(Box::new(GroupFuzzer::new(fuzzer.clone()))),
             ));
+        }
+        for application in &self.streams {
+            for member in &application.members {
+                let instance = Instance::new(application, member);
+                clients.push((member.id, Client::Streams(Box::new(instance))));
+            }
         }
         for client in &self.malformed {
             clients.push((

@@ -20,6 +20,7 @@ use crate::check::{TopicNo, TopicPartition};
 use crate::client::admin::{EXTRA_TOPICS, NewTopic};
 use crate::client::group::fuzzer;
 use crate::client::pipeline::Pipeline;
+use crate::client::streams::Application;
 use crate::client::{MILLISECOND, Profile, consumer, producer};
 use crate::faults::{Fault, Scope};
 use crate::hardware::{DRIFT_PPM_MAX, SKEW_MS_MAX};
@@ -189,7 +190,7 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
     for (index, settings) in clients.consumers.iter().enumerate() {
         consumer(&field.get("consumers").at(index), settings, plan)?;
     }
-    if !clients.groups.is_empty() || !clients.fuzzers.is_empty() {
+    if !clients.groups.is_empty() || !clients.fuzzers.is_empty() || !clients.streams.is_empty() {
         let bytes = config.message_max_bytes();
         top("properties").require(
             "message.max.bytes",
@@ -213,6 +214,9 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         field.within("rarity", fuzzer.rarity, 1..=1000)?;
         field.within("transaction_version", fuzzer.transaction_version, 0..=2)?;
         subscription(&field, &fuzzer.topics, plan)?;
+    }
+    for (index, application) in clients.streams.iter().enumerate() {
+        streams(&field.get("streams").at(index), application, plan, config)?;
     }
     for (index, admin) in clients.quota_admins.iter().enumerate() {
         let field = field.get("quota_admins").at(index);
@@ -257,6 +261,46 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         "expected topics that are neither trimmed nor read by a group",
     )?;
     connection(&field, admin.connection, AGE_MAX)
+}
+
+fn streams(field: &Field<'_>, application: &Application, plan: &Plan, config: &Config) -> Checked {
+    field.within("id", application.id, 0..=9)?;
+    subscription(field, &application.topics, plan)?;
+    let topics = &application.topics;
+    field.require(
+        "topics",
+        topics.len() <= 2 && topics.first() != topics.get(1),
+        "expected one topic, or two different ones",
+    )?;
+    field.within(
+        "replication_factor",
+        application.replication_factor,
+        1..=plan.cluster.brokers as i16,
+    )?;
+    let protocols = config.group_coordinator_rebalance_protocols();
+    let is_supported = plan.cluster.metadata_version == MetadataVersion::Latest
+        && protocols.iter().any(|name| name == "streams")
+        && config.group_streams_rack_aware_assignment_tags().is_empty();
+    field.require("members", is_supported, "expected the latest metadata_version, and brokers that offer the streams protocol and require no client tags")?;
+    // The bound on progress covers these waits, and a session outlasts the longest interval.
+    for (key, range) in [
+        (broker_key::GROUP_STREAMS_SESSION_TIMEOUT_MS, 3000..=20_000),
+        (
+            broker_key::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS,
+            0..=5000,
+        ),
+        (broker_key::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS, 0..=5000),
+    ] {
+        top("properties").within(key.name, config.get(key), range)?;
+    }
+    for (index, member) in application.members.iter().enumerate() {
+        let field = field.get("members").at(index);
+        client(&field, member.id, member.connection, AGE_MAX)?;
+        field.within("threads", member.threads, 1..=4)?;
+        field.within("interval", member.interval, millis(50, 1000))?;
+        field.within("rarity", member.rarity, 0..=1000)?;
+    }
+    Ok(())
 }
 
 fn producer(field: &Field<'_>, producer: &producer::Settings, plan: &Plan) -> Checked {

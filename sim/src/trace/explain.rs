@@ -445,7 +445,12 @@ impl Selection<'_> {
                 _ => None,
             });
         for member in states.take(2).flat_map(|group| group.members.values()) {
-            for api in ["JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat"] {
+            for api in [
+                "JoinGroup",
+                "Heartbeat",
+                "ConsumerGroupHeartbeat",
+                "StreamsGroupHeartbeat",
+            ] {
                 self.last(2, &|event| {
                     focus.includes(event)
                         && event.client.as_ref() == Some(&member.client)

@@ -12,7 +12,7 @@ use trialog_core::wire::offset_fetch_response::OffsetFetchResponseGroup;
 
 use super::event::{Change, Event, Group, Kind, Member};
 use super::metadata::Metadata;
-use crate::check::coordinator::assigned_partitions;
+use crate::check::coordinator::{assigned_partitions, task_names};
 
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
@@ -183,6 +183,18 @@ fn describe<'a>(
                 members.insert(member.member_id.to_string(), state);
             }
             (&group.group_id, &group.group_state, None)
+        }
+        Response::StreamsGroupDescribe(group) => {
+            members.extend(group.members.iter().map(|member| {
+                let state = Member {
+                    client: member.client_id.to_string(),
+                    epoch: Some(member.member_epoch),
+                    assigned: task_names(&member.assignment),
+                    target: Some(task_names(&member.target_assignment)),
+                };
+                (member.member_id.to_string(), state)
+            }));
+            (&group.group_id, &group.group_state, Some(group.group_epoch))
         }
         Response::ConsumerGroupDescribe(group) => {
             for member in &group.members {

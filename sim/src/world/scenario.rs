@@ -397,6 +397,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::GroupFuzzer(_)
         | Client::Admin(_)
         | Client::Probe(_)
+        | Client::Streams(_)
         | Client::TxnWriter(_)
         | Client::TxnReader(_)
         | Client::TxnFuzzer(_)

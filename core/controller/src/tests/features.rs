@@ -117,7 +117,7 @@ fn invalid_updates_are_rejected_as_in_kafka() {
             "Local controller 1 only supports versions 0-1",
         ),
         (
-            ("share.version", 1, UPGRADE),
+            ("future.version", 1, UPGRADE),
             "Local controller 1 does not support this feature.",
         ),
         (("metadata.version", 6, SAFE_DOWNGRADE), &supported),

@@ -58,18 +58,18 @@ fn a_start_waits_for_the_logs_and_rejects_unsupported_levels() {
     let levels = bootstrap(&[
         ("metadata.version", 30),
         ("group.version", 1),
-        ("share.version", 1),
-        ("streams.version", 1),
+        ("future.version", 1),
+        ("later.version", 1),
     ]);
     let error = controller
         .startup(&me(1), &levels, Offset(0), true, &mut Mutants::default())
         .expect_err("levels that are not implemented");
     assert!(
-        error.contains("implement: share.version=1, streams.version=1"),
+        error.contains("implement: future.version=1, later.version=1"),
         "{error}"
     );
     assert!(
-        error.ends_with("--feature share.version=0 --feature streams.version=0"),
+        error.ends_with("--feature future.version=0 --feature later.version=0"),
         "{error}"
     );
     let no_level = bootstrap(&[("group.version", 0)]);

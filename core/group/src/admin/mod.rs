@@ -17,6 +17,7 @@ impl Group {
         match self {
             Group::Classic(_) => "classic",
             Group::Consumer(_) => "consumer",
+            Group::Streams(_) => "streams",
         }
     }
 
@@ -24,6 +25,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.state(),
             Group::Consumer(group) => group.state(),
+            Group::Streams(group) => group.state(),
         }
     }
 
@@ -31,6 +33,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.protocol_type(),
             Group::Consumer(_) => "consumer",
+            Group::Streams(_) => "streams",
         }
     }
 
@@ -39,6 +42,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_subscribed_to(topic),
             Group::Consumer(group) => group.is_subscribed_to(topic),
+            Group::Streams(group) => group.is_subscribed_to(topic),
         }
     }
 
@@ -47,6 +51,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.is_empty(),
             Group::Consumer(group) => group.state() == "Empty",
+            Group::Streams(group) => group.member_count() == 0,
         }
     }
 }
@@ -110,7 +115,9 @@ impl Groups {
         let committed = self.groups.get(&name);
         let described = match committed.map(|group| latest.visible(&name, group)) {
             Some(Group::Classic(group)) => group.describe(&name),
-            Some(Group::Consumer(_)) => unknown(format!("Group {name} is not a classic group.")),
+            Some(Group::Consumer(_) | Group::Streams(_)) => {
+                unknown(format!("Group {name} is not a classic group."))
+            }
             None => unknown(format!("Group {name} not found.")),
         };
         ctx.reply(request_ctx.waiter, Response::DescribeGroup(described));
@@ -122,9 +129,7 @@ impl Groups {
         request_ctx: RequestContext,
         name: Str,
     ) {
-        let was_foreign = self.delete_foreign_group(ctx, &name);
         let error_code = match self.groups.get(&name) {
-            None if was_foreign => ErrorCode::NONE,
             None => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
             Some(_) => {
@@ -152,6 +157,7 @@ impl Groups {
                 };
                 self.put(ctx, key, None);
             }
+            Some(Group::Streams(_)) => self.delete_streams_group(ctx, name),
             Some(Group::Consumer(group)) => {
                 // Reverse order: the group's metadata record is written first and deleted last.
                 for (key, _) in group.records(name).into_iter().rev() {

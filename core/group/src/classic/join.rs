@@ -54,11 +54,22 @@ impl Groups {
             Some(Group::Consumer(group)) if group.state() != "Empty" => {
                 return self.classic_join_to_consumer_group(ctx, request_ctx, request);
             }
-            Some(Group::Consumer(_)) | None if !request.member_id.is_empty() => {
+            // A join that cannot succeed must leave even an empty streams group alone.
+            Some(Group::Streams(group))
+                if group.member_count() > 0
+                    || request.protocol_type.is_empty()
+                    || request.protocols.is_empty() =>
+            {
+                return reject(ctx, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            }
+            Some(Group::Consumer(_) | Group::Streams(_)) | None
+                if !request.member_id.is_empty() =>
+            {
                 return reject(ctx, ErrorCode::UNKNOWN_MEMBER_ID);
             }
-            Some(Group::Consumer(_)) => {
-                self.remove_empty_consumer_group(ctx, &request.group_id);
+            // The classic group takes the id of the empty group, and keeps its offsets.
+            Some(Group::Consumer(_) | Group::Streams(_)) => {
+                self.delete_records(ctx, &request.group_id);
                 true
             }
             None if self.check_limits(ctx, &request.group_id).is_err() => {
@@ -66,13 +77,6 @@ impl Groups {
             }
             None => true,
         };
-        // A request that is rejected must leave a share or streams group alone. Only a new member can be the first of a classic group.
-        if request.member_id.is_empty() && self.has_foreign_group(&request.group_id) {
-            if request.protocol_type.is_empty() || request.protocols.is_empty() {
-                return reject(ctx, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-            }
-            self.replace_foreign_group(ctx, &request.group_id);
-        }
         if created {
             let group = ClassicGroup::created(ctx.now.wall);
             let name = request.group_id.detached();
@@ -83,16 +87,6 @@ impl Groups {
                 group.write_record();
             }
             group.join(&request_ctx, &request);
-        }
-    }
-
-    /// Deletes an empty consumer group so that a classic group can take its id. The offsets are kept.
-    fn remove_empty_consumer_group(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        if let Some(Group::Consumer(group)) = self.groups.get(name) {
-            let records = group.records(name);
-            for (key, _) in records.into_iter().rev() {
-                self.put(ctx, key, None);
-            }
         }
     }
 }

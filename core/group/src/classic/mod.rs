@@ -135,7 +135,7 @@ impl Groups {
                 timers: &mut self.timers,
                 ctx,
             }),
-            (_, Group::Consumer(_)) => None,
+            (_, Group::Consumer(_) | Group::Streams(_)) => None,
         }
     }
 

@@ -37,7 +37,7 @@ impl Groups {
             Some(Group::Consumer(group)) if group.state() != "Empty" => {
                 return self.classic_sync_to_consumer_group(ctx, request_ctx, request);
             }
-            Some(Group::Consumer(_) | Group::Classic(_)) | None => {}
+            Some(_) | None => {}
         }
         if let Some(mut group) = self.classic(ctx, &request.group_id) {
             return group.sync(waiter, &request);

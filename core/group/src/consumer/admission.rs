@@ -31,7 +31,7 @@ impl Groups {
             Some(Group::Consumer(group)) => Ok(Cow::Borrowed(group)),
             None if joins => Ok(Cow::Owned(ConsumerGroup::default())),
             Some(Group::Classic(group)) if joins => upgraded(ctx, group).map(Cow::Owned),
-            Some(Group::Classic(_)) | None => {
+            Some(_) | None => {
                 let message = format!("There is no consumer group {name}.");
                 Err(reject(ErrorCode::GROUP_ID_NOT_FOUND, message))
             }

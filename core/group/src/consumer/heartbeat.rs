@@ -65,7 +65,6 @@ impl Groups {
             Cow::Owned(group) => Some(group),
             Cow::Borrowed(_) => None,
         };
-        self.replace_foreign_group(ctx, &request.group_id);
         let name = self.open_consumer_group(ctx, &request.group_id, upgraded);
         if let Some(replaced) = replaced {
             self.replace_member(ctx, &name, &replaced, &id);

@@ -156,14 +156,14 @@ impl Groups {
     fn consumer_group(&self, name: &str) -> Option<&ConsumerGroup> {
         match self.groups.get(name) {
             Some(Group::Consumer(group)) => Some(group),
-            Some(Group::Classic(_)) | None => None,
+            Some(_) | None => None,
         }
     }
 
     fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
         match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) => Some(group),
-            Some(Group::Classic(_)) | None => None,
+            Some(_) | None => None,
         }
     }
 

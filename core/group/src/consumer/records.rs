@@ -161,7 +161,7 @@ impl Groups {
                 if match self.groups.get(&key.group_id) {
                     Some(Group::Consumer(_)) => true,
                     Some(Group::Classic(group)) => group.is_simple(),
-                    None => false,
+                    Some(_) | None => false,
                 } =>
             {
                 self.groups.remove(&key.group_id);
@@ -261,7 +261,7 @@ impl Groups {
         }
         match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) => group,
-            Some(Group::Classic(_)) | None => unreachable!("it was just made"),
+            Some(_) | None => unreachable!("it was just made"),
         }
     }
 }

@@ -15,7 +15,7 @@ use trialog_wire::{ErrorCode, Str};
 pub(crate) use assignment::{CurrentAssignment, MemberState, Unit, grouped, with_stored_epochs};
 pub(crate) use reconciliation::Goal;
 pub(crate) use roster::{EpochMember, Roster};
-pub(crate) use setting::{Setting, millis};
+pub(crate) use setting::{Setting, group_property, millis};
 pub(crate) use topics::Topics;
 
 use crate::{CoordinatorContext, Groups};

@@ -244,6 +244,15 @@ impl Groups {
                 self.restart_classic_session(ctx, &request.group_id, member);
                 Ok(())
             }
+            Some(Group::Streams(group)) => {
+                let written = topics.iter().flat_map(|topic| {
+                    topic
+                        .written(ctx)
+                        .map(|partition| (&topic.name, partition.partition_index))
+                });
+                let written = Vec::from_iter(written);
+                group.check_commit(ctx, version, request, &written)
+            }
             Some(Group::Consumer(group)) => {
                 let roster = group.roster();
                 match roster.check_commit(member, generation, version) {

@@ -34,7 +34,7 @@ impl Groups {
         match self.groups.get(name) {
             None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(Group::Classic(group)) => group.check_offset_delete(),
-            Some(Group::Consumer(_)) => Ok(()),
+            Some(Group::Consumer(_) | Group::Streams(_)) => Ok(()),
         }
     }
 

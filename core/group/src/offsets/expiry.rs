@@ -202,6 +202,19 @@ impl Groups {
             let start = ctx.mutants.instead(rule, start, || start.or(commit));
             let rule = Mutant::ExpireFromLastCommit;
             let start = ctx.mutants.instead(rule, start, || start.and(commit));
+            let exposed = match group {
+                Some(Group::Streams(group))
+                    if scan.expire && ctx.mutants.has(Mutant::ExpireRepartitionOffsets) =>
+                {
+                    Some(group)
+                }
+                _ => None,
+            };
+            let is_read = |topic: &Str| {
+                group.is_some_and(|group| group.is_subscribed_to(topic))
+                    && !exposed.is_some_and(|group| group.is_repartition_topic(topic))
+            };
+            let start = |topic: &Str| start.filter(|_| !is_read(topic));
             let found = self.scan_group((retention, start), scan, &name, after, &mut budget);
             if scan.deleted.is_empty() && !found.to_delete.is_empty() {
                 ctx.mark(Mark::OffsetsExpired);
@@ -230,11 +243,11 @@ impl Groups {
         }
     }
 
-    /// Scans a group's offsets after `after` until the budget is spent. `start` is the start of their retention period, or `None` if they do
-    /// not expire.
+    /// Scans a group's offsets after `after` until the budget is spent. `start` gives the start of a topic's retention period, or `None` if
+    /// its offsets do not expire.
     fn scan_group(
         &self,
-        (retention, start): (Retention, Option<RetentionStart>),
+        (retention, start): (Retention, impl Fn(&Str) -> Option<RetentionStart>),
         scan: &Scan,
         name: &Str,
         after: Option<(Str, i32)>,
@@ -244,10 +257,9 @@ impl Groups {
         if after.is_none() {
             found.to_delete = self.pending_in_deleted(scan, name);
         }
-        let group = self.groups.get(name);
         let rule = |topic: &Str| Rule {
             deleted: scan.deleted.get(topic).copied(),
-            start: start.filter(|_| !group.is_some_and(|group| group.is_subscribed_to(topic))),
+            start: start(topic),
         };
         let mut seen = 0;
         for (topic, index, committed, rule) in self

@@ -59,6 +59,9 @@ impl Groups {
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         match self.groups.get(&request.group_id) {
             None | Some(Group::Classic(_)) => Ok(()),
+            Some(Group::Streams(group)) => group
+                .roster()
+                .check_fetch(request.member_id.as_deref(), request.member_epoch),
             Some(Group::Consumer(group)) => group
                 .roster()
                 .check_fetch(request.member_id.as_deref(), request.member_epoch),

@@ -71,6 +71,7 @@ entries! {
     OffsetForLeaderEpochResponse.topics: offset_for_leader_epoch_response::OffsetForLeaderTopicResult,
     ProduceResponse.responses: produce_response::TopicProduceResponse,
     ShareGroupDescribeResponse.groups: share_group_describe_response::DescribedGroup,
+    StreamsGroupDescribeResponse.groups: streams_group_describe_response::DescribedGroup,
     TxnOffsetCommitResponse.topics: txn_offset_commit_response::TxnOffsetCommitResponseTopic,
 }
 

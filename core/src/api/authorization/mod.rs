@@ -14,6 +14,7 @@ mod gate;
 pub mod groups;
 pub mod records;
 pub mod share;
+pub mod streams;
 pub mod transactions;
 
 use std::fmt;

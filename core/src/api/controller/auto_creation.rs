@@ -1,8 +1,8 @@
-//! Creates the missing topics that Metadata and FindCoordinator requests name.
+//! Creates the missing topics that Metadata and FindCoordinator requests name, and the internal topics of streams groups.
 //!
 //! No response waits for a creation, and a failed one is not retried: the client repeats its request.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::{BrokerKey, Config, broker_key};
@@ -11,18 +11,22 @@ use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::Image;
 use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use trialog_wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
+use trialog_wire::{
+    CreateTopicsRequest, EnvelopeRequest, ErrorCode, Str, decode_response, request_frame,
+};
 
 use super::{Purpose, envelope};
 use crate::api::connection::Connections;
 use crate::api::context::Client;
-use crate::controller_client::ControllerClient;
+use crate::controller_client::{ControllerClient, Reply};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Every controller with a metadata quorum serves this version of CreateTopics.
 const ENVELOPED_VERSION: i16 = 7;
 /// No further creation starts while this many topics are pending.
 const PENDING_MAX: usize = 200;
+/// The most failures that are remembered.
+const FAILURES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub struct AutoCreation {
@@ -32,6 +36,8 @@ pub struct AutoCreation {
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
     pending: BTreeSet<Str>,
+    /// Why the last creation of a topic failed.
+    failures: BTreeMap<Str, String>,
     /// Replication factors for which the log has warned of too few brokers.
     unmet_factors: BTreeSet<i16>,
 }
@@ -97,6 +103,11 @@ impl AutoCreation {
         }
     }
 
+    /// Why the last attempt to create `topic` was rejected, if it was.
+    pub fn last_failure(&self, topic: &str) -> Option<&String> {
+        self.failures.get(topic)
+    }
+
     /// Passes the queued creations to the controller client, except those above their client's `controller_mutation_rate`.
     pub fn flush(
         &mut self,
@@ -105,7 +116,7 @@ impl AutoCreation {
         conns: &mut Connections,
         client: &mut ControllerClient<Purpose>,
     ) {
-        for (mut request, sender) in self.unsent.drain(..) {
+        for (mut request, sender) in std::mem::take(&mut self.unsent) {
             // The quota has a timer.
             cx.wake(Trigger::Requests);
             request.topics.retain(|topic| {
@@ -116,6 +127,7 @@ impl AutoCreation {
                     .is_none_or(|sender| conns.charge_creation(cx.now.mono, sender, partitions));
                 if !is_allowed {
                     self.pending.remove(&topic.name);
+                    self.note_result(&topic.name, ErrorCode::THROTTLING_QUOTA_EXCEEDED, None);
                 }
                 is_allowed
             });
@@ -123,22 +135,55 @@ impl AutoCreation {
                 continue;
             }
             let names = request.topics.iter().map(|topic| topic.name.clone());
-            let purpose = Purpose::Topics(names.collect());
+            let names = names.collect();
+            let purpose = |is_enveloped| Purpose::Topics {
+                names,
+                is_enveloped,
+            };
             let sender = sender.filter(|_| {
                 config.authorizer().is_some() && client.active() != Some(client.node())
             });
             match sender.and_then(|sender| in_envelope(&sender, &request)) {
-                Some(envelope) => client.send(cx, purpose, envelope, TIMEOUT),
-                None => client.send(cx, purpose, request, TIMEOUT),
+                Some(envelope) => client.send(cx, purpose(true), envelope, TIMEOUT),
+                None => client.send(cx, purpose(false), request, TIMEOUT),
             }
         }
     }
 
     /// The creation of `names` has succeeded or failed.
-    pub fn on_response(&mut self, names: &[Str]) {
+    pub fn on_response(&mut self, names: &[Str], is_enveloped: bool, reply: &Reply) {
         for name in names {
             self.pending.remove(name);
         }
+        let response = match is_enveloped {
+            true => reply.decode::<EnvelopeRequest>().and_then(|envelope| {
+                let decoded = decode_response::<CreateTopicsRequest>(
+                    envelope.response_data?,
+                    ENVELOPED_VERSION,
+                );
+                Some(decoded.ok()?.1)
+            }),
+            false => reply.decode::<CreateTopicsRequest>(),
+        };
+        for topic in response.into_iter().flat_map(|response| response.topics) {
+            self.note_result(
+                &topic.name,
+                topic.error_code,
+                topic.error_message.as_deref(),
+            );
+        }
+    }
+
+    fn note_result(&mut self, topic: &Str, error: ErrorCode, message: Option<&str>) {
+        self.failures.remove(topic);
+        if error == ErrorCode::NONE || error == ErrorCode::TOPIC_ALREADY_EXISTS {
+            return;
+        }
+        if self.failures.len() >= FAILURES_MAX {
+            self.failures.pop_first();
+        }
+        let why = format!("{error}. {:.300}", message.unwrap_or_default());
+        self.failures.insert(topic.detached(), why);
     }
 }
 

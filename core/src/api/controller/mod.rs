@@ -21,5 +21,5 @@ pub enum Purpose {
     /// To register this standby controller.
     Registration,
     /// To create these topics automatically.
-    Topics(Vec<Str>),
+    Topics { names: Vec<Str>, is_enveloped: bool },
 }

@@ -16,7 +16,8 @@ use trialog_wire::{
 };
 
 use super::split::{Shape, txn_offset_commit_error};
-use crate::api::authorization::{Gate, groups as permitted};
+use super::streams::DESCRIPTION_NOT_STORED;
+use crate::api::authorization::{Gate, groups as permitted, streams};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::instrumentation::Mutant;
@@ -116,6 +117,27 @@ pub(super) fn respond(
             }
             conns.respond(cx, ctx, &response);
         }
+        Shape::StreamsGroupDescribe {
+            operations,
+            description,
+        } => {
+            let mut groups = all!(StreamsGroupDescribe);
+            for group in groups
+                .iter_mut()
+                .filter(|group| group.error_code == ErrorCode::NONE)
+            {
+                group.authorized_operations = operations_on(&group.group_id, operations);
+                if description {
+                    group.topology_description_status = DESCRIPTION_NOT_STORED;
+                }
+                streams::filter_description(&mut gate, group);
+            }
+            let response = trialog_wire::StreamsGroupDescribeResponse {
+                groups,
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
         Shape::OffsetFetch(unnamed) => {
             let mut groups = all!(OffsetFetch);
             for group in &mut groups {
@@ -166,7 +188,9 @@ fn respond_single(cx: &mut Cx, conns: &mut Connections, ctx: &RequestContext, re
         Response::ConsumerGroupHeartbeat(response) => conns.respond(cx, ctx, &response),
         Response::OffsetCommit(response) => conns.respond(cx, ctx, &response),
         Response::OffsetDelete(response) => conns.respond(cx, ctx, &response),
+        Response::StreamsGroupHeartbeat(result) => conns.respond(cx, ctx, &result.response),
         Response::OffsetFetch(_)
+        | Response::StreamsGroupDescribe(_)
         | Response::DescribeGroup(_)
         | Response::ConsumerGroupDescribe(_)
         | Response::DeleteGroup(_)

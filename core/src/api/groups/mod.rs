@@ -4,6 +4,7 @@ pub mod find_coordinator;
 mod merge;
 pub mod share;
 pub mod split;
+pub mod streams;
 
 use std::collections::BTreeSet;
 
@@ -27,6 +28,7 @@ impl CoordinatorApi for Shape {
 
     fn route(env: &Env, targets: Targets) -> Vec<Part<Shape>> {
         match targets {
+            Targets::Rejected(response) => vec![Part::Done(*response)],
             Targets::AllPartitions(request) => {
                 let partitions = env.coordinators.groups.partitions();
                 partitions
@@ -85,6 +87,10 @@ impl CoordinatorApi for Shape {
         ctx: &RequestContext,
         parts: impl Iterator<Item = Response>,
     ) {
+        let mut parts = parts.peekable();
+        if let Some(part) = parts.peek_mut() {
+            streams::create_missing_topics(cx, env, ctx, part);
+        }
         merge::respond(cx, env.conns, &env.logs, ctx, self, parts);
     }
 }

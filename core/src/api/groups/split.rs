@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_group::Request;
+use trialog_group::{Request, Response};
 use trialog_wire::ids::ProducerId;
 use trialog_wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use trialog_wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -28,6 +28,8 @@ pub enum Targets {
     Groups(Vec<(Str, Request)>),
     /// The same request for every offsets partition that this broker leads.
     AllPartitions(Box<Request>),
+    /// The response to a request that must not reach the coordinator.
+    Rejected(Box<Response>),
 }
 
 /// The form of the response.
@@ -50,6 +52,12 @@ pub enum Shape {
     },
     DeleteGroups,
     ListGroups,
+    StreamsGroupDescribe {
+        /// The client wants the authorized operations.
+        operations: bool,
+        /// The client wants the description of the topology's processors.
+        description: bool,
+    },
     /// The groups whose topics the request does not name.
     OffsetFetch(BTreeSet<Str>),
     TxnOffsetCommit,
@@ -68,7 +76,7 @@ impl Split {
         }
     }
 
-    fn by_id(shape: Shape, ids: Vec<Str>, request: fn(Str) -> Request) -> Split {
+    pub(super) fn by_id(shape: Shape, ids: Vec<Str>, request: fn(Str) -> Request) -> Split {
         Split::new(shape, ids.into_iter().map(|id| (id.clone(), request(id))))
     }
 }

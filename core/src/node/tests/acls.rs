@@ -237,6 +237,15 @@ fn deny_groups(all: &mut Denials, id: Uuid) {
     all.expect(GROUP, |_| JoinGroupRequest::default());
     all.expect(GROUP, |_| SyncGroupRequest::default());
     all.expect(GROUP, |_| HeartbeatRequest::default());
+    all.expect(GROUP, |_| StreamsGroupHeartbeatRequest::default());
+    all.expect(GROUP, |_| {
+        StreamsGroupTopologyDescriptionUpdateRequest::default()
+    });
+    all.expect(GROUP, |_| {
+        m!(StreamsGroupDescribeRequest {
+            group_ids: vec![g()]
+        })
+    });
     all.expect(GROUP, |_| LeaveGroupRequest::default());
     all.expect(GROUP, |_| ConsumerGroupHeartbeatRequest::default());
     all.expect(GROUP, |_| OffsetDeleteRequest::default());
@@ -805,6 +814,50 @@ fn offsets_and_groups_are_hidden_without_describe() {
     }
     let groups = world.call(conn, 5, &ListGroupsRequest::default()).groups;
     assert_eq!((groups.len(), groups[0].group_id.as_str()), (1, "g"));
+}
+
+#[test]
+fn a_streams_group_creates_topics_with_the_rights_of_its_member_and_reports_failures() {
+    use streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+
+    let (mut world, conn, _) = world_with_coordinator();
+    create(
+        &mut world,
+        &[
+            on_topic(ALLOW, Describe, "denied"),
+            on_topic(ALLOW, Describe, "allowed"),
+            on_topic(ALLOW, Create, "allowed"),
+            on_cluster(ALLOW, All),
+            on_cluster(DENY, Create),
+        ],
+    );
+    let mut status = |name: &'static str, replication_factor| {
+        let subtopology = m!(Subtopology {
+            source_topics: vec!["t".into()],
+            state_changelog_topics: vec![m!(TopicInfo {
+                name: name.into(),
+                replication_factor: replication_factor
+            })]
+        });
+        let join = m!(StreamsGroupHeartbeatRequest {
+            group_id: name.into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            topology: Some(m!(Topology {
+                subtopologies: vec![subtopology]
+            })),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+        });
+        world.call(conn, 0, &join);
+        world.pass(Duration::from_secs(5));
+        let statuses = world.call(conn, 0, &join).status.expect("a list");
+        String::from_iter(statuses.iter().map(|status| &*status.status_detail))
+    };
+    assert_eq!(status("allowed", 1), "");
+    assert!(status("denied", 1).contains("needs the Create permission for denied"));
+    assert!(status("replicated", 3).contains("Creating replicated failed"));
 }
 
 #[test]

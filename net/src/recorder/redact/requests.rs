@@ -90,6 +90,11 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::OffsetForLeaderEpoch => keep::<wire::OffsetForLeaderEpochRequest>,
         ApiKey::RemoveRaftVoter => keep::<wire::RemoveRaftVoterRequest>,
         ApiKey::SaslHandshake => keep::<wire::SaslHandshakeRequest>,
+        ApiKey::StreamsGroupDescribe => keep::<wire::StreamsGroupDescribeRequest>,
+        ApiKey::StreamsGroupHeartbeat => keep::<wire::StreamsGroupHeartbeatRequest>,
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            keep::<wire::StreamsGroupTopologyDescriptionUpdateRequest>
+        }
         ApiKey::SyncGroup => keep::<wire::SyncGroupRequest>,
         ApiKey::TxnOffsetCommit => keep::<wire::TxnOffsetCommitRequest>,
         ApiKey::UnregisterBroker => keep::<wire::UnregisterBrokerRequest>,

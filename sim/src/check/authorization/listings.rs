@@ -32,7 +32,8 @@ pub fn is_filtered(api: ApiKey, version: i16, request: &Value) -> bool {
         | DescribeTransactions
         | ListGroups
         | ListTransactions
-        | OffsetFetch => true,
+        | OffsetFetch
+        | StreamsGroupDescribe => true,
         _ => false,
     }
 }

@@ -79,6 +79,9 @@ pub fn row(api: ApiKey) -> Option<Row> {
         A::JoinGroup | A::SyncGroup | A::Heartbeat | A::LeaveGroup => local(|c| c.all(c.group(Read))),
         A::ConsumerGroupHeartbeat => local(consumer_group_heartbeat),
         A::OffsetCommit => local(|c| c.all(c.group(Read)).each("topics", "topics", |topic| c.topic(Read, topic))),
+        A::StreamsGroupHeartbeat => local(|c| c.all(c.group(Read).and(topology_topics(c, c.request)))),
+        A::StreamsGroupDescribe => local(streams_group_describe),
+        A::StreamsGroupTopologyDescriptionUpdate => local(|c| c.all(c.group(Read))),
         A::OffsetDelete => local(|c| c.all(c.group(Delete)).each("topics", "topics", |topic| c.topic(Read, topic))),
         A::OffsetFetch => local(offset_fetch),
         A::DescribeGroups => local(|c| c.all(Allowed).each("groups", "groups", |id| c.needs(Describe, Group, id))),
@@ -320,6 +323,45 @@ fn consumer_group_heartbeat<'a>(c: &'a Case<'a>) -> Expected<'a> {
     c.all(topics.fold(c.group(Read), |verdict, topic| {
         verdict.and(c.topic(Describe, topic))
     }))
+}
+
+/// Describe on each topic in the topology of `owner`. Kafka validates the names first.
+fn topology_topics<'a>(c: &'a Case<'a>, owner: &'a Value) -> Verdict {
+    let lists = [
+        "source_topics",
+        "repartition_sink_topics",
+        "repartition_source_topics",
+        "state_changelog_topics",
+    ];
+    let subtopologies = owner.get("topology").get("subtopologies").items().iter();
+    let topics = subtopologies
+        .flat_map(|subtopology| lists.map(|list| subtopology.get(list).items()))
+        .flatten();
+    let is_invalid = |topic: &Value| {
+        has_invalid_name(topic)
+            || matches!(
+                name_of(topic),
+                Some("__consumer_offsets" | "__transaction_state" | "__share_group_state")
+            )
+    };
+    match topics.clone().any(is_invalid) {
+        true => Fails,
+        false => topics.fold(Allowed, |verdict, topic| {
+            verdict.and(c.topic(Describe, topic))
+        }),
+    }
+}
+
+fn streams_group_describe<'a>(c: &'a Case<'a>) -> Expected<'a> {
+    c.all(Allowed).each("group_ids", "groups", |id| {
+        let mut groups = c
+            .unfiltered
+            .into_iter()
+            .flat_map(|unfiltered| unfiltered.get("groups").items());
+        let group = groups.find(|group| group.get("group_id") == id);
+        c.needs(Describe, Group, id)
+            .and(group.map_or(Unchecked, |group| topology_topics(c, group)))
+    })
 }
 
 fn offset_fetch<'a>(c: &'a Case<'a>) -> Expected<'a> {

@@ -7,7 +7,7 @@ use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::{OFFSETS_TOPIC, Partition, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
-    ElectLeadersRequest, Request, Str,
+    ElectLeadersRequest, Request, Str, StreamsGroupHeartbeatRequest,
 };
 
 use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
@@ -169,12 +169,36 @@ impl AdminRequests {
         let requested: Vec<usize> = topics
             .map(|topic| usize::try_from(topic.replication_factor).unwrap_or(default))
             .collect();
-        // A Metadata request creates topics too.
+        // Metadata requests and the heartbeats of streams groups create topics too.
         if requested.is_empty() {
-            vec![default]
+            let internal = cx.internal_topics.iter().filter(|(topic, _)| topic == name);
+            Vec::from_iter(
+                internal
+                    .map(|(_, factor)| *factor as usize)
+                    .chain([default]),
+            )
         } else {
             requested
         }
+    }
+}
+
+/// Adds the internal topics of a heartbeat's topology to `known`. Any later coordinator of the group may create them.
+pub(super) fn add_internal_topics(known: &mut Vec<(Str, i16)>, call: &Call) {
+    let topology = call
+        .decode::<StreamsGroupHeartbeatRequest>()
+        .and_then(|request| request.topology);
+    for part in topology
+        .into_iter()
+        .flat_map(|topology| topology.subtopologies)
+    {
+        let topics = part
+            .repartition_source_topics
+            .into_iter()
+            .chain(part.state_changelog_topics);
+        known.extend(topics.map(|topic| (topic.name, topic.replication_factor)));
+        known.sort();
+        known.dedup();
     }
 }
 

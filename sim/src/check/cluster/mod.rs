@@ -24,6 +24,7 @@ use trialog_core::group::Groups;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
+use trialog_core::wire::Str;
 
 use super::invariant::Invariant;
 use super::model::Model;
@@ -47,6 +48,7 @@ type PartitionId = (Uuid, i32);
 pub(super) struct ClusterChecker {
     processes: BTreeMap<MachineId, Process>,
     proposals: isr::Proposals,
+    internal_topics: Vec<(Str, i16)>,
     /// The highest quorum epoch that any node has reached.
     quorum_epoch: i32,
     coverage: Coverage,
@@ -77,6 +79,8 @@ struct Context<'a> {
     node: &'a Node,
     machine: &'a Machine,
     machines: &'a [Machine],
+    /// The internal topics of all topologies, with their replication factors.
+    internal_topics: &'a [(Str, i16)],
     /// Whether a disk operation of this incarnation has run out of space.
     disk_was_full: bool,
 }
@@ -162,6 +166,7 @@ impl ClusterChecker {
         {
             Some(Packet::Request(call)) => {
                 process.controller.admin_request_received(&call);
+                assignments::add_internal_topics(&mut self.internal_topics, &call);
                 // A probe that poses as another node must have no effect, so it justifies none.
                 if !is_probe(call.conn) {
                     process.controller.broker_request_received(cx, &call);
@@ -231,6 +236,7 @@ impl ClusterChecker {
         let process = self.processes.entry(at).or_default();
         let cx = Context {
             disk_was_full: process.disk_was_full,
+            internal_topics: &self.internal_topics,
             ..cx
         };
         let has_peers = cx.machines.len() > 1;
@@ -277,6 +283,7 @@ impl<'a> Context<'a> {
             machine,
             machines,
             disk_was_full: false,
+            internal_topics: &[],
         })
     }
 

@@ -191,6 +191,7 @@ impl<'a> Context<'a> {
 
 pub(super) fn described_group(response: &Response) -> Option<&Str> {
     match response {
+        Response::StreamsGroupDescribe(group) => Some(&group.group_id),
         Response::DescribeGroup(group) => Some(&group.group_id),
         Response::ConsumerGroupDescribe(group) => Some(&group.group_id),
         _ => None,

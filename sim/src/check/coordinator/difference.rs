@@ -138,6 +138,11 @@ impl Outcome {
                         .map_or("unchanged".to_owned(), partitions),
                 );
             }
+            Outcome::StreamsHeartbeat(reply) => {
+                for (name, value) in reply.fields() {
+                    add(name, value);
+                }
+            }
             Outcome::PartitionCodes(codes) => {
                 for ((topic, index), code) in codes {
                     add(&format!("result for {topic}-{index}"), result(*code));
@@ -160,6 +165,7 @@ impl Outcome {
                 }
                 for (id, member) in &group.members {
                     let value = match member {
+                        MemberDescription::Streams(member) => member.to_string(),
                         MemberDescription::Classic {
                             assignment: bytes, ..
                         } => format!("a member with {}", assignment(bytes)),

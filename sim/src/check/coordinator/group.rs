@@ -13,6 +13,7 @@ use super::consumer::{self, Consumer, STATIC_LEAVE_EPOCH};
 use super::context::{Context, require};
 use super::migration;
 use super::outcome::{ByPartition, Description, Fetched, Outcome};
+use super::streams::Streams;
 
 #[derive(Clone, Debug)]
 pub(super) struct StoredOffset {
@@ -38,6 +39,7 @@ pub(super) enum Kind {
     Absent,
     Classic(Classic),
     Consumer(Consumer),
+    Streams(Streams),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -83,7 +85,7 @@ impl Group {
                 match &mut self.kind {
                     Kind::Classic(group) => group.heartbeat(cx, request)?,
                     Kind::Consumer(group) => group.classic_heartbeat(cx, request)?,
-                    Kind::Absent => return Err(ErrorCode::UNKNOWN_MEMBER_ID),
+                    Kind::Streams(_) | Kind::Absent => return Err(ErrorCode::UNKNOWN_MEMBER_ID),
                 }
                 Outcome::OK
             }
@@ -102,6 +104,9 @@ impl Group {
             Request::OffsetFetch { group, .. } => {
                 self.stable(self.fetch(cx, from.version, group)?)
             }
+            Request::StreamsGroupHeartbeat(request) => {
+                Outcome::StreamsHeartbeat(self.streams_heartbeat(cx, request)?)
+            }
             Request::OffsetDelete(request) => {
                 has_id.and_then(|()| self.delete_offsets(cx, request))?
             }
@@ -115,7 +120,8 @@ impl Group {
                 cx.must_write = true;
                 Outcome::OK
             }
-            Request::DescribeGroup(_)
+            Request::StreamsGroupDescribe(_)
+            | Request::DescribeGroup(_)
             | Request::ConsumerGroupDescribe(_)
             | Request::ListGroups { .. }
             | Request::Share(_) => return Ok(()),
@@ -147,7 +153,10 @@ impl Group {
                 }
                 Ok(())
             }
-            Kind::Consumer(_) | Kind::Absent => {
+            Kind::Streams(group) if !group.is_empty() => {
+                Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
+            }
+            Kind::Streams(_) | Kind::Consumer(_) | Kind::Absent => {
                 require(request.member_id.is_empty(), ErrorCode::UNKNOWN_MEMBER_ID)?;
                 require(!cx.is_at_limit, ErrorCode::POLICY_VIOLATION)?;
                 let mut group = Classic::default();
@@ -175,7 +184,7 @@ impl Group {
         };
         let mut leavers = Vec::new();
         let codes = match &mut self.kind {
-            Kind::Absent => vec![ErrorCode::UNKNOWN_MEMBER_ID; members.len()],
+            Kind::Streams(_) | Kind::Absent => vec![ErrorCode::UNKNOWN_MEMBER_ID; members.len()],
             Kind::Classic(group) => group.leave(cx, members),
             Kind::Consumer(group) => {
                 let codes = members.iter().map(|member| {
@@ -226,6 +235,7 @@ impl Group {
                     assignment: None,
                 });
             }
+            Kind::Streams(_) => None,
             _ if epoch != 0 => None,
             Kind::Absent if cx.is_at_limit => return Err(ErrorCode::POLICY_VIOLATION),
             Kind::Absent => Some(Consumer::new(1)),
@@ -258,6 +268,7 @@ impl Group {
         match &self.kind {
             Kind::Absent => None,
             Kind::Classic(group) => group.next_deadline(),
+            Kind::Streams(group) => group.next_eviction().map(|(deadline, _)| deadline),
             Kind::Consumer(group) => group
                 .next_eviction()
                 .map(|(deadline, _)| deadline)
@@ -288,6 +299,7 @@ impl Group {
                 {
                     group.time_out(cx)
                 }
+                Kind::Streams(group) => return group.time_out(cx, until),
                 Kind::Consumer(group) => match group.next_eviction() {
                     Some((deadline, id)) if deadline <= until => {
                         let ids = [id.clone()];
@@ -308,6 +320,7 @@ impl Group {
                 *group = group.restored();
                 group.resume(cx);
             }
+            Kind::Streams(group) => group.resume(cx),
             Kind::Consumer(group) => group.resume(cx),
         }
     }
@@ -321,6 +334,7 @@ impl Group {
     pub(super) fn is_empty(&self) -> bool {
         match &self.kind {
             Kind::Absent => true,
+            Kind::Streams(group) => group.is_empty(),
             Kind::Classic(group) => group.state == State::Empty,
             Kind::Consumer(group) => group.members.is_empty(),
         }
@@ -329,6 +343,7 @@ impl Group {
     pub(super) fn describe(&self, cx: &Context) -> Option<Description> {
         match &self.kind {
             Kind::Absent => None,
+            Kind::Streams(group) => Some(group.describe()),
             Kind::Classic(group) => Some(group.describe()),
             Kind::Consumer(group) => Some(group.describe(cx)),
         }

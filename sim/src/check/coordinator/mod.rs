@@ -20,6 +20,7 @@ mod racks;
 mod regexes;
 mod requests;
 mod shard;
+mod streams;
 mod translation;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ use history::History;
 use outcome::Outcome;
 use requests::{OpenRequest, Stage};
 use shard::{Phase, Shard};
+pub use streams::task_names;
 use translation::Translations;
 
 /// The checker of all group coordinators of a run.
@@ -521,11 +523,12 @@ impl NodeModel {
                 deadline,
             };
         }
-        shard.compare(&mut cx).map_err(|why| fail(&cx.group, why))?;
         if let Some(why) = cx.invalid_choice.take() {
             return Err(fail(&cx.group, why));
         }
+        shard.compare(&mut cx).map_err(|why| fail(&cx.group, why))?;
         cx.check_timestamps().map_err(|why| fail(&cx.group, why))?;
+        streams::check_tombstones(decision.records).map_err(|why| fail(&cx.group, why))?;
         if cx.must_write && decision.records.is_empty() {
             return Err(fail(
                 &cx.group,

@@ -105,6 +105,7 @@ impl Group {
             Kind::Absent => Err(ErrorCode::ILLEGAL_GENERATION),
             _ if producer.is_some() && is_anonymous => Ok(()),
             Kind::Classic(group) => group.admit_commit(cx, request, producer.is_some()),
+            Kind::Streams(group) => group.admit_commit(version, request, writes.keys()),
             Kind::Consumer(group) => {
                 let partitions = writes
                     .iter()
@@ -152,6 +153,11 @@ impl Group {
             member
                 .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
                 .check_epoch(request.member_epoch)?;
+        }
+        if let Kind::Streams(group) = &self.kind
+            && (request.member_id.is_some() || request.member_epoch >= 0)
+        {
+            group.check_epoch(request.member_id.as_ref(), request.member_epoch)?;
         }
         let mut all = self.visible_offsets(cx);
         let Some(topics) = &request.topics else {
@@ -204,7 +210,7 @@ impl Group {
                 group.has_consumers() || self.is_empty(),
                 ErrorCode::NON_EMPTY_GROUP,
             )?,
-            Kind::Consumer(_) => {}
+            Kind::Streams(_) | Kind::Consumer(_) => {}
         }
         let mut codes = ByPartition::new();
         for sent in &request.topics {
@@ -255,6 +261,7 @@ impl Group {
 fn is_subscribed(kind: &Kind, topic: &Str) -> bool {
     match kind {
         Kind::Absent => false,
+        Kind::Streams(group) => group.is_subscribed(topic),
         Kind::Classic(group) => group.is_subscribed(topic),
         Kind::Consumer(group) => group.topics().any(|name| name == topic),
     }

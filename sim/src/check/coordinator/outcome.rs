@@ -11,6 +11,8 @@ use trialog_core::wire::consumer_group_describe_response::{
 use trialog_core::wire::describe_groups_response::DescribedGroup;
 use trialog_core::wire::{ErrorCode, Str};
 
+use super::streams;
+
 /// A topic id and a partition index.
 pub(super) type Partition = (Uuid, i32);
 pub(super) type Partitions = BTreeSet<Partition>;
@@ -37,6 +39,7 @@ pub(super) enum Outcome {
         interval_ms: i64,
         assignment: Option<Partitions>,
     },
+    StreamsHeartbeat(streams::Reply),
     PartitionCodes(ByPartition<ErrorCode>),
     Offsets(ByPartition<Result<Fetched, ErrorCode>>),
     Described(Description),
@@ -70,6 +73,7 @@ pub(super) struct Description {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MemberDescription {
+    Streams(streams::DescribedMember),
     Classic {
         instance: Option<Str>,
         client: Client,
@@ -164,6 +168,14 @@ impl Outcome {
                 }
                 (ErrorCode::NONE, Outcome::PartitionCodes(codes))
             }
+            Response::StreamsGroupHeartbeat(result) => (
+                result.response.error_code,
+                Outcome::StreamsHeartbeat(streams::Reply::of(result)),
+            ),
+            Response::StreamsGroupDescribe(group) => (
+                group.error_code,
+                Outcome::Described(streams::described(group)),
+            ),
             Response::OffsetDelete(delete) => {
                 let mut codes = ByPartition::new();
                 for topic in &delete.topics {

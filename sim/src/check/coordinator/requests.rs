@@ -118,6 +118,8 @@ pub(super) fn classify(request: &Request) -> (ApiKey, bool) {
         Request::ConsumerGroupHeartbeat(_) => (ApiKey::ConsumerGroupHeartbeat, false),
         Request::OffsetCommit(_) => (ApiKey::OffsetCommit, false),
         Request::TxnOffsetCommit { .. } => (ApiKey::TxnOffsetCommit, false),
+        Request::StreamsGroupHeartbeat(_) => (ApiKey::StreamsGroupHeartbeat, false),
+        Request::StreamsGroupDescribe(_) => (ApiKey::StreamsGroupDescribe, true),
         Request::OffsetDelete(_) => (ApiKey::OffsetDelete, false),
         Request::DeleteGroup(_) => (ApiKey::DeleteGroups, false),
         Request::OffsetFetch { require_stable, .. } => (ApiKey::OffsetFetch, !require_stable),

@@ -16,6 +16,7 @@ use super::context::{Context, described_group, require};
 use super::group::{Group, Kind};
 use super::history::{Groups, History, Version};
 use super::outcome::{Description, Outcome};
+use super::streams::STREAMS;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Phase {
@@ -282,6 +283,7 @@ impl Shard {
                 let rows = committed.keys().filter_map(|name| {
                     let group = describe(name)?;
                     let (kind, protocol_type) = match group.epochs {
+                        Some(_) if group.protocol_type == STREAMS => (STREAMS, group.protocol_type),
                         Some(_) => ("consumer", "consumer".into()),
                         None => ("classic", group.protocol_type),
                     };
@@ -301,7 +303,10 @@ impl Shard {
             }
             _ => {
                 require(!cx.group.is_empty(), ErrorCode::INVALID_GROUP_ID)?;
-                describe(&cx.group).filter(|group| group.epochs.is_some())
+                let is_streams = matches!(request, Request::StreamsGroupDescribe(_));
+                describe(&cx.group).filter(|group| {
+                    group.epochs.is_some() && (group.protocol_type == STREAMS) == is_streams
+                })
             }
         };
         described

@@ -93,6 +93,8 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
             | ApiKey::OffsetFetch
             | ApiKey::OffsetDelete
             | ApiKey::DescribeGroups
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::StreamsGroupDescribe
             | ApiKey::ListGroups
             | ApiKey::DeleteGroups
             | ApiKey::ConsumerGroupHeartbeat

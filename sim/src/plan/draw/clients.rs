@@ -7,7 +7,7 @@ use trialog_core::wire::batch::Compression;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups, pipelines, queues};
+use super::{Context, Ids, connection, groups, pipelines, queues, streams};
 use crate::check::{TopicNo, TopicPartition};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
@@ -40,6 +40,7 @@ pub(in crate::plan) fn clients(
         "queues",
         "admin",
         "fuzzers",
+        "streams",
         "malformed",
         "quota_admins",
         "replication_admins",
@@ -82,10 +83,16 @@ pub(in crate::plan) fn clients(
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
     let pipelines = list("pipelines", if has_pipeline { &[0, 1, 1, 1] } else { &[0] })?;
     let queues = queues::items(cx, cluster)?;
+    let applications = streams::items(cx, cluster)?;
     let members = |owners| each(owners, |owner| owner.get("members").items(0));
-    let members = [members(&groups)?, members(&queues)?, members(&pipelines)?]
-        .concat()
-        .concat();
+    let members = [
+        members(&groups)?,
+        members(&queues)?,
+        members(&pipelines)?,
+        members(&applications)?,
+    ]
+    .concat()
+    .concat();
     let mut ids = Ids::new(
         [
             &producers,
@@ -139,6 +146,7 @@ pub(in crate::plan) fn clients(
     for producer in &mut producers {
         producer.trimmed_topics.retain(is_trimmable);
     }
+    let mut application_ids = Ids::new(&applications)?;
     let mut group_ids = Ids::new(&groups)?;
     let mut pipeline_ids = Ids::new(&pipelines)?;
     let mut queue_ids = Ids::new(&queues)?;
@@ -199,6 +207,16 @@ pub(in crate::plan) fn clients(
         })?,
         queues: each(&queues, |item| {
             queues::queue(cx, item, queue_ids.of(item, 0), &mut ids, config)
+        })?,
+        streams: each(&applications, |item| {
+            streams::application(
+                cx,
+                item,
+                application_ids.of(item, 0),
+                &mut ids,
+                &all,
+                config,
+            )
         })?,
         probe_interval: field
             .get("probe_interval")

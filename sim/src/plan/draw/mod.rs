@@ -6,6 +6,7 @@ mod groups;
 mod pipelines;
 mod properties;
 mod queues;
+mod streams;
 mod topics;
 
 use trialog_core::log::Sizes;

@@ -40,6 +40,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         drawn.share_groups(cluster);
     }
     drawn.for_clients(cluster);
+    if super::streams::items(cx, cluster).is_ok_and(|items| !items.is_empty()) {
+        drawn.streams();
+    }
     if !cx.has_config {
         drawn.limits(cluster);
         drawn.coordinator();
@@ -125,6 +128,19 @@ impl Drawn<'_> {
         if !self.cx.fixed.keys().any(is_timing) {
             self.set("group.consumer.heartbeat.interval.ms", &[500]);
             self.set("group.consumer.session.timeout.ms", &[2000, 4000, 6000]);
+        }
+    }
+
+    fn streams(&mut self) {
+        self.set("group.streams.min.session.timeout.ms", &[1000]);
+        self.set("group.streams.min.heartbeat.interval.ms", &[100]);
+        self.set("group.streams.heartbeat.interval.ms", &[500]);
+        self.set("group.streams.session.timeout.ms", &[4000, 6000]);
+        if !self.cx.has_config {
+            self.set("group.streams.initial.rebalance.delay.ms", &[0, 300, 1500]);
+            self.set("group.streams.assignment.interval.ms", &[0, 1000]);
+            self.set("group.streams.num.standby.replicas", &[0, 1, 1, 2]);
+            self.set("group.streams.max.size", &[4, 100, 100, 100]);
         }
     }
 

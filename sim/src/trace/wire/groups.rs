@@ -3,7 +3,7 @@
 use trialog_core::wire::{
     ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, HeartbeatRequest,
     JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, SyncGroupRequest,
+    OffsetFetchRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest,
 };
 
 use super::{Exchange, Part, Parts, each, echo, outcome};
@@ -93,6 +93,60 @@ pub fn leave(exchange: &Exchange) -> Parts {
         };
         (response.error_code, results)
     }))
+}
+
+pub fn streams_heartbeat(exchange: &Exchange) -> Parts {
+    /// The names in a list of tasks, if the message has it.
+    macro_rules! names {
+        ($list:expr) => {
+            $list.map(|list| {
+                let mut names = Vec::new();
+                for tasks in list {
+                    let id = tasks.subtopology_id;
+                    names.extend(tasks.partitions.iter().map(|index| format!("{id}_{index}")));
+                }
+                names
+            })
+        };
+    }
+    let (request, response) = exchange.decode::<StreamsGroupHeartbeatRequest>()?;
+    let part = member(&request.group_id, &request.member_id);
+    let with_tasks = |part: Part, epoch: i32, [active, standby]: [Option<Vec<String>>; 2]| {
+        let part = if epoch <= 0 || active.is_some() {
+            part.notable()
+        } else {
+            part
+        };
+        part.with("epoch", epoch)
+            .with("active", active)
+            .with("standby", standby)
+    };
+    Some(vec![match response {
+        None => with_tasks(
+            part,
+            request.member_epoch,
+            [names!(request.active_tasks), names!(request.standby_tasks)],
+        )
+        .with("instance", request.instance_id.as_deref())
+        .with("process", request.process_id.as_deref())
+        .flag("shutdown", request.shutdown_application),
+        Some(response) => part.result(response.error_code, |part| {
+            let statuses = response
+                .status
+                .iter()
+                .flatten()
+                .map(|status| status.status_detail.to_string());
+            with_tasks(
+                part,
+                response.member_epoch,
+                [
+                    names!(response.active_tasks),
+                    names!(response.standby_tasks),
+                ],
+            )
+            .with("status", Vec::from_iter(statuses))
+        }),
+    }])
 }
 
 pub fn consumer_heartbeat(exchange: &Exchange) -> Parts {

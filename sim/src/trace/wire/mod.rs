@@ -69,6 +69,7 @@ impl Exchange<'_> {
             ApiKey::LeaveGroup => groups::leave(self),
             ApiKey::ConsumerGroupHeartbeat => groups::consumer_heartbeat(self),
             ApiKey::OffsetCommit => groups::commit(self),
+            ApiKey::StreamsGroupHeartbeat => groups::streams_heartbeat(self),
             ApiKey::OffsetFetch => groups::fetch_offsets(self),
             ApiKey::OffsetDelete => groups::delete_offsets(self),
             ApiKey::DeleteGroups => groups::delete(self),

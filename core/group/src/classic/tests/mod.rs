@@ -245,7 +245,7 @@ impl Scenario {
     fn protocol(&self) -> Str {
         match self.bench.groups.groups.get(GROUP) {
             Some(Group::Classic(group)) => group.protocol.clone().unwrap_or_default(),
-            Some(Group::Consumer(_)) | None => Str::EMPTY,
+            Some(_) | None => Str::EMPTY,
         }
     }
 

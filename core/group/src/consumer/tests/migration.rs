@@ -15,14 +15,14 @@ impl Fleet {
         match self.bench.groups.groups.get("g") {
             Some(Group::Classic(_)) => "classic",
             Some(Group::Consumer(_)) => "consumer",
-            None => "none",
+            Some(_) | None => "none",
         }
     }
 
     fn is_classic_group_stable(&self) -> bool {
         match self.bench.groups.groups.get("g") {
             Some(Group::Classic(group)) => group.state() == "Stable",
-            Some(Group::Consumer(_)) | None => false,
+            Some(_) | None => false,
         }
     }
 

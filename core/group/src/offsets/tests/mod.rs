@@ -266,6 +266,6 @@ fn fetch(
 }
 
 /// Fetches all offsets of the group.
-fn all(bench: &mut Bench, group: &'static str) -> Vec<String> {
+pub(crate) fn all(bench: &mut Bench, group: &'static str) -> Vec<String> {
     fetch(bench, VERSION, fetch_of(group, None), false)
 }

@@ -1,0 +1,309 @@
+//! StreamsGroupHeartbeat: joins, session renewal, and the response.
+
+use trialog_base::event::{EvictionReason, RebalanceReason};
+use trialog_wire::streams_group_heartbeat_response::TaskIds;
+use trialog_wire::streams_group_member_metadata_value::{Endpoint, KeyValue};
+use trialog_wire::{
+    ErrorCode, Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    StreamsGroupMemberMetadataValue,
+};
+
+use super::records::Key;
+use super::task::{from_lists, to_lists};
+use super::{HeartbeatResult, StreamsGroup, Task, Topology, admission, settings};
+use crate::epochs::{JOIN, LEAVE, Rejection, STATIC_LEAVE, millis};
+use crate::instrumentation::{Mark, Mutant};
+use crate::{CoordinatorContext, Group, Groups, RequestContext, Response};
+
+impl HeartbeatResult {
+    /// The result of a heartbeat that fails.
+    #[must_use]
+    pub fn failure(error_code: ErrorCode, message: Option<String>) -> Response {
+        let response = StreamsGroupHeartbeatResponse {
+            error_code,
+            error_message: message.map(Str::sentence),
+            ..Default::default()
+        };
+        Response::StreamsGroupHeartbeat(HeartbeatResult::of(response))
+    }
+
+    pub(super) fn of(response: StreamsGroupHeartbeatResponse) -> Box<HeartbeatResult> {
+        Box::new(HeartbeatResult {
+            response,
+            missing_topics: Vec::new(),
+        })
+    }
+}
+
+impl Groups {
+    pub(crate) fn streams_group_heartbeat(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &StreamsGroupHeartbeatRequest,
+    ) {
+        let result =
+            admission::check(ctx, request).and_then(|topology| match request.member_epoch {
+                LEAVE | STATIC_LEAVE => self
+                    .leave_streams_group(ctx, request)
+                    .map(HeartbeatResult::of),
+                _ => self.renew_streams_member(ctx, request_ctx, request, topology),
+            });
+        let response = match result {
+            Ok(result) => Response::StreamsGroupHeartbeat(result),
+            Err(rejection) => {
+                HeartbeatResult::failure(rejection.error_code, Some(rejection.message))
+            }
+        };
+        ctx.reply(request_ctx.waiter, response);
+    }
+
+    /// The group of a request that has passed its validation.
+    pub(super) fn admitted(&mut self, name: &str) -> &mut StreamsGroup {
+        self.streams_group_mut(name)
+            .expect("the group was found or created")
+    }
+
+    /// Handles a join, which has a `topology`, or a regular heartbeat.
+    fn renew_streams_member(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &StreamsGroupHeartbeatRequest,
+        topology: Option<Topology>,
+    ) -> Result<Box<HeartbeatResult>, Rejection> {
+        let (name, id, joins) = (&request.group_id, &request.member_id, topology.is_some());
+        let owned = owned_tasks(request);
+        let replaced =
+            self.admit_streams_member(ctx, request, topology.as_ref(), owned.as_deref())?;
+
+        if let Some(topology) = topology {
+            self.open_streams_group(ctx, name, &topology);
+        }
+        if let Some(replaced) = replaced {
+            self.replace_streams_member(ctx, name, &replaced, id);
+        }
+        let change = self.update_streams_member(ctx, request_ctx, request);
+        self.bump_streams_epoch_if_due(ctx, name, change.map(|reason| (reason, id)));
+        self.admitted(name).note_reports(request);
+        self.assign_tasks_if_due(ctx, name);
+        let is_reassigned = self.reconcile_tasks(ctx, name, id, joins, owned.as_deref());
+        self.start_streams_timer(ctx, name, id, EvictionReason::SessionTimeout);
+
+        let group = self.admitted(name);
+        // Unlike Kafka, repeat the tasks for a member that reports others: it may have lost the response that had them.
+        let differs =
+            |owned: Vec<Task>| !owned.iter().eq(group.members[id].current.assigned.keys());
+        let has_tasks = joins
+            || is_reassigned
+            || owned.is_some_and(differs) && !ctx.mutants.has(Mutant::OmitRepeatedTasks);
+        Ok(group.result(ctx, request_ctx.version, request, has_tasks))
+    }
+
+    /// Creates the group if it does not exist. It replaces an empty classic group, and keeps that group's offsets.
+    fn open_streams_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        name: &Str,
+        topology: &Topology,
+    ) {
+        if let Some(Group::Classic(_)) = self.groups.get(name) {
+            ctx.mark(Mark::ClassicGroupBecameStreams);
+            if self.offsets.has_group(name) && ctx.mutants.has(Mutant::DropOffsetsOfClassicGroup) {
+                self.delete_all_offsets(ctx, name);
+            }
+            self.release_classic(ctx, name, ErrorCode::UNKNOWN_MEMBER_ID);
+            self.delete_records(ctx, name);
+        }
+        if self
+            .streams_group(name)
+            .is_none_or(|group| group.topology.is_none())
+        {
+            let mut value = topology.value().clone();
+            if ctx.mutants.has(Mutant::NormalizeStoredTopology) {
+                let changelogs = value
+                    .subtopologies
+                    .iter_mut()
+                    .flat_map(|subtopology| &mut subtopology.state_changelog_topics);
+                changelogs
+                    .for_each(|topic| topic.topic_configs.sort_by_key(|config| config.key.clone()));
+            }
+            self.put_streams(ctx, name, Key::Topology, value);
+        }
+        let group = self.admitted(name);
+        if group.members.is_empty() && !group.is_in_initial_delay(ctx) {
+            group.assign_after = Some(ctx.now.mono + millis(settings::INITIAL_DELAY.of(ctx, name)));
+        }
+    }
+
+    /// Writes the member's metadata if it is new or has changed. Returns why that needs a new group epoch, if it does.
+    fn update_streams_member(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> Option<RebalanceReason> {
+        let (name, id) = (&request.group_id, &request.member_id);
+        let before = self
+            .admitted(name)
+            .members
+            .get(id)
+            .map(|member| &member.metadata);
+        let after = updated(before.cloned().unwrap_or_default(), request_ctx, request);
+        let reason = match before {
+            None => Some(RebalanceReason::MemberJoined),
+            Some(before) if *before == after => return None,
+            // A static member restarts without a rebalance, even on another host.
+            Some(before)
+                if request.instance_id.is_some() && placement(before) == placement(&after) =>
+            {
+                None
+            }
+            Some(_) => Some(RebalanceReason::SubscriptionChanged),
+        };
+        self.put_streams(ctx, name, Key::Member(id), after);
+        reason
+    }
+}
+
+impl StreamsGroup {
+    /// Keeps the parts of a heartbeat that are never stored. Offsets of unknown tasks are dropped, which bounds them.
+    pub(super) fn note_reports(&mut self, request: &StreamsGroupHeartbeatRequest) {
+        if request.shutdown_application {
+            self.shutdown_requester
+                .get_or_insert_with(|| request.member_id.detached());
+        }
+        let (Some(member), Some(layout)) = (self.members.get_mut(&request.member_id), &self.layout)
+        else {
+            return;
+        };
+        for (kept, reported) in [
+            (&mut member.offsets, &request.task_offsets),
+            (&mut member.end_offsets, &request.task_end_offsets),
+        ] {
+            if let Some(reported) = reported {
+                *kept = reported
+                    .iter()
+                    .filter_map(|task| {
+                        Some((
+                            layout.task(&task.subtopology_id, task.partition)?,
+                            task.offset,
+                        ))
+                    })
+                    .collect();
+            }
+        }
+    }
+
+    fn result(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        version: i16,
+        request: &StreamsGroupHeartbeatRequest,
+        has_tasks: bool,
+    ) -> Box<HeartbeatResult> {
+        let partitions_by_user_endpoint = self.endpoints_for(ctx, request);
+        let (name, member) = (&request.group_id, &self.members[&request.member_id]);
+        let mut response = StreamsGroupHeartbeatResponse {
+            member_id: request.member_id.clone(),
+            member_epoch: member.current.epoch,
+            heartbeat_interval_ms: settings::HEARTBEAT_INTERVAL.int32_of(ctx, name),
+            task_offset_interval_ms: settings::TASK_OFFSET_INTERVAL.int32_of(ctx, name),
+            acceptable_recovery_lag: settings::RECOVERY_LAG.of(ctx, name),
+            status: Some(self.statuses(ctx, name, member, version)),
+            endpoint_information_epoch: self.endpoint_epoch,
+            partitions_by_user_endpoint,
+            ..Default::default()
+        };
+        if has_tasks {
+            let lists = to_lists(
+                member.current.assigned.keys(),
+                |subtopology_id, partitions| TaskIds {
+                    subtopology_id,
+                    partitions,
+                    ..Default::default()
+                },
+            );
+            [
+                response.active_tasks,
+                response.standby_tasks,
+                response.warmup_tasks,
+            ] = lists.map(Some);
+        }
+        let missing_topics = self
+            .layout
+            .as_ref()
+            .map(|layout| layout.missing_topics.clone())
+            .unwrap_or_default();
+        Box::new(HeartbeatResult {
+            response,
+            missing_topics,
+        })
+    }
+}
+
+/// The tasks that the member reports, sorted; `None` if they have not changed.
+fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> Option<Vec<Task>> {
+    let lists = [
+        request.active_tasks.as_deref()?,
+        request.standby_tasks.as_deref()?,
+        request.warmup_tasks.as_deref()?,
+    ];
+    Some(from_lists(lists, |tasks| {
+        (&tasks.subtopology_id, &tasks.partitions)
+    }))
+}
+
+/// The fields that an assignor may depend on.
+fn placement(member: &StreamsGroupMemberMetadataValue) -> impl PartialEq {
+    (
+        member.topology_epoch,
+        &member.process_id,
+        &member.rack_id,
+        &member.client_tags,
+    )
+}
+
+/// Applies a heartbeat to a member's metadata. Omitted fields keep their values.
+fn updated(
+    mut member: StreamsGroupMemberMetadataValue,
+    request_ctx: &RequestContext,
+    request: &StreamsGroupHeartbeatRequest,
+) -> StreamsGroupMemberMetadataValue {
+    // The schema's default for these two is the empty string, which no request may have.
+    let merged = |sent: &Option<Str>, stored: Option<Str>| {
+        sent.clone().or(stored).filter(|id| !id.is_empty())
+    };
+    member.instance_id = merged(&request.instance_id, member.instance_id);
+    member.rack_id = merged(&request.rack_id, member.rack_id);
+    member.process_id = request.process_id.clone().unwrap_or(member.process_id);
+    member.client_id = request_ctx.client_id.clone();
+    member.client_host = request_ctx.client_host.clone();
+    if request.rebalance_timeout_ms != -1 {
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+    }
+    if let Some(topology) = &request.topology {
+        member.topology_epoch = topology.epoch;
+    }
+    if request.member_epoch == JOIN || request.user_endpoint.is_some() {
+        member.user_endpoint = request.user_endpoint.as_ref().map(|endpoint| Endpoint {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            ..Default::default()
+        });
+    }
+    if let Some(tags) = &request.client_tags {
+        member.client_tags = tags
+            .iter()
+            .map(|tag| KeyValue {
+                key: tag.key.clone(),
+                value: tag.value.clone(),
+                ..Default::default()
+            })
+            .collect();
+        // Kafka cannot load a record that has a key twice.
+        member.client_tags.sort_by(|a, b| a.key.cmp(&b.key));
+        member.client_tags.dedup_by(|a, b| a.key == b.key);
+    }
+    member
+}
