@@ -39,6 +39,7 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         | DescribeGroups
         | ConsumerGroupDescribe
         | ListGroups
+        | StreamsGroupDescribe
         | DescribeAcls
         | DescribeLogDirs
         | DescribeQuorum

@@ -14,11 +14,11 @@ use trialog_core::wire::{
 use super::cluster::Client;
 use super::error::{Error, Result};
 use super::topic_partition::{Offsets, TopicPartition, by_topic};
-use super::{admin, assignor};
+use super::{admin, assignor, share_groups, streams_groups};
 
-/// A classic or KIP-848 group.
+/// A group of any type.
 pub struct Description {
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
     pub state: Str,
     pub assignor: Str,
@@ -31,6 +31,8 @@ pub struct MemberDescription {
     pub client_id: Str,
     pub host: Str,
     pub partitions: Vec<TopicPartition>,
+    /// Only in a streams group.
+    pub thread: Option<streams_groups::Thread>,
 }
 
 /// The identity that a request of a group member carries.
@@ -76,12 +78,17 @@ pub fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
 
 /// Describes a group, or returns `None` if it does not exist.
 pub fn describe(client: &mut Client, group: &Str) -> Result<Option<Description>> {
-    client.retry(|client| match describe_classic(client, group)? {
-        Some(description) => Ok(Some(description)),
-        None => match describe_consumer(client, group)? {
-            None => super::share_groups::describe(client, group),
-            found => Ok(found),
-        },
+    client.retry(|client| {
+        let types = [
+            describe_classic,
+            describe_consumer,
+            share_groups::describe,
+            streams_groups::describe,
+        ];
+        types
+            .iter()
+            .find_map(|describe| describe(client, group).transpose())
+            .transpose()
     })
 }
 
@@ -114,6 +121,7 @@ fn describe_classic(client: &mut Client, id: &Str) -> Result<Option<Description>
         id: member.member_id,
         client_id: member.client_id,
         host: member.client_host,
+        thread: None,
     });
     Ok(Some(Description {
         group_type: "classic",
@@ -152,6 +160,7 @@ fn describe_consumer(client: &mut Client, id: &Str) -> Result<Option<Description
         id: member.member_id,
         client_id: member.client_id,
         host: member.client_host,
+        thread: None,
         partitions: member
             .assignment
             .topic_partitions

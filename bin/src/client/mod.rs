@@ -28,6 +28,7 @@ pub mod reassignments;
 pub mod records;
 pub mod share_groups;
 pub mod share_member;
+pub mod streams_groups;
 mod topic_partition;
 pub mod transactions;
 pub mod users;

@@ -46,6 +46,7 @@ pub(super) fn describe(client: &mut Client, id: &Str) -> Result<Option<Descripti
                 .map(|index| TopicPartition::new(&topic.topic_name, *index))
         });
         MemberDescription {
+            thread: None,
             partitions: partitions.collect(),
             id: member.member_id,
             client_id: member.client_id,

@@ -11,6 +11,7 @@ use trialog_core::wire::Str;
 
 use super::options::{Options, name};
 use crate::client::offsets::{self, LATEST};
+use crate::client::streams_groups::Thread;
 use crate::client::{Client, Offsets, TopicPartition};
 use crate::client::{groups, share_groups};
 use crate::exit::Failure;
@@ -68,6 +69,8 @@ struct Member {
     client_id: String,
     host: String,
     partitions: Vec<String>,
+    #[serde(flatten)]
+    thread: Option<Thread>,
 }
 
 #[derive(Serialize)]
@@ -194,6 +197,7 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
     });
     let members = group.members.iter().map(|member| Member {
         id: member.id.to_string(),
+        thread: member.thread.clone(),
         client_id: member.client_id.to_string(),
         host: member.host.trim_start_matches('/').to_owned(),
         partitions: member.partitions.iter().map(ToString::to_string).collect(),
@@ -304,6 +308,22 @@ impl Description {
                 ]
             });
             sections.push(table(["member", "client", "host", "partitions"], rows));
+        }
+        let threads = Vec::from_iter(self.members.iter().filter_map(|member| {
+            let thread = member.thread.as_ref()?;
+            Some([
+                member.id.clone(),
+                thread.process_id.clone(),
+                or_dash(thread.endpoint.as_ref()),
+                joined(&thread.active_tasks),
+                joined(&thread.standby_tasks),
+            ])
+        }));
+        if !threads.is_empty() {
+            sections.push(table(
+                ["member", "process", "endpoint", "active", "standby"],
+                threads.into_iter(),
+            ));
         }
         sections.join("\n\n")
     }
