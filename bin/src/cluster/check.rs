@@ -50,7 +50,6 @@ struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
-    Group,
     Feature,
     BrokerConfig,
     TopicConfig,
@@ -76,7 +75,7 @@ impl Finding {
 impl Report {
     fn text(&self) -> String {
         let mut text = match self.blockers.len() {
-            0 => "Nothing blocks a migration to Trialog.".to_owned(),
+            0 => "Nothing blocks a migration to Trialog. No feature needs a downgrade.".to_owned(),
             count => format!("Found {}.", counted(count, "blocker")),
         };
         for (label, findings) in [("Blocker", &self.blockers), ("Warning", &self.warnings)] {
@@ -98,7 +97,7 @@ impl Report {
     }
 }
 
-/// `word` as one argument of a shell command. Clients choose group ids, so they may contain anything.
+/// `word` as one argument of a shell command. Names from the cluster may contain anything.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {

@@ -6,11 +6,10 @@ use trialog_core::config::log::Source;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult;
-use trialog_core::wire::list_groups_response::ListedGroup;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
 
-use crate::client::{Client, Error, features, groups, membership};
+use crate::client::{Client, Error, features, membership};
 
 /// The most topics in one DescribeConfigs request.
 const TOPICS_AT_ONCE: usize = 500;
@@ -25,7 +24,6 @@ pub struct Inventory {
     pub brokers: BTreeMap<i32, Broker>,
     pub voters: Vec<i32>,
     pub topics: Vec<Topic>,
-    pub groups: Vec<ListedGroup>,
 }
 
 #[derive(Default)]
@@ -56,7 +54,6 @@ impl Inventory {
         let metadata = client.retry(|client| client.metadata(None, false))?;
         let mut inventory = Inventory {
             features: client.retry(features)?,
-            groups: groups::list(client)?,
             ..Inventory::default()
         };
         for broker in metadata.brokers.iter().rev() {

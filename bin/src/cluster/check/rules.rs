@@ -1,4 +1,4 @@
-//! Decides which groups, features and partitions block a migration. Pure.
+//! Decides which features and partitions block a migration. Pure.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,6 @@ const VERIFICATION_FROM: i16 = 12;
 /// `is_rolling`: the nodes will be replaced one at a time, while the cluster serves.
 pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
     let mut report = Report::default();
-    check_groups(cluster, &mut report);
     check_features(cluster, &mut report);
     settings::check_topics(cluster, &mut report);
     settings::check_brokers(cluster, &mut report);
@@ -24,38 +23,6 @@ pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
         check_availability(cluster, &mut report);
     }
     report
-}
-
-fn check_groups(cluster: &Inventory, report: &mut Report) {
-    let share = "Move their applications to consumer groups. Then delete the groups, before you turn share.version off:";
-    let streams = "Stop each application, and start it with group.protocol=classic: it keeps its offsets. Delete only the groups that are no longer used, with kafka-streams-groups.sh --delete, before you turn streams.version off.";
-    for (kind, to_do) in [("share", share), ("streams", streams)] {
-        let groups = cluster
-            .groups
-            .iter()
-            .filter(|group| group.group_type.eq_ignore_ascii_case(kind));
-        let ids = Vec::from_iter(groups.map(|group| group.group_id.as_str()));
-        if ids.is_empty() {
-            continue;
-        }
-        let what = format!(
-            "Trialog has no {kind} groups, and the cluster has {}: {}.",
-            ids.len(),
-            some_of(&ids)
-        );
-        let delete = |id: &&str| {
-            format!(
-                "kafka-share-groups.sh --bootstrap-server {} --delete --group {}",
-                quoted(&cluster.bootstrap),
-                quoted(id)
-            )
-        };
-        report.blockers.push(Finding {
-            // Deleting a streams group loses its offsets, so only the operator can choose which to delete.
-            commands: ids.iter().filter(|_| kind == "share").map(delete).collect(),
-            ..Finding::new(Kind::Group, what, to_do)
-        });
-    }
 }
 
 fn check_features(cluster: &Inventory, report: &mut Report) {

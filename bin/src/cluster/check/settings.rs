@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use trialog_core::config::log::{Source, check_topic};
 use trialog_core::config::table::{self, Kind as ValueKind};
 use trialog_core::config::{Config, ConfigError, LogConfig};
-use trialog_core::group::consumer::unknown_assignors;
+use trialog_core::group::{consumer, streams};
 use trialog_core::sasl::{self, Mechanism};
 
 use super::inventory::{Broker, Inventory, Property};
@@ -279,9 +279,11 @@ fn unreachable_listeners(config: &Config, broker: &Broker) -> Vec<ConfigError> {
 fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
     const CHECK: &str = "Check that you can do without it.";
     let mut changes = Vec::from_iter(config.notes().iter().map(|note| (note.clone(), CHECK)));
-    changes.extend(unknown_assignors(config).map(|name| {
+    let assignors = (consumer::unknown_assignors(config).map(|name| (name, "consumer")))
+        .chain(streams::unknown_assignors(config).map(|name| (name, "streams")));
+    changes.extend(assignors.map(|(name, kind)| {
         (
-            format!("{name} in group.consumer.assignors has no effect"),
+            format!("{name} in group.{kind}.assignors has no effect"),
             CHECK,
         )
     }));

@@ -1,7 +1,6 @@
 //! The rules and the validation of settings, on inventories that the tests build.
 
 use trialog_core::config::log::Source;
-use trialog_core::wire::list_groups_response::ListedGroup;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
 use super::inventory::{Broker, Inventory, Property, Topic};
@@ -49,7 +48,6 @@ fn cluster(properties: &[(&str, &str)]) -> Inventory {
         brokers: [1, 2, 3].map(broker).into(),
         voters: vec![1, 2, 3],
         topics: vec![topic("t", 3, 3, 2)],
-        groups: Vec::new(),
     }
 }
 
@@ -81,29 +79,24 @@ fn assert_blockers(cluster: &Inventory, expected: &[&str]) {
 fn a_prepared_cluster_has_no_findings() {
     assert_eq!(
         rules::check(&cluster(&[]), true).text(),
-        "Nothing blocks a migration to Trialog."
+        "Nothing blocks a migration to Trialog. No feature needs a downgrade."
     );
 }
 
 #[test]
-fn groups_come_before_the_features_that_are_needed_to_delete_them() {
+fn only_unknown_features_need_a_downgrade() {
     let mut cluster = cluster(&[]);
     cluster
         .features
         .extend([("share.version".into(), 2), ("streams.version".into(), 1)]);
-    for (id, kind) in [("a", "Classic"), ("it's; $x", "Share"), ("app", "streams")] {
-        cluster.groups.push(ListedGroup {
-            group_id: id.into(),
-            group_type: kind.into(),
-            ..Default::default()
-        });
-    }
-    let blockers = rules::check(&cluster, true).blockers;
+    assert_blockers(&cluster, &[]);
+    cluster
+        .features
+        .extend([("it's; $x".into(), 1), ("streams.version".into(), 2)]);
     assert_eq!(
-        Vec::from_iter(blockers.iter().flat_map(|blocker| &blocker.commands)),
+        rules::check(&cluster, true).blockers[0].commands,
         [
-            r#"kafka-share-groups.sh --bootstrap-server kafka:9092 --delete --group 'it'"'"'s; $x'"#,
-            "trialog cluster features --bootstrap-server kafka:9092 downgrade --feature share.version=0 --feature streams.version=0",
+            r#"trialog cluster features --bootstrap-server kafka:9092 downgrade --feature 'it'"'"'s; $x'=0 --feature streams.version=1"#
         ]
     );
 }
