@@ -2,10 +2,13 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.BitSet;
 import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
+import java.util.Properties;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
@@ -13,21 +16,32 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListTopicsOptions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.state.Stores;
 
 /**
  * A pipeline that must deliver each record exactly once while the nodes of a cluster are replaced.
@@ -36,10 +50,12 @@ import org.apache.kafka.common.serialization.LongSerializer;
  * offsets. Three transactional members of another group copy it to "out" and abort every fifth transaction, and a fifth group reads that.
  * With three partitions in each internal topic, every broker coordinates a transactional id and a group.
  *
- * <p>Usage: MigrationLoad BOOTSTRAP. It reads commands from stdin, and prints a line that starts with "done" for each: "transact" starts
- * the transactional part, "progress" waits until new records have passed through every partition, "elect" moves each partition to its
- * preferred leader, and "finish" drains the pipeline and reads both topics again. A violation or a fatal client error ends the process with
- * status 1.
+ * <p>A share group reads "in" too. An application in a streams group counts its records into "counts", which a sixth group reads.
+ *
+ * <p>Usage: MigrationLoad BOOTSTRAP STATE_DIRECTORY. It reads commands from stdin, and prints a line that starts with "done" for each:
+ * "transact", "share" and "stream" start those parts, "progress" waits until new records have passed through every partition, "elect" moves
+ * each partition to its preferred leader, and "finish" drains the pipeline and reads "in" and "out" again. A violation or a fatal client
+ * error ends the process with status 1.
  */
 public class MigrationLoad {
     static final int PARTITIONS = 3;
@@ -68,6 +84,8 @@ public class MigrationLoad {
                     List.of("copier-0", "copier-1", "copier-2").forEach(id -> spawn(() -> copy(id)));
                     startReader("out", "reader-3", "classic");
                 }
+                case "share" -> startShareGroup(admin);
+                case "stream" -> startStreamsGroup(admin, arguments[1]);
                 case "progress" -> awaitRead(2);
                 case "elect" -> await("the preferred replicas to lead", () -> electPreferred(admin));
                 case "finish" -> {
@@ -76,6 +94,9 @@ public class MigrationLoad {
                     awaitRead(0);
                     verify("in");
                     verify("out");
+                    for (AtomicLongArray counts : read) {
+                        if (!counts.toString().equals(acknowledged.toString())) throw new AssertionError("read " + read + " of " + acknowledged);
+                    }
                 }
                 default -> throw new IllegalArgumentException(command);
             }
@@ -89,7 +110,7 @@ public class MigrationLoad {
             for (long value = 0; producing; value++) {
                 for (int i = 0; i < PARTITIONS; i++) {
                     int partition = i;
-                    producer.send(new ProducerRecord<>("in", partition, null, value), (metadata, error) -> {
+                    producer.send(new ProducerRecord<>("in", partition, (long) partition, value), (metadata, error) -> {
                         if (error != null) fail(error);
                         acknowledged.incrementAndGet(partition);
                     });
@@ -132,6 +153,60 @@ public class MigrationLoad {
             // The position comes from the coordinator, so a wrong offset there loses or repeats records.
             consumer.committed(consumer.assignment()).forEach((partition, offset) -> consumer.seek(partition, offset == null ? 0 : offset.offset()));
         }
+    }
+
+    static void startShareGroup(Admin admin) throws Exception {
+        AlterConfigOp fromStart = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
+        admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, "queue"), List.of(fromStart))).all().get();
+        AtomicLongArray counts = new AtomicLongArray(PARTITIONS);
+        read.add(counts);
+        spawn(() -> consumeQueue(counts));
+    }
+
+    /** Every record must arrive, in any order, and never again after its acknowledgement has succeeded. */
+    static Void consumeQueue(AtomicLongArray counts) throws InterruptedException {
+        KafkaShareConsumer<Long, Long> consumer = new KafkaShareConsumer<>(config("group.id", "queue"), new LongDeserializer(), new LongDeserializer());
+        consumer.subscribe(List.of("in"));
+        Map<Integer, BitSet> delivered = new HashMap<>(), accepted = new HashMap<>();
+        while (true) {
+            ConsumerRecords<Long, Long> records = consumer.poll(POLL);
+            if (records.isEmpty()) continue;
+            for (ConsumerRecord<Long, Long> record : records) {
+                if (accepted.computeIfAbsent(record.partition(), partition -> new BitSet()).get(record.value().intValue())) {
+                    throw new AssertionError("the share group received an accepted record again: " + record);
+                }
+                BitSet values = delivered.computeIfAbsent(record.partition(), partition -> new BitSet());
+                values.set(record.value().intValue());
+                counts.set(record.partition(), values.nextClearBit(0));
+            }
+            consumer.commitSync().forEach((partition, error) -> {
+                if (error.isPresent()) return;
+                records.records(partition.topicPartition()).forEach(record -> accepted.get(record.partition()).set(record.value().intValue()));
+            });
+            Thread.sleep(200);
+        }
+    }
+
+    /** The key of a record is its partition, so an exact count writes 0, 1, 2, ... to the same partition of "counts". */
+    static void startStreamsGroup(Admin admin, String stateDirectory) throws Exception {
+        admin.createTopics(List.of(new NewTopic("counts", PARTITIONS, (short) 3))).all().get();
+        StreamsBuilder builder = new StreamsBuilder();
+        builder.stream("in", Consumed.with(Serdes.Long(), Serdes.Long()))
+            .groupByKey()
+            .count(Materialized.<Long, Long>as(Stores.inMemoryKeyValueStore("totals")).withCachingDisabled())
+            .toStream()
+            .mapValues(count -> count - 1)
+            .to("counts", Produced.with(Serdes.Long(), Serdes.Long(), (topic, key, value, partitions) -> Optional.of(Set.of(key.intValue()))));
+        Properties properties = new Properties();
+        properties.putAll(config("application.id", "counter", "group.protocol", "streams", "state.dir", stateDirectory, "num.stream.threads", "2",
+            "processing.guarantee", "exactly_once_v2", "commit.interval.ms", "500", "replication.factor", "3"));
+        KafkaStreams streams = new KafkaStreams(builder.build(), properties);
+        streams.setUncaughtExceptionHandler(error -> {
+            fail(error);
+            return null;
+        });
+        streams.start();
+        startReader("counts", "reader-4", "classic");
     }
 
     static void startReader(String topic, String group, String protocol) {

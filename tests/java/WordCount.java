@@ -1,4 +1,5 @@
-// Counts the words of the topic "lines" into the topic "counts" with exactly_once_v2. Usage: WordCount BOOTSTRAP STATE_DIRECTORY
+// Counts the words of the topic "lines" into the topic "counts" with exactly_once_v2.
+// Usage: WordCount BOOTSTRAP STATE_DIRECTORY [PROPERTY=VALUE ...]
 
 import java.util.Arrays;
 import java.util.Properties;
@@ -18,9 +19,9 @@ public class WordCount {
         properties.put("processing.guarantee", "exactly_once_v2");
         properties.put("default.key.serde", Serdes.StringSerde.class);
         properties.put("default.value.serde", Serdes.StringSerde.class);
-        // The next instance takes over soon after this one is killed.
-        properties.put("session.timeout.ms", 6000);
-        properties.put("heartbeat.interval.ms", 1000);
+        for (String property : Arrays.copyOfRange(arguments, 2, arguments.length)) {
+            properties.put(property.split("=")[0], property.split("=")[1]);
+        }
 
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream("lines")

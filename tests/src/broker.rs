@@ -184,7 +184,6 @@ pub struct Setup {
     format_arguments: Vec<String>,
     core: Option<usize>,
     open_files: Option<u32>,
-    default_features: bool,
     measured: bool,
 }
 
@@ -249,7 +248,6 @@ impl Setup {
             format_arguments: Vec::new(),
             core: None,
             open_files: None,
-            default_features: false,
             measured: false,
         }
     }
@@ -361,12 +359,6 @@ impl Setup {
         self.with("controller.quorum.bootstrap.servers", servers)
     }
 
-    /// Apache Kafka formats with its own default features, even those that Trialog lacks.
-    pub fn with_default_features(mut self) -> Setup {
-        self.default_features = true;
-        self
-    }
-
     /// Limits the files that the process may have open, as `ulimit -n` does.
     pub fn with_open_files(mut self, limit: u32) -> Setup {
         self.open_files = Some(limit);
@@ -436,12 +428,6 @@ impl Setup {
             Kind::Trialog => Command::new(self.binary()),
         };
         command.arg("format");
-        if self.kind == Kind::Kafka && !self.default_features {
-            // A Trialog node would not open a directory with a feature that it does not support.
-            for feature in ["share.version", "streams.version"] {
-                command.args(["--feature", &format!("{feature}=0")]);
-            }
-        }
         command.args(&self.format_arguments);
         command.args(["-t", CLUSTER, "-c"]).arg(&config);
         match finish(&mut command, Duration::from_secs(180)) {

@@ -38,6 +38,8 @@ pub mod reference;
 pub mod sasl;
 #[cfg(not(madsim))]
 pub mod share;
+#[cfg(not(madsim))]
+pub mod streams;
 pub mod tidy;
 #[cfg(not(madsim))]
 pub mod tls;

@@ -9,6 +9,7 @@ use super::principals::{self, code::ANY};
 use super::{admin, groups, records, share};
 use crate::client::Client;
 use crate::cluster::until;
+use crate::streams;
 use crate::transactional::call;
 
 /// Topics, groups and transactional ids: with and without rights, existing and missing.
@@ -24,8 +25,16 @@ pub const CONSUMER_GROUPS: [(&str, &str); 3] = [
     ("no-modern", NAMES[0]),
 ];
 
+/// Empty streams groups, and the source topic of each.
+pub const STREAMS_GROUPS: [(&str, &str); 3] = [
+    ("ok-streams", NAMES[0]),
+    ("ok-streams-forbidden", NAMES[1]),
+    ("no-streams", NAMES[0]),
+];
+
 /// Few partitions, and no timeout within a run.
-pub const PROPERTIES: [(&str, &str); 6] = [
+pub const PROPERTIES: [(&str, &str); 7] = [
+    ("group.streams.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("group.consumer.session.timeout.ms", "900000"),
@@ -83,6 +92,12 @@ impl Fixture {
                     !call(&mut fixture.admin, 2, &request).responses.is_empty()
                 });
             }
+        }
+        for (group, topic) in STREAMS_GROUPS {
+            let mut member = streams::join(group, "member", streams::stateless(topic));
+            streams::stabilize(&mut fixture.admin, std::slice::from_mut(&mut member));
+            member.member_epoch = -1;
+            streams::heartbeat(&mut fixture.admin, &mut member);
         }
         fixture.repeat(1, &admin::initial_quotas(), |response| {
             response.entries[0].error_code

@@ -3,10 +3,12 @@
 use trialog_core::wire::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest};
 
 use super::Cases;
-use super::fixture::{CONSUMER_GROUPS, DOOMED, Fixture, NAMES, PRESENT, each};
+use super::fixture::{CONSUMER_GROUPS, DOOMED, Fixture, NAMES, PRESENT, STREAMS_GROUPS, each};
+use crate::streams;
 
 pub fn add(cases: &mut Cases) {
     listings(cases);
+    streams_groups(cases);
     for group in &NAMES[..3] {
         membership(cases, group);
     }
@@ -91,6 +93,31 @@ fn listings(cases: &mut Cases) {
                 }),
             )
             .since(4);
+    }
+}
+
+fn streams_groups(cases: &mut Cases) {
+    let groups = STREAMS_GROUPS.map(|(group, _)| group);
+    let group_ids = each(&[&groups[..], &NAMES].concat(), |name| name);
+    cases.fixed(
+        "groups",
+        message!(StreamsGroupDescribeRequest {
+            group_ids,
+            include_authorized_operations: true
+        }),
+    );
+    for (group, topic) in STREAMS_GROUPS {
+        // The coordinator rejects a topology in a later heartbeat, after the authorization.
+        let mut heartbeat = streams::join(group, "unknown", streams::stateless(topic));
+        heartbeat.member_epoch = 5;
+        cases.fixed(group, heartbeat);
+        cases.fixed(
+            group,
+            message!(StreamsGroupTopologyDescriptionUpdateRequest {
+                group_id: group.into(),
+                member_id: "unknown".into()
+            }),
+        );
     }
 }
 

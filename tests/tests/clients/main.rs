@@ -30,4 +30,5 @@ mod share;
 mod stalled_directory;
 mod stalled_disk;
 mod state_limits;
+mod streams;
 mod transactions;

@@ -27,26 +27,19 @@ fn a_node_goes_to_apache_kafka_and_back_under_load() {
     site.finish();
 }
 
-/// Starts Apache Kafka with its default features, puts it under load, and clears the blockers.
-fn prepared_kafka_cluster(quorum: Quorum) -> Site {
-    let mut site = Site::start(quorum, |setup| {
-        setup.as_kind(Kind::Kafka).with_default_features()
-    });
-    site.load("transact");
-    site.load("progress");
-    let check = site.line(GUIDE, "trialog cluster check");
-    assert!(
-        !site::succeeds(&check),
-        "share.version and streams.version are on"
-    );
-    guide::execute(&site.line(GUIDE, "trialog cluster features"));
-    site::until_it_succeeds(&check);
+/// Starts Apache Kafka with its default features, puts it under load, and checks that nothing blocks the migration.
+fn kafka_cluster(quorum: Quorum) -> Site {
+    let mut site = Site::start(quorum, |setup| setup.as_kind(Kind::Kafka));
+    for command in ["transact", "share", "stream", "progress"] {
+        site.load(command);
+    }
+    site::until_it_succeeds(&site.line(GUIDE, "trialog cluster check"));
     site
 }
 
 #[test]
 fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
-    let mut site = prepared_kafka_cluster(Quorum::Static);
+    let mut site = kafka_cluster(Quorum::Static);
     for kind in [Kind::Trialog, Kind::Kafka] {
         for id in NODES {
             site.replace(id, kind);
@@ -58,7 +51,7 @@ fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
 /// Node 1 is replaced in place, and the others by new machines.
 #[test]
 fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
-    let mut site = prepared_kafka_cluster(Quorum::Dynamic);
+    let mut site = kafka_cluster(Quorum::Dynamic);
     for (old, new) in [(2, 4), (3, 5)] {
         // In the manual, node 4 replaces node 3.
         let execute = |site: &Site, command: &str, example: i32, id: i32| {

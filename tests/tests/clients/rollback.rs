@@ -30,6 +30,10 @@ impl Directory {
             .with("broker.session.timeout.ms", "4000")
             .with("broker.heartbeat.interval.ms", "500");
         let setup = software(setup);
+        // The previous release lacks these features, and an upgrade leaves them off.
+        let setup = setup
+            .with_feature("share.version=0")
+            .with_feature("streams.version=0");
         setup.format();
         let broker = setup.start();
         let load = Load::new(&mut broker.client(), "t", 4, &[]).expect("a topic");

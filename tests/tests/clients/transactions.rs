@@ -1,14 +1,10 @@
-//! Exactly-once processing with real clients: librdkafka, kafka-python, Java's TransactionalMessageCopier and Kafka Streams.
+//! Exactly-once processing with real clients: librdkafka, kafka-python and Java's TransactionalMessageCopier.
 
-use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{self, Broker, Setup, java, root, run};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
-use trialog_tests::crashfs::{CrashFs, Plan};
-use trialog_tests::links::Links;
+use trialog_tests::cluster::TIMEOUT;
 
 const SMALL: [(&str, &str); 2] = [
     ("offsets.topic.num.partitions", "3"),
@@ -120,120 +116,4 @@ fn the_transactional_message_copier_copies_each_record_once() {
     );
     let all = cli.text("consume output --exit");
     assert!(all.len() > input.len(), "no transaction was aborted");
-}
-
-/// Feeds the word count, and compares its output with the words that it was fed.
-struct Words {
-    cli: Cli,
-    fed: BTreeMap<String, u64>,
-    lines: u64,
-}
-
-impl Words {
-    fn feed(&mut self) {
-        let mut text = String::new();
-        for line in self.lines..self.lines + 500 {
-            let words = [line % 7, 7 + line % 13, 20 + line % 31].map(|n| format!("word{n}"));
-            text += &(words.join(" ") + "\n");
-            for word in words {
-                *self.fed.entry(word).or_default() += 1;
-            }
-        }
-        self.lines += 500;
-        self.cli.pipe("produce lines", text);
-    }
-
-    /// The last committed count of each word. Counts only grow, and never beyond the input.
-    fn counted(&self) -> BTreeMap<String, u64> {
-        let output = self
-            .cli
-            .text(r"consume counts --read-committed --exit --format %k=%v\n");
-        let mut counts = BTreeMap::new();
-        for (word, count) in output.lines().filter_map(|line| line.split_once('=')) {
-            let count: u64 = count.parse().expect("a number");
-            let before = counts.insert(word.to_owned(), count).unwrap_or(0);
-            assert!(
-                before < count && count <= self.fed[word],
-                "{word}: {count} after {before}, of {}",
-                self.fed[word]
-            );
-        }
-        counts
-    }
-
-    fn await_exact_counts(&self) {
-        until("the counts are exact", || {
-            std::thread::sleep(Duration::from_millis(500));
-            self.counted() == self.fed
-        });
-    }
-}
-
-#[test]
-fn kafka_streams_counts_exactly_through_kills_and_a_power_cut() {
-    let began = Instant::now();
-    let home = tempfile::tempdir().expect("a directory");
-    let mut disk =
-        CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
-    let replicated = [
-        ("broker.session.timeout.ms", "3000"),
-        ("broker.heartbeat.interval.ms", "500"),
-        ("default.replication.factor", "3"),
-        ("min.insync.replicas", "2"),
-        ("offsets.topic.replication.factor", "3"),
-        ("transaction.state.log.replication.factor", "3"),
-        ("transaction.state.log.min.isr", "2"),
-    ];
-    let mut links = Links::default();
-    let mut cluster = Cluster::start_apart(
-        &disk.path(),
-        &mut links,
-        &[&SMALL[..], &replicated].concat(),
-    );
-    let bootstrap = cluster.bootstraps().join(",");
-    let mut words = Words {
-        cli: Cli(bootstrap.clone()),
-        fed: BTreeMap::new(),
-        lines: 0,
-    };
-    for topic in ["lines", "counts"] {
-        words
-            .cli
-            .text(&format!("topic create {topic} --partitions 3"));
-    }
-    let source = root().join("tests/java/WordCount.java");
-    let start_application = || {
-        let mut command = java(source.to_str().expect("a path in UTF-8"));
-        Process::spawn(command.arg(&bootstrap).arg(home.path()))
-    };
-    let mut application = start_application();
-    for round in 0..NODES + 3 {
-        words.feed();
-        words.await_exact_counts();
-        println!(
-            "{:5.1} s: exact before round {round}",
-            began.elapsed().as_secs_f64()
-        );
-        // Each fault comes while this input is being processed.
-        words.feed();
-        std::thread::sleep(Duration::from_millis(round as u64 * 70 % 200));
-        match round {
-            0..NODES => {
-                cluster.kill(round);
-                words.feed();
-                cluster.restart(round);
-            }
-            NODES => {
-                let power_cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
-                power_cut.expect("the file system comes back");
-                cluster.start_all();
-            }
-            _ => {
-                drop(application);
-                application = start_application();
-            }
-        }
-    }
-    words.feed();
-    words.await_exact_counts();
 }

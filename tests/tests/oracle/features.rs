@@ -1,34 +1,27 @@
-//! A directory with the default features of Apache Kafka 4 opens after the migration guide's command, and not before.
+//! Apache Kafka with its default features passes `trialog cluster check`, and its log directory opens as it is.
 
-use std::time::Duration;
-
+use serde_json::json;
 use trialog_tests::broker::{Kind, Setup};
-use trialog_tests::guide;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use trialog_tests::cli::Cli;
 
 #[test]
-fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
-    let command =
-        |bootstrap: &str| guide::line("migration.md", "trialog cluster features", bootstrap);
+fn a_directory_from_the_quick_start_of_apache_kafka_opens_as_it_is() {
     let home = tempfile::tempdir().expect("a home");
-    let data = home.path().join("data");
-    let as_kafka = Setup::new(Kind::Kafka, home.path(), &data).with_default_features();
-    let as_trialog = Setup::new(Kind::Trialog, home.path(), &data);
-    as_kafka.format();
-    let mut kafka = as_kafka.start();
-    kafka.client().create_topic("t", 1, &[]).expect("a topic");
-    kafka.client().touch("t", 1).expect("a record");
+    let setup = Setup::new(Kind::Kafka, home.path(), &home.path().join("data"));
+    let controllers = setup.controllers();
+    let setup = setup.with_dynamic_quorum("--standalone", &controllers);
+    let cli = Cli(setup.bootstrap());
+    setup.format();
+    let mut kafka = setup.start();
+    cli.text("topic create quickstart-events");
+    cli.pipe("produce quickstart-events", "first\nsecond\n");
+    let consume = || cli.text("consume quickstart-events --group reader --count 1");
+    assert_eq!(consume(), "first\n");
+    assert_eq!(cli.json("cluster check --offline")["blockers"], json!([]));
+    let mut rolling = cli.spawn("cluster check");
+    assert_eq!(rolling.wait(), 1, "a single node has no spare replicas");
     kafka.stop();
 
-    let error = as_trialog.try_start(TIMEOUT).err().expect("a refusal");
-    for level in command("HOST:PORT").split(" --feature ").skip(1) {
-        assert!(error.contains(level), "{level}: {error}");
-    }
-
-    let mut kafka = as_kafka.start();
-    guide::execute(&command(&kafka.bootstrap()));
-    kafka.stop();
-    let trialog = as_trialog.start();
-    assert_eq!(trialog.client().read_all("t", 0).expect("records").len(), 1);
+    let _trialog = setup.as_kind(Kind::Trialog).start();
+    assert_eq!(consume(), "second\n");
 }

@@ -2,7 +2,6 @@
 #![cfg(not(madsim))]
 
 mod authorization;
-mod cluster_check;
 mod codec_java;
 mod compaction_java;
 mod differential;
@@ -11,6 +10,7 @@ mod golden;
 mod groups;
 mod share;
 mod status;
+mod streams;
 mod transaction_coordinator;
 mod transactions;
 mod voters;

@@ -291,10 +291,16 @@ fn what_is_wrong_is_said_with_its_cause_and_what_to_do() {
         (
             trialog(
                 home,
-                &["format", "-c", "server.properties", "-f", "share.version=1"],
+                &[
+                    "format",
+                    "-c",
+                    "server.properties",
+                    "-f",
+                    "future.version=1",
+                ],
             ),
             78,
-            ["share.version", "leave it out"],
+            ["future.version", "leave it out"],
         ),
         (
             trialog(home, &["start", "escape"]),

@@ -49,6 +49,7 @@ mod sim_report;
 mod sim_risk;
 mod sim_scenarios;
 mod sim_seeds;
+mod sim_streams;
 mod sim_transactions;
 mod stalled_moves;
 mod state_limits;

@@ -9,6 +9,7 @@ mod quotas;
 mod replicas;
 mod scram;
 mod share;
+mod streams;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,6 +164,7 @@ fn every_version_that_is_advertised_does_its_work() {
     groups::configuration(&mut caller);
     share::consumed(&mut caller);
     quotas::set_and_described(&mut caller);
+    streams::joined(&mut caller);
     acls::disabled(&mut caller);
     replicas::moved(&mut caller);
     replicas::voters(&mut caller);

@@ -11,16 +11,23 @@ use trialog_tests::guide;
 
 use super::{GUIDE, NODES};
 
-const PROPERTIES: [(&str, &str); 11] = [
+const PROPERTIES: [(&str, &str); 18] = [
     // Kafka's controller admits the next process only after this time, even after a clean stop.
     ("broker.session.timeout.ms", "4000"),
     ("broker.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.streams.heartbeat.interval.ms", "500"),
+    ("group.streams.min.heartbeat.interval.ms", "500"),
     ("log.cleaner.dedupe.buffer.size", "4000000"),
     ("min.insync.replicas", "2"),
     ("offsets.topic.num.partitions", "3"),
     ("offsets.topic.replication.factor", "3"),
+    ("share.coordinator.state.topic.min.isr", "2"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
     ("transaction.state.log.num.partitions", "3"),
     ("transaction.state.log.replication.factor", "3"),
@@ -89,7 +96,11 @@ impl Site {
             })
         });
         let source = root().join("tests/java/MigrationLoad.java");
-        let load = Process::spawn(java(source.to_str().expect("a path in UTF-8")).arg(bootstrap));
+        let load = Process::spawn(
+            java(source.to_str().expect("a path in UTF-8"))
+                .arg(bootstrap)
+                .arg(home.path().join("streams")),
+        );
         Site {
             load,
             commands: 0,
@@ -181,7 +192,7 @@ impl Site {
     }
 }
 
-pub fn succeeds(line: &str) -> bool {
+fn succeeds(line: &str) -> bool {
     finish(&mut guide::command(line), TIMEOUT).0.success()
 }
 
