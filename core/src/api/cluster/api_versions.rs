@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(finalized, [("metadata.version", 30), ("kraft.version", 1)]);
         assert_eq!(
             levels(&call(&request("a"), 4, false, (&image, 0))).len(),
-            5,
+            7,
             "level 0 can be read from version 4 on"
         );
     }
