@@ -282,6 +282,43 @@ fn deny_groups(all: &mut Denials, id: Uuid) {
     });
 }
 
+fn deny_share_groups(all: &mut Denials) {
+    all.expect(GROUP, |_| ShareGroupHeartbeatRequest::default());
+    all.expect(GROUP, |_| AlterShareGroupOffsetsRequest::default());
+    all.expect(GROUP, |_| DeleteShareGroupOffsetsRequest::default());
+    all.expect(GROUP, |_| {
+        m!(ShareGroupDescribeRequest {
+            group_ids: vec!["g".into()]
+        })
+    });
+    all.expect(GROUP, |_| {
+        m!(DescribeShareGroupOffsetsRequest {
+            groups: vec![Default::default()]
+        })
+    });
+    all.expect(GROUP, |_| {
+        m!(ShareFetchRequest {
+            group_id: Some("g".into())
+        })
+    });
+    all.expect(GROUP, |_| {
+        m!(ShareAcknowledgeRequest {
+            group_id: Some("g".into())
+        })
+    });
+    macro_rules! deny_state {
+        ($($request:ident)+) => {$(
+            let mut request = m!($request { topics: vec![Default::default()] });
+            request.topics[0].partitions.push(Default::default());
+            all.expect_on_cluster(&request);
+        )+};
+    }
+    deny_state! {
+        InitializeShareGroupStateRequest ReadShareGroupStateRequest WriteShareGroupStateRequest
+        DeleteShareGroupStateRequest ReadShareGroupStateSummaryRequest
+    }
+}
+
 fn deny_transactions(all: &mut Denials, id: Uuid) {
     let t = || Str::from("t");
     all.expect(CLUSTER, |_| {
@@ -445,6 +482,7 @@ fn every_version_of_every_api_denies_a_client_without_rights() {
     };
     deny_records(&mut all, id);
     deny_groups(&mut all, id);
+    deny_share_groups(&mut all);
     deny_transactions(&mut all, id);
     deny_administration(&mut all);
     let conn = all.world.connect_at(ListenerId(1));
