@@ -1,5 +1,7 @@
 //! A Produce request as a delayed operation. It waits for a new log or a verification while it is queued, and then for its acks.
 
+use std::time::Duration;
+
 use trialog_base::io::Cx;
 use trialog_wire::ErrorCode;
 
@@ -8,6 +10,9 @@ use super::request::PendingProduce;
 use super::response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
+
+/// How often an overdue `acks=1` request checks whether it waits for a full disk.
+const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl DelayedOperation for PendingProduce {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
@@ -58,6 +63,10 @@ impl DelayedOperation for PendingProduce {
 
     /// Unacknowledged partitions get REQUEST_TIMED_OUT. Before the append, only the wait for a new log has a deadline.
     fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        if self.is_appended() && !self.may_time_out(&env.logs) {
+            let (id, deadline) = (self.ctx.id, cx.now.mono + FULL_DISK_CHECK_INTERVAL);
+            return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
+        }
         if self.is_appended() {
             for slot in &mut self.slots {
                 if let State::Appended { result, .. } = &slot.state {

@@ -204,9 +204,16 @@ impl PendingProduce {
         opening.next().map(|partition| partition.log)
     }
 
-    /// When its wait for acks ends. As in Kafka, only `acks=all` times out: the batch is appended, so a retry would duplicate it.
+    /// When its wait for acks ends, if it [may time out](Self::may_time_out).
     pub fn acks_deadline(&self) -> Option<Instant> {
-        (self.acks == Acks::All).then_some(self.deadline)
+        (self.acks != Acks::None).then_some(self.deadline)
+    }
+
+    /// As in Kafka, `acks=1` waits for a slow disk: the batch is appended, so a retry would duplicate it. But a batch whose journal
+    /// write has found the disk full can be neither written nor rolled back until an operator frees some space.
+    pub fn may_time_out(&self, logs: &LocalLogs) -> bool {
+        let mut awaited = self.awaiting.keys().filter_map(|log| logs.store.view(*log));
+        self.acks == Acks::All || awaited.any(|log| logs.store.is_full(log.dir))
     }
 
     pub fn is_appended(&self) -> bool {
