@@ -25,7 +25,6 @@ pub mod offsets;
 pub mod producer;
 pub mod quotas;
 pub mod reassignments;
-pub mod records;
 pub mod share_groups;
 pub mod share_member;
 pub mod streams_groups;

@@ -15,11 +15,11 @@ use trialog_core::wire::{
     ShareRecordKey, TransactionRecordKey, TransactionRecordValue,
 };
 use trialog_core::work::ValidBatch;
+use trialog_core::work::decoded::Record;
 
 use super::fields::Family;
 use super::files;
 use super::value::{Fields, ToValue, Value, fields};
-use crate::client::records::Record;
 
 /// By the `transaction_status` of a record.
 const TRANSACTION_STATES: [&str; 8] = [

@@ -13,9 +13,9 @@ use trialog_core::wire::batch::{
 };
 use trialog_core::wire::message_set;
 use trialog_core::work;
+use trialog_core::work::decoded::{Batch, Record};
 
 use super::files;
-use crate::client::records::{Batch, Record};
 
 const BLOCK_BYTES: u64 = 1 << 20;
 /// The broker's limit for a stored batch. It bounds the memory that a corrupt length can claim.

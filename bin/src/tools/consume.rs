@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::Str;
+use trialog_core::work::decoded::{Batch, Record};
 
 use super::options::{Options, name};
 use super::record_format::{self, Format};
 use crate::client::fetcher::{FetchedBatch, Fetcher};
 use crate::client::member::{Member, existing_partitions};
 use crate::client::offsets::{self, Isolation, Position};
-use crate::client::records::{Batch, Record};
 use crate::client::{Client, Offsets, TopicPartition, groups};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 
 use trialog_core::wire::{Str, batch};
 
+use trialog_core::work::decoded::Batch;
+
 use super::{Args, STOP, check_stdout};
-use crate::client::records::Batch;
 use crate::client::share_member::{Delivery, ShareMember};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};

@@ -5,6 +5,7 @@
 pub mod clean;
 pub mod codec;
 pub mod dead_letters;
+pub mod decoded;
 mod find;
 mod messages;
 mod prepare;

@@ -1,21 +1,26 @@
-//! Decodes the records of a fetched batch. Keys, values and headers borrow from the batch.
+//! Decodes the records of a batch, for commands and checks outside a node. Keys, values and headers borrow from the batch.
 
 use std::io::Read;
 
 use bytes::Bytes;
-use trialog_core::wire::batch::{self, BatchHeader, BatchView, Compression};
-use trialog_core::work::codec;
+use trialog_wire::batch::{self, BatchHeader, BatchView, Compression};
+
+use super::codec;
 
 /// The limit for the decompressed size of one batch.
 const BATCH_BYTES_MAX: u64 = 512 << 20;
 
 /// One record. `None` is a null key or value.
 pub struct Record<'a> {
+    /// Its offset in the partition.
     pub offset: i64,
     /// Milliseconds since the epoch, or -1.
     pub timestamp: i64,
+    /// Its key.
     pub key: Option<&'a [u8]>,
+    /// Its value.
     pub value: Option<&'a [u8]>,
+    /// The name and value of each header.
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
@@ -101,7 +106,7 @@ impl<'a> Input<'a> {
 
 #[cfg(test)]
 mod tests {
-    use trialog_core::wire::batch::{BatchOptions, RecordToWrite};
+    use trialog_wire::batch::{BatchOptions, RecordToWrite};
 
     use super::*;
 
