@@ -8,7 +8,7 @@ use trialog_core::rng::{keyed, scale};
 
 /// The random stream of one fault, client, topic or property.
 #[derive(Clone, Debug)]
-pub(crate) struct Draws {
+pub struct Draws {
     seed: u64,
     subject: u64,
     count: u64,
@@ -27,6 +27,7 @@ impl Draws {
         }
     }
 
+    /// The next 64 uniform bits.
     pub fn word(&mut self) -> u64 {
         self.count += 1;
         keyed(self.seed, self.subject, [self.count])
@@ -37,6 +38,7 @@ impl Draws {
         scale(self.word(), bound)
     }
 
+    /// An index into a list of this length.
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
@@ -56,6 +58,7 @@ impl Draws {
         self.below(2 * max.unsigned_abs() + 1) as i64 - max
     }
 
+    /// True once in `count` times.
     pub fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }

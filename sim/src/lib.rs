@@ -34,7 +34,7 @@ pub use check::{Invariant, Subject, Violation};
 pub use plan::{NODES_MAX, Plan, Template};
 pub use report::{Report, Verdict};
 pub use text::Nanos;
-pub use world::{RunOptions, World};
+pub use world::{RunOptions, World, hosted};
 
 use trialog_core::mutant::Mutant;
 

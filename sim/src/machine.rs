@@ -14,7 +14,7 @@ use trialog_core::coordinator::Trace;
 use trialog_core::format::{Format, InitialController, InitialVoters};
 use trialog_core::group::Groups;
 use trialog_core::ids::{NodeId, Uuid};
-use trialog_core::io::{Boot, DiskError, Effects, Input, ListenerBoot, LogDirBoot, Wake};
+use trialog_core::io::{Boot, DiskError, Effect, Effects, Input, ListenerBoot, LogDirBoot, Wake};
 use trialog_core::keyring::Keyring;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::{Mutant, Mutants};
@@ -166,6 +166,8 @@ pub struct Machine {
     pub batch_end: Option<u64>,
     /// Its driver decodes and checks Produce requests.
     pub prepares: bool,
+    /// The checkers observe its node. A hosted cluster turns that off, because they know only simulated clients.
+    pub is_checked: bool,
     /// Its incarnations so far, if the run captures them.
     pub captured: Option<Vec<Incarnation>>,
     /// The SASL credentials of its configuration.
@@ -206,6 +208,10 @@ pub struct Incarnation {
     pub sizes: Sizes,
     /// Its inputs, in order.
     pub inputs: Vec<(Now, Input)>,
+    /// The effects of each input. Those of a step that panicked are missing.
+    pub effects: Vec<Vec<Effect>>,
+    /// The simulated time of its start.
+    pub started_at: u64,
 }
 
 /// A quorum whose voters can change (KIP-853).
@@ -429,6 +435,7 @@ impl Machine {
             batch_interval: 0,
             batch_end: None,
             prepares: false,
+            is_checked: true,
             chunk: None,
             captured: None,
             keyring: Keyring::new(&config, &BTreeMap::new(), &[0; 24])
@@ -482,6 +489,21 @@ impl Machine {
             }
         });
         new
+    }
+
+    /// From the next start on, its broker advertises this address.
+    pub fn advertise(&mut self, host: &str, port: u16) {
+        let host = if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.to_owned()
+        };
+        self.reconfigure(|properties| {
+            properties.insert(
+                "advertised.listeners".to_owned(),
+                format!("{}://{host}:{port}", LISTENERS[0]),
+            );
+        });
     }
 
     fn reconfigure(&mut self, edit: impl FnOnce(&mut BTreeMap<String, String>)) {
@@ -644,6 +666,8 @@ impl Machine {
                 boot: boot.clone(),
                 sizes: self.sizes,
                 inputs: Vec::new(),
+                effects: Vec::new(),
+                started_at: now,
             });
         }
         let node = Node::with_mutants(self.config.clone(), seed, boot, self.mutants);
@@ -678,6 +702,12 @@ impl Machine {
             let kind = InputKind::of(&input);
             let begins_batch = matches!(input, Input::BeginBatch);
             node.step(now, input, out);
+            if let Some(incarnation) = self.captured.as_mut().and_then(|all| all.last_mut()) {
+                incarnation.effects.push(out.effects.clone());
+            }
+            if !self.is_checked {
+                return;
+            }
             if let Err(lost) = self.wakeup_check.after_step(node, now, kind) {
                 panic!("lost wake-up: {lost}");
             }

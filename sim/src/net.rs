@@ -180,6 +180,8 @@ fn find(conn: ConnId) -> (ConnId, Side) {
 #[derive(Clone, Debug, Default)]
 pub struct Net {
     hosts: Vec<(String, Host)>,
+    /// Further addresses of the client ports.
+    aliases: Vec<(String, u16, MachineId)>,
     conns: BTreeMap<ConnId, Connection>,
     clients: Vec<Link>,
     /// Links between machines, keyed with the lower id first.
@@ -223,6 +225,11 @@ impl Net {
             clients,
             ..Net::default()
         }
+    }
+
+    /// Nodes reach the client port of `machine` at this address too.
+    pub fn add_alias(&mut self, host: &str, port: u16, machine: MachineId) {
+        self.aliases.push((host.to_owned(), port, machine));
     }
 
     /// How two machines are linked, in both directions.
@@ -304,6 +311,11 @@ impl Net {
             .hosts
             .iter()
             .position(|(name, _)| Some(name.as_str()) == label);
+        let alias = self
+            .aliases
+            .iter()
+            .find(|alias| alias.0 == host && alias.1 == port);
+        let (to, port) = alias.map_or((to, port), |alias| (Some(alias.2), PORTS[0]));
         let connection = Connection {
             opener: End {
                 open: true,

@@ -93,7 +93,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     (
         "sim/src/world/",
-        &[&["tests"], &["scenario"], &["actors"], &["env"]],
+        &[&["tests"], &["scenario", "hosted"], &["actors"], &["env"]],
     ),
 ];
 
@@ -334,7 +334,7 @@ pub fn is_core_source(path: &str) -> bool {
 }
 
 fn is_deterministic(path: &str) -> bool {
-    is_core_source(path) || path.starts_with("sim/src/")
+    is_core_source(path) || path.starts_with("sim/src/") || path.starts_with("sim/chaos/src/")
 }
 
 fn is_product_source(path: &str) -> bool {

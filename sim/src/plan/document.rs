@@ -49,17 +49,24 @@ pub struct Document(Option<Value>);
 impl std::str::FromStr for Document {
     type Err = PlanError;
     fn from_str(text: &str) -> Result<Document, PlanError> {
-        match serde_json::from_slice(&strict_json(text)?) {
-            Ok(mut object @ Value::Object(_)) => {
-                super::names::resolve(&mut object)?;
-                Ok(Document::of(object))
-            }
-            Ok(_) => Err(PlanError::new(
-                "",
-                "expected a JSON object, such as {\"nodes\": 3}",
-            )),
-            Err(error) => Err(PlanError::new("", format!("invalid JSON: {error}"))),
-        }
+        let mut object = parse_object(text)?;
+        super::names::resolve(&mut object)?;
+        Ok(Document::of(object))
+    }
+}
+
+/// The JSON object in the text of a plan.
+///
+/// # Errors
+/// The text is not such an object.
+pub fn parse_object(text: &str) -> Result<Value, PlanError> {
+    match serde_json::from_slice(&strict_json(text)?) {
+        Ok(object @ Value::Object(_)) => Ok(object),
+        Ok(_) => Err(PlanError::new(
+            "",
+            "expected a JSON object, such as {\"nodes\": 3}",
+        )),
+        Err(error) => Err(PlanError::new("", format!("invalid JSON: {error}"))),
     }
 }
 

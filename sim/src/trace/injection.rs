@@ -125,6 +125,12 @@ pub enum Injection {
     ClientCrash {
         permanent: bool,
     },
+    /// A fault of `trialog chaos`.
+    Chaos {
+        fault: String,
+        description: String,
+        duration_ns: u64,
+    },
 }
 
 /// A phase of a run after the random faults.
@@ -261,6 +267,7 @@ impl fmt::Display for Injection {
             Self::ClientStall { direction, .. } => {
                 write!(f, "traffic {direction} the nodes stalls")
             }
+            Self::Chaos { description, .. } => f.write_str(description),
             Self::ClientTimeout => f.write_str("gives up on its write, and aborts"),
             Self::ClientCrash { permanent: true } => f.write_str("stops permanently"),
             Self::ClientCrash { permanent: false } => f.write_str("crashes and restarts"),

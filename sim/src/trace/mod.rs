@@ -30,7 +30,7 @@ pub use crate::text::printable;
 pub use event::{Event, Kind, Rank, Status};
 pub use explain::Trace;
 pub use filter::Filter;
-pub use html::html;
+pub use html::{application_html, html};
 pub use injection::{Direction, Injection, Phase};
 pub use snapshot::Snapshot;
 pub use tracer::Tracer;

@@ -105,6 +105,10 @@ impl Tracer {
         {
             self.status(at, id, Status::Down);
         }
+        self.take_events()
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 

@@ -5,6 +5,7 @@
 
 mod actors;
 mod env;
+pub mod hosted;
 mod scenario;
 
 use trialog_core::config::broker_key;

@@ -37,11 +37,11 @@ const TIMEOUT_MS: i32 = 10_000;
 type Builder = fn(&mut Target<'_>) -> Option<Probe>;
 
 /// A closure that checks an outcome, and can be cloned with its world.
-trait Check<T>: Fn(&T) -> Result<(), String> {
+trait Check<T>: Fn(&T) -> Result<(), String> + Send {
     fn clone_box(&self) -> Box<dyn Check<T>>;
 }
 
-impl<T, F: Fn(&T) -> Result<(), String> + Clone + 'static> Check<T> for F {
+impl<T, F: Fn(&T) -> Result<(), String> + Clone + Send + 'static> Check<T> for F {
     fn clone_box(&self) -> Box<dyn Check<T>> {
         Box::new(self.clone())
     }
@@ -148,7 +148,7 @@ impl Probe {
     }
 
     /// A valid request. `extract` must return `expected` for its response.
-    fn returning<R: Request + 'static, T: Clone + PartialEq + fmt::Debug + 'static>(
+    fn returning<R: Request + 'static, T: Clone + Send + PartialEq + fmt::Debug + 'static>(
         request: &R,
         expected: T,
         extract: fn(R::Response) -> T,
@@ -173,10 +173,10 @@ impl Probe {
     }
 
     /// `extract` must return `expected` for the controller's metadata after the request.
-    fn leaving<T: Clone + PartialEq + fmt::Debug + 'static>(
+    fn leaving<T: Clone + Send + PartialEq + fmt::Debug + 'static>(
         self,
         expected: T,
-        extract: impl Fn(&Image) -> T + Clone + 'static,
+        extract: impl Fn(&Image) -> T + Clone + Send + 'static,
     ) -> Probe {
         let check = move |node: &Node| {
             compare(&expected, &extract(node.controller().image()))

@@ -147,6 +147,7 @@ function drawLanes(chart, subject) {
     chart.lane('Clients');
     chart.faults(0, '');
   }
+  for (const client of run.clients ?? []) drawClient(chart, client);
 }
 
 function drawGroup(chart, membership) {

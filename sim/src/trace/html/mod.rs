@@ -20,6 +20,7 @@ const SCRIPT: &str = concat!(
     include_str!("model.js"),
     include_str!("charts.js"),
     include_str!("panels.js"),
+    include_str!("application.js"),
     include_str!("main.js"),
 );
 
@@ -55,7 +56,6 @@ type Samples<'a> = BTreeMap<&'a str, BTreeMap<i32, Vec<(u64, i64, i64, i64, i64)
 /// The report of a run, which the command `replay` repeats.
 #[must_use]
 pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String {
-    let (strings, rows) = rows(trace);
     let failure = report.violation.as_ref().zip(trace.failure.as_ref()).map(|(violation, failure)| {
         let acknowledgement = failure.acknowledgement.map(|index| &trace.events[index]);
         json!({
@@ -69,7 +69,6 @@ pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String
         })
     });
     let run = json!({
-        "release": env!("CARGO_PKG_VERSION"),
         // JavaScript numbers have 53 bits.
         "seed": report.seed.to_string(),
         "hash": format!("{:016x}", report.hash),
@@ -77,8 +76,6 @@ pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String
         "lacking": report.lacking(),
         "operations": report.operations,
         "faults": report.faults,
-        "end": trace.events.last().map_or(0, |event| event.at_ns),
-        "omitted": trace.events.len() - rows.len(),
         "replay": replay,
         "plan": plan.to_json(),
         "description": plan.description,
@@ -88,6 +85,20 @@ pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String
         "outage": report.risk.outage.map(|outage| (outage.partition.to_string(), outage.since, outage.duration)),
         "failure": failure,
     });
+    page(run, trace)
+}
+
+/// The report of a run of `trialog chaos`. `application.js` reads the fields of `run`.
+#[must_use]
+pub fn application_html(run: Value, events: Vec<Event>) -> String {
+    page(run, &Trace::new(events, None, None))
+}
+
+fn page(mut run: Value, trace: &Trace) -> String {
+    let (strings, rows) = rows(trace);
+    run["release"] = env!("CARGO_PKG_VERSION").into();
+    run["end"] = trace.events.last().map_or(0, |event| event.at_ns).into();
+    run["omitted"] = (trace.events.len() - rows.len()).into();
     let data = serde_json::to_string(&Data {
         run,
         strings,

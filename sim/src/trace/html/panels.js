@@ -14,7 +14,9 @@ function showSummary() {
   byId('mutant').append(run.mutant ?? '');
   byId('mutant').hidden = !run.mutant;
   if (run.omitted) byId('omitted').append(`This file omits ${counted(run.omitted, 'routine event')}; the replay command prints them all.`);
-  if (failure) {
+  if (run.findings) {
+    showFindings(paragraphs, injected);
+  } else if (failure) {
     const { invariant, subject, at, rule, acknowledgement, message } = failure;
     const [settings] = ofType('settings');
     byId('headline').append('Invariant ', html('code', {}, invariant), ` failed for ${subject === METADATA_LOG ? 'the cluster' : subject} at ${seconds(at)}`);

@@ -17,7 +17,7 @@ use crate::net::MachineId;
 use crate::plan::Plan;
 
 /// A part of a world that has private state, and acts on timers and on the signals of nodes.
-pub trait Actor: Any + Debug + CloneActor {
+pub trait Actor: Any + Debug + Send + CloneActor {
     /// Takes its settings from the plan, and sets its first timer. A scenario has no plan, and does not call this.
     fn start(&mut self, _env: &mut Env, _plan: &Plan) {}
 

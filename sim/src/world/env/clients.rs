@@ -29,6 +29,8 @@ pub struct Clients {
     slots: Vec<Option<Box<Slot>>>,
     /// See [`Cx::slowdown`].
     pub slowdown: u64,
+    /// In a hosted cluster, whose clients are outside the world: the events that they have yet to receive.
+    pub external: Option<Vec<(ConnId, ToClient)>>,
 }
 
 impl Default for Clients {
@@ -36,6 +38,7 @@ impl Default for Clients {
         Clients {
             slots: Vec::new(),
             slowdown: 1,
+            external: None,
         }
     }
 }
@@ -152,6 +155,10 @@ impl Env {
             }
         }
         for (client, conn, event) in out.clients {
+            if let Some(external) = &mut self.clients.external {
+                external.push((conn, event));
+                continue;
+            }
             // A client that has replaced this connection meanwhile does not get the event.
             let mut lines = LINES.into_iter();
             let line = lines

@@ -36,6 +36,9 @@ impl Monitors {
         input: &Input,
         checker: &mut Checker,
     ) -> Option<ApiKey> {
+        if !machines[machine].is_checked {
+            return None;
+        }
         checker.before_step(
             &Step {
                 now,
@@ -70,6 +73,9 @@ impl Monitors {
         events: Vec<TraceEvent<Groups>>,
         checker: &mut Checker,
     ) {
+        if !machines[machine].is_checked {
+            return;
+        }
         checker.after_step(
             &Step {
                 now,
@@ -90,6 +96,9 @@ impl Monitors {
         parts: &Parts,
         checker: &mut Checker,
     ) {
+        if !machines[machine].is_checked {
+            return;
+        }
         let is_to_peer = conn_role(conn) == ConnRole::ServesNode;
         if let Some(node) = machines[machine].node()
             && (conn_role(conn) == ConnRole::ServesClient
@@ -109,6 +118,9 @@ impl Monitors {
         machines: &[Machine],
         checker: &mut Checker,
     ) {
+        if !machines[machine].is_checked {
+            return;
+        }
         let offset = |machine: &Machine| {
             machine
                 .node()

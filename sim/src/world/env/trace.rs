@@ -28,6 +28,14 @@ impl Env {
         }
     }
 
+    /// The events since the last call. The tracer must be one that never revises its events.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        self.tracer
+            .as_mut()
+            .map(|tracer| tracer.take_events())
+            .unwrap_or_default()
+    }
+
     /// Removes the tracer, and returns its events.
     pub fn take_trace(&mut self) -> Trace {
         let mut events = self

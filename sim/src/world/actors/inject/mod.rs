@@ -199,7 +199,8 @@ pub fn repair(env: &mut Env, keeps_dropped: bool) {
     env.deliver(out);
 }
 
-fn inject_after(env: &mut Env, delay: u64, fault: PlannedFault) {
+/// Injects a fault after `delay` nanoseconds, unless the first phase has ended by then.
+pub fn inject_after(env: &mut Env, delay: u64, fault: PlannedFault) {
     env.with(|injector: &mut Injector, env| injector.schedule(env, env.now + delay, fault));
 }
 

@@ -24,7 +24,7 @@ use crate::world::env::{Actor, Env, Hook, Signal};
 /// A targeted fault has finished.
 struct Done;
 
-trait Targeted: std::fmt::Debug + CloneTargeted {
+trait Targeted: std::fmt::Debug + Send + CloneTargeted {
     /// Reacts to a signal of `machine`. `None`: the fault keeps waiting.
     fn observe(
         &mut self,
