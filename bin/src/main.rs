@@ -4,6 +4,7 @@
 //! failed or violated, 2 inconclusive, 64 usage, 70 a broken invariant of ours, 78 configuration.
 #![forbid(unsafe_code)]
 
+mod chaos;
 mod client;
 mod cluster;
 mod dev;
@@ -103,6 +104,10 @@ enum Command {
     Perf(perf::Args),
     /// Print a completion script. For bash: source <(trialog completions bash)
     Completions { shell: clap_complete::Shell },
+    /// Test your application against a failing cluster, and report the records that it loses or repeats.
+    ///
+    /// The brokers run in the simulator, on real ports and in real time. Exit codes: 0 passed, 1 findings, 2 inconclusive.
+    Chaos(Box<chaos::Args>),
     /// Run and replay deterministic chaos simulations.
     #[command(subcommand)]
     Sim(sim::Command),
@@ -134,6 +139,7 @@ fn main() -> ExitCode {
         Command::Consume(args) => tools::consume::run(&args),
         Command::Perf(args) => perf::run(&args),
         Command::Completions { shell } => print_completions(shell),
+        Command::Chaos(args) => chaos::run(&args),
         Command::Sim(command) => sim::run(command),
     };
     logging::flush();

@@ -128,6 +128,11 @@ impl Printer<'_> {
         })
     }
 
+    /// Whether the event can affect the output.
+    pub fn needs(&self, event: &Event) -> bool {
+        self.snapshot.is_some() || self.filter.matches(event)
+    }
+
     pub fn print(&mut self, events: Vec<Event>) {
         for event in events {
             match &mut self.snapshot {

@@ -7,15 +7,16 @@ mod faults;
 mod merge;
 mod mutants;
 mod pool;
-mod record;
+pub mod record;
 mod recording;
 mod replay;
 mod report;
 mod risk;
 mod run;
+pub mod saved_run;
 mod script;
 mod shrink;
-mod source;
+pub mod source;
 mod storage;
 mod summary;
 
@@ -25,7 +26,7 @@ use std::str::FromStr;
 use clap::Subcommand;
 use trialog_sim::client::MILLISECOND;
 use trialog_sim::trace::printable;
-use trialog_sim::{NODES_MAX, Nanos};
+use trialog_sim::{NODES_MAX, Nanos, Verdict};
 
 use crate::exit::{self, Failure};
 
@@ -36,7 +37,7 @@ pub enum Command {
     Run(run::Args),
     /// Put configurations through the same incidents, and compare their lost records, write outages and duplicates.
     Risk(risk::Args),
-    /// Run a seed or plan again with its event log, or re-execute a recording of a real node.
+    /// Run a seed or plan again with its event log, or re-execute a recording of a real node or of a chaos run.
     Replay(replay::Args),
     /// Write an offline HTML report of a seed or plan: a timeline of the nodes, their offsets and their messages.
     Report(report::Args),
@@ -80,8 +81,21 @@ fn print(text: impl Display) -> Result<(), Failure> {
 }
 
 /// [`exit::say`] for text that quotes a plan or a configuration.
-fn warn(text: impl Display) {
+pub fn warn(text: impl Display) {
     exit::say(printable(text.to_string()));
+}
+
+/// Ends a command that has printed this verdict.
+pub fn exit_with(verdict: Verdict) -> Result<(), Failure> {
+    let code = match verdict {
+        Verdict::Passed => return Ok(()),
+        Verdict::Violated => 1,
+        Verdict::Inconclusive => 2,
+    };
+    Err(Failure {
+        code,
+        message: String::new(),
+    })
 }
 
 /// Escapes all control characters but line feeds.
@@ -93,6 +107,12 @@ fn printable_lines(text: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     ms: u64,
+}
+
+impl Span {
+    pub fn nanos(self) -> u64 {
+        self.ms * MILLISECOND
+    }
 }
 
 impl FromStr for Span {
@@ -135,7 +155,7 @@ impl FromStr for Seeds {
 }
 
 /// How many nodes a world may have.
-fn nodes(text: &str) -> Result<usize, String> {
+pub fn nodes(text: &str) -> Result<usize, String> {
     let nodes = text
         .parse()
         .ok()

@@ -10,8 +10,8 @@ use trialog_core::node::Node;
 use trialog_core::time::{Instant, Now};
 use trialog_net::driver::Machine;
 use trialog_net::recorder;
-use trialog_net::recorder::replay::{ReplayError, replay};
-use trialog_sim::trace::Tracer;
+use trialog_net::recorder::replay::{ReplayError, Replayed, replay};
+use trialog_sim::trace::{Event, Tracer};
 
 use super::events::{Printer, Selection};
 use crate::exit::{self, Failure};
@@ -37,20 +37,11 @@ pub fn run(path: &Path, selection: &Selection) -> Result<(), Failure> {
     let mut outcome = Ok(());
     for file in files {
         let name = file.display();
-        let bytes = File::open(&file)
-            .map(BufReader::new)
-            .map_err(|error| Failure::failed(format!("{name}: {error}")))?;
         let mut printer = Printer::new(selection)?;
-        let output = &mut printer;
-        let replayed = replay(bytes, move |origin| {
-            Ok(TracedNode {
-                node: Node::new(Config::parse(&origin.properties)?, origin.seed, origin.boot),
-                tracer: selection
-                    .is_given()
-                    .then(|| Tracer::of_recording(selection.rank())),
-                printer: output,
-                start: None,
-            })
+        let replayed = replay_file(&file, selection, &mut |events| {
+            printer.print(events);
+            // A recording may end in a panic, and the last events before it matter most.
+            printer.flush();
         });
         // After an upgrade, newer recordings follow these in the same directory.
         if let Err(error @ ReplayError::Format1 { .. }) = &replayed {
@@ -90,15 +81,36 @@ pub fn run(path: &Path, selection: &Selection) -> Result<(), Failure> {
     outcome
 }
 
-struct TracedNode<'a, 'b> {
+/// Replays one recording. If the user has selected events, `output` gets those of each step.
+pub fn replay_file(
+    file: &Path,
+    selection: &Selection,
+    output: &mut dyn FnMut(Vec<Event>),
+) -> Result<Replayed, ReplayError> {
+    let bytes = File::open(file)
+        .map(BufReader::new)
+        .map_err(ReplayError::Io)?;
+    replay(bytes, move |origin| {
+        Ok(TracedNode {
+            node: Node::new(Config::parse(&origin.properties)?, origin.seed, origin.boot),
+            tracer: selection
+                .is_given()
+                .then(|| Tracer::of_recording(selection.rank())),
+            output,
+            start: None,
+        })
+    })
+}
+
+struct TracedNode<'a> {
     node: Node,
     tracer: Option<Tracer>,
-    printer: &'a mut Printer<'b>,
+    output: &'a mut dyn FnMut(Vec<Event>),
     /// The time of the first step.
     start: Option<Instant>,
 }
 
-impl Machine for TracedNode<'_, '_> {
+impl Machine for TracedNode<'_> {
     fn step(&mut self, now: Now, input: Input, out: &mut Effects) {
         let Some(tracer) = &mut self.tracer else {
             return self.node.step(now, input, out);
@@ -107,10 +119,7 @@ impl Machine for TracedNode<'_, '_> {
             .mono
             .0
             .saturating_sub(self.start.get_or_insert(now.mono).0);
-        self.printer
-            .print(tracer.step(at, &mut self.node, now, input, out));
-        // A recording may end in a panic, and the last events before it matter most.
-        self.printer.flush();
+        (self.output)(tracer.step(at, &mut self.node, now, input, out));
     }
 
     fn next_wakeup(&self) -> Option<(Instant, Wake)> {

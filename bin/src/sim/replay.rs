@@ -4,19 +4,18 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
 use trialog_core::escape;
-use trialog_sim::Verdict;
 use trialog_sim::trace::Rank;
 
 use super::events::{Printer, Selection};
 use super::record::ViolationRecord;
 use super::source::{Source, is_simulation};
-use super::{pool, recording, report};
+use super::{pool, recording, report, saved_run};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim replay`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// A seed with the options of its run, a plan file, or the directory of a recording that `trialog start --record` made.
+    /// A seed with the options of its run, a plan file, or a directory that `trialog start --record` or `trialog chaos` made.
     #[arg(value_name = "SEED|PLAN|DIR")]
     what: String,
     #[command(flatten)]
@@ -40,7 +39,11 @@ pub fn run(
                 source.flags()
             ));
         }
-        return recording::run(Path::new(what), selection);
+        let path = Path::new(what);
+        return match saved_run::is_saved_run(path) {
+            true => saved_run::replay(path, selection),
+            false => recording::run(path, selection),
+        };
     }
     let loaded = source.open(what)?;
     let mut printer = Printer::new(selection)?;
@@ -88,13 +91,5 @@ pub fn run(
         "violation": report.violation.as_ref().map(|violation| ViolationRecord::new(violation, loaded.replay)),
     });
     printer.finish(&text, &json)?;
-    let code = match report.verdict {
-        Verdict::Passed => return Ok(()),
-        Verdict::Violated => 1,
-        Verdict::Inconclusive => 2,
-    };
-    Err(Failure {
-        code,
-        message: String::new(),
-    })
+    super::exit_with(report.verdict)
 }

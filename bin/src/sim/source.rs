@@ -101,7 +101,7 @@ impl Source {
         let template = Template {
             document: document.transpose()?.unwrap_or_default(),
             nodes: self.nodes,
-            duration: self.duration.map(|span| Nanos(span.ms * 1_000_000)),
+            duration: self.duration.map(|span| Nanos(span.nanos())),
             mutant: self.mutant,
             expect: self.expect.as_ref().map(|_| Expect::NoLoss),
             config,
@@ -250,19 +250,7 @@ impl Planner {
     /// Reports on stderr what the user has set, but a run of `plan` will not do.
     pub fn warn_of_ineffective_settings(&self, plan: &Plan) {
         let configs = plan.topics.iter().flat_map(|topic| topic.configs.keys());
-        let names: BTreeSet<&str> = plan
-            .properties
-            .keys()
-            .chain(configs)
-            .map(String::as_str)
-            .filter(|name| !is_effective(name))
-            .collect();
-        if !names.is_empty() {
-            warn(format_args!(
-                "these properties have no effect in Trialog: {}",
-                Vec::from_iter(names).join(", ")
-            ));
-        }
+        warn_of_ineffective_properties(plan.properties.keys().chain(configs));
         self.template
             .shortened_faults(plan)
             .into_iter()
@@ -328,6 +316,19 @@ impl Loaded {
     }
 }
 
+pub fn warn_of_ineffective_properties<'a>(names: impl Iterator<Item = &'a String>) {
+    let names: BTreeSet<&str> = names
+        .map(String::as_str)
+        .filter(|name| !is_effective(name))
+        .collect();
+    if !names.is_empty() {
+        warn(format_args!(
+            "these properties have no effect in Trialog: {}",
+            Vec::from_iter(names).join(", ")
+        ));
+    }
+}
+
 /// Is the argument a seed or a plan, rather than a recording?
 pub fn is_simulation(what: &str) -> bool {
     use std::io::Read;
@@ -383,7 +384,7 @@ pub fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
 /// The properties of a server.properties that apply to every simulated node. The others are reported.
 ///
 /// With `uses_racks`, also returns whether the file sets `broker.rack`.
-fn read_config(path: &Path, uses_racks: bool) -> Result<(Properties, bool), Failure> {
+pub fn read_config(path: &Path, uses_racks: bool) -> Result<(Properties, bool), Failure> {
     let file = path.display();
     let entries = properties::entries(&read_text(path)?)
         .map_err(|error| Failure::config(format_args!("{file}, line {}: {error}", error.line)))?;
@@ -429,7 +430,7 @@ fn failure_of(report: &Report) -> Option<SavedFailure> {
 }
 
 /// One word for a POSIX shell.
-fn quote(word: &str) -> String {
+pub fn quote(word: &str) -> String {
     match word
         .chars()
         .all(|c| c.is_alphanumeric() || "-_./=,:+@".contains(c))

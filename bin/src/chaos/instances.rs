@@ -1,0 +1,309 @@
+//! The processes of the application. Each instance is a process group, so a signal also reaches the children of a shell or a build tool.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::net::TcpStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use trialog_chaos::Process;
+use trialog_chaos::faults::Disruption;
+
+use super::args::Args;
+use super::procfs;
+use crate::exit::{self, Failure};
+
+/// The time from SIGTERM to SIGKILL, as in Kubernetes.
+const GRACE: Duration = Duration::from_secs(30);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+pub struct Instances<'a> {
+    args: &'a Args,
+    servers: &'a str,
+    list: Vec<Instance>,
+    owners: Owners,
+    /// Describes the first instance that has failed.
+    pub failure: Option<String>,
+}
+
+/// The latest process of each instance, for the threads that accept connections.
+#[derive(Clone, Default)]
+pub struct Owners(Arc<Mutex<BTreeMap<usize, (Pid, Process)>>>);
+
+struct Instance {
+    process: Process,
+    group: Option<Group>,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Down {
+        until: Instant,
+    },
+    Running,
+    Paused {
+        until: Instant,
+    },
+    /// It starts again after `downtime`, if it has one.
+    Stopping {
+        deadline: Instant,
+        downtime: Option<Duration>,
+    },
+    Ended,
+}
+
+/// A process group. Dropping it kills its processes.
+struct Group {
+    leader: Child,
+    /// Kills the group when its stdin closes, so the application does not outlive a killed `trialog`. It needs a shell.
+    watchdog: Option<Child>,
+}
+
+impl<'a> Instances<'a> {
+    pub fn new(args: &'a Args, servers: &'a str) -> Instances<'a> {
+        let numbers = (1..=usize::from(args.instances)).filter(|_| !args.command.is_empty());
+        let list = numbers.map(|instance| Instance {
+            process: Process {
+                instance,
+                incarnation: 0,
+            },
+            group: None,
+            state: State::Down {
+                until: Instant::now(),
+            },
+        });
+        Instances {
+            args,
+            servers,
+            list: list.collect(),
+            owners: Owners::default(),
+            failure: None,
+        }
+    }
+
+    pub fn owners(&self) -> Owners {
+        self.owners.clone()
+    }
+
+    /// True without a command, too.
+    pub fn have_ended(&self) -> bool {
+        self.list
+            .iter()
+            .all(|instance| instance.state == State::Ended)
+    }
+
+    pub fn start_due(&mut self) -> Result<(), Failure> {
+        // A connection of a new process must wait for its entry.
+        let mut owners = self.owners.lock();
+        for instance in &mut self.list {
+            if matches!(instance.state, State::Down { until } if until <= Instant::now()) {
+                let group = Group::start(self.args, self.servers, instance.process.instance)?;
+                owners.insert(instance.process.instance, (group.id(), instance.process));
+                (instance.group, instance.state) = (Some(group), State::Running);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn disrupt(&mut self, process: Process, disruption: Disruption, duration: Duration) {
+        let Some(instance) = self
+            .list
+            .iter_mut()
+            .find(|instance| instance.process == process)
+        else {
+            return;
+        };
+        match (disruption, instance.state) {
+            (Disruption::Pause, State::Running) => {
+                instance.signal(Signal::STOP);
+                instance.state = State::Paused {
+                    until: Instant::now() + duration,
+                };
+            }
+            (Disruption::Pause, _) | (_, State::Down { .. } | State::Ended) => {}
+            (Disruption::Kill, _) => instance.stop(Signal::KILL, Some(duration)),
+            (Disruption::Restart, _) => instance.stop(Signal::TERM, Some(duration)),
+        }
+    }
+
+    /// Begins to stop all instances for good.
+    pub fn stop(&mut self) {
+        for instance in &mut self.list {
+            match instance.group {
+                Some(_) => instance.stop(Signal::TERM, None),
+                None => instance.state = State::Ended,
+            }
+        }
+    }
+
+    /// Returns the processes that have ended, and will be replaced. With `--restart`, a failed one is replaced if `may_restart`.
+    pub fn reap(&mut self, may_restart: bool) -> Vec<Process> {
+        let mut replaced = Vec::new();
+        for instance in &mut self.list {
+            let Some(status) = instance.poll() else {
+                continue;
+            };
+            let name = if self.args.instances > 1 {
+                format!("instance {}", instance.process.instance)
+            } else {
+                "the command".to_owned()
+            };
+            let downtime = match instance.state {
+                // Programs such as kcat report an error when they are stopped in the middle of their input.
+                State::Stopping { downtime, .. } => {
+                    if !status.success() && !is_stopped(status) {
+                        exit::say(format_args!("{name} was stopped, and ended with {status}"));
+                    }
+                    downtime
+                }
+                _ if status.success() => None,
+                State::Running if self.args.restart && may_restart => {
+                    exit::say(format_args!(
+                        "{name} ended with {status}, and is started again"
+                    ));
+                    Some(RESTART_DELAY)
+                }
+                _ => {
+                    self.failure
+                        .get_or_insert(format!("{name} ended with {status}"));
+                    None
+                }
+            };
+            replaced.extend(downtime.map(|_| instance.process));
+            instance.process.incarnation += 1;
+            (instance.group, instance.state) = (
+                None,
+                downtime.map_or(State::Ended, |downtime| State::Down {
+                    until: Instant::now() + downtime,
+                }),
+            );
+        }
+        replaced
+    }
+}
+
+impl Instance {
+    fn signal(&self, signal: Signal) {
+        self.group.iter().for_each(|group| group.signal(signal));
+    }
+
+    fn stop(&mut self, signal: Signal, downtime: Option<Duration>) {
+        self.signal(signal);
+        self.signal(Signal::CONT);
+        self.state = State::Stopping {
+            deadline: Instant::now() + GRACE,
+            downtime,
+        };
+    }
+
+    /// Sends the signals that are due. Returns the status once the instance has ended.
+    fn poll(&mut self) -> Option<ExitStatus> {
+        match self.state {
+            State::Paused { until } if until <= Instant::now() => {
+                self.signal(Signal::CONT);
+                self.state = State::Running;
+            }
+            State::Stopping { deadline, downtime } if deadline <= Instant::now() => {
+                exit::say(format_args!(
+                    "instance {} is killed, because it has ignored SIGTERM for {GRACE:?}",
+                    self.process.instance
+                ));
+                self.stop(Signal::KILL, downtime);
+            }
+            _ => {}
+        }
+        let group = self.group.as_mut()?;
+        let status = group.leader.try_wait().ok()??;
+        // A shell ends at SIGTERM, while its child still flushes.
+        (!matches!(self.state, State::Stopping { .. }) || !procfs::has_processes(group.id()))
+            .then_some(status)
+    }
+}
+
+/// Whether the status is that of a process which a stop has ended. Shells and the JVM add 128 to the signal.
+fn is_stopped(status: ExitStatus) -> bool {
+    [Signal::TERM, Signal::KILL]
+        .map(Signal::as_raw)
+        .into_iter()
+        .any(|signal| status.signal() == Some(signal) || status.code() == Some(128 + signal))
+}
+
+impl Group {
+    fn start(args: &Args, servers: &str, instance: usize) -> Result<Group, Failure> {
+        let mut command = Command::new(&args.command[0]);
+        command
+            .args(
+                args.command[1..]
+                    .iter()
+                    .map(|argument| argument.replace("{bootstrap}", servers)),
+            )
+            .envs(
+                ["KAFKA_BOOTSTRAP_SERVERS", "TRIALOG_BOOTSTRAP_SERVER"].map(|name| (name, servers)),
+            )
+            .env("TRIALOG_INSTANCE", instance.to_string())
+            .process_group(0);
+        // A background process group that reads the terminal is stopped.
+        if io::stdin().is_terminal() || instance > 1 {
+            command.stdin(Stdio::null());
+        }
+        if args.json {
+            command.stdout(io::stderr());
+        }
+        let leader = command.spawn().map_err(|error| {
+            Failure::usage(format_args!("cannot run {}: {error}", args.command[0]))
+        })?;
+        let mut watchdog = Command::new("sh");
+        watchdog.args([
+            "-c",
+            "read line; kill -s KILL -- -$0",
+            &leader.id().to_string(),
+        ]);
+        watchdog
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        Ok(Group {
+            leader,
+            watchdog: watchdog.process_group(0).spawn().ok(),
+        })
+    }
+
+    fn id(&self) -> Pid {
+        Pid::from_child(&self.leader)
+    }
+
+    fn signal(&self, signal: Signal) {
+        // Its processes may all have ended.
+        let _ = kill_process_group(self.id(), signal);
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        for child in self.watchdog.iter_mut().chain([&mut self.leader]) {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+impl Owners {
+    /// The process that has opened an accepted connection.
+    pub fn of(&self, stream: &TcpStream) -> Option<Process> {
+        let (groups, processes): (Vec<Pid>, Vec<Process>) = self.lock().values().copied().unzip();
+        if processes.len() < 2 {
+            return processes.first().copied();
+        }
+        let group = procfs::group_of_peer(stream, &groups)?;
+        Some(processes[groups.iter().position(|other| *other == group)?])
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, (Pid, Process)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

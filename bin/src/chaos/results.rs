@@ -1,0 +1,142 @@
+//! Prints and saves the result of a run.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use trialog_chaos::Report;
+use trialog_chaos::verdict::{Cause, Finding};
+use trialog_sim::clock::MILLISECOND;
+use trialog_sim::trace::printable;
+
+use crate::exit::{self, Failure};
+use crate::output::counted;
+use crate::sim::record::{Batch, Record, RiskRecord, ViolationRecord};
+use crate::sim::saved_run::RunRecorder;
+use crate::sim::source::{quote, unwritable};
+
+/// The result is printed even if it cannot be saved.
+pub fn publish(
+    report: &Report,
+    recorder: RunRecorder,
+    elapsed: Duration,
+    as_json: bool,
+) -> Result<(), Failure> {
+    let directory = recorder.directory().to_owned();
+    let replay = format!(
+        "trialog sim replay {}",
+        quote(&directory.display().to_string())
+    );
+    let page = directory.join("report.html");
+    let mut result = to_json(report, &replay, elapsed);
+    result["report"] = page.display().to_string().into();
+    let write = |path: &Path, text: String| {
+        std::fs::write(path, text).map_err(|error| unwritable(path, &error))
+    };
+    let saved = recorder
+        .finish(report, findings(report))
+        .and_then(|()| write(&page, report.html(&replay)))
+        .and_then(|()| write(&directory.join("results.jsonl"), format!("{result}\n")));
+    if as_json {
+        exit::print(result)?;
+    } else {
+        let mut lines = findings(report);
+        lines.push(format!(
+            "seed {}: {}; {}, {}",
+            report.seed,
+            report.verdict().name(),
+            counted(report.faults.len(), "fault"),
+            report.figures
+        ));
+        lines.extend(
+            report
+                .lacking
+                .iter()
+                .map(|reason| format!("  not tested: {reason}")),
+        );
+        if saved.is_ok() {
+            lines.push(format!("  report: {}", page.display()));
+            lines.push(format!("  The seed fixes the faults, but not the application's timing. Replay the cluster's side with: {replay}"));
+        }
+        lines
+            .into_iter()
+            .try_for_each(|line| exit::print(printable(line)))?;
+    }
+    saved.and_then(|()| crate::sim::exit_with(report.verdict()))
+}
+
+fn findings(report: &Report) -> Vec<String> {
+    let mut lines = Vec::new();
+    for finding in &report.findings {
+        lines.push(format!(
+            "{} {}: {}",
+            if finding.allowed {
+                "allowed"
+            } else {
+                "VIOLATED"
+            },
+            finding.kind,
+            finding.message
+        ));
+        lines.extend(
+            finding
+                .details()
+                .into_iter()
+                .map(|(label, text)| format!("  {label:<8} {text}")),
+        );
+    }
+    lines
+}
+
+/// The object of `sim run --json`, with more fields.
+fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
+    let of_kind = |kind| {
+        report
+            .findings
+            .iter()
+            .filter(move |finding: &&Finding| finding.kind == kind)
+    };
+    let mut lost_records = BTreeMap::new();
+    for finding in of_kind("lost") {
+        let setting = match finding.cause {
+            Cause::AcksZero => "acks=0",
+            Cause::AcksOne => "acks=1",
+            _ => "topic-settings",
+        };
+        *lost_records.entry(setting.to_owned()).or_default() += finding.count;
+    }
+    let mut result = json!(Record {
+        seed: report.seed,
+        verdict: report.verdict().name().to_owned(),
+        hash: format!("{:016x}", report.hash),
+        events: report.events,
+        operations: report.figures.acknowledged + report.figures.delivered,
+        simulated_ms: report.duration / MILLISECOND,
+        wall_ms: elapsed.as_millis() as u64,
+        faults: report.fault_counts(),
+        marks: BTreeMap::new(),
+        unexercised_apis: Vec::new(),
+        unexercised_errors: Vec::new(),
+        lacking: report.lacking.clone(),
+        violation: report.violation().map(|finding| ViolationRecord {
+            invariant: finding.kind.to_owned(),
+            at_ms: finding.at_ms,
+            message: finding.message.clone(),
+            replay: replay.to_owned(),
+        }),
+        trace: findings(report),
+        risk: RiskRecord {
+            acknowledged_records: report.figures.acknowledged,
+            lost_records,
+            duplicate_records: of_kind("duplicated").map(|finding| finding.count).sum(),
+            redelivered_records: report.figures.redelivered,
+            ..RiskRecord::default()
+        },
+        batch: Batch::default(),
+    });
+    result["findings"] = json!(report.findings);
+    result["records"] = json!(report.figures);
+    result["replay"] = replay.into();
+    result
+}

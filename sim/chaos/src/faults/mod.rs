@@ -1,0 +1,13 @@
+//! The faults of a chaos run: their kinds, when each is injected, and its effect.
+
+mod inject;
+mod kind;
+mod schedule;
+mod target;
+
+pub use inject::Injected;
+pub(crate) use inject::{Injector, Trigger};
+pub use kind::{Disruption, Kind};
+pub(crate) use schedule::{Planned, Schedule};
+pub use schedule::{Selection, TimedFault};
+pub use target::Target;

@@ -1,0 +1,310 @@
+//! Decides when each fault is injected.
+//!
+//! The seed shuffles the kinds into rounds, so that a short run has each of them. A fault is postponed until the application has sent
+//! the kind of request that it waits for. The cluster has one drawn fault at a time, and so has the application.
+
+use std::collections::BTreeSet;
+
+use trialog_sim::Nanos;
+use trialog_sim::choice::Draws;
+use trialog_sim::clock::{MILLISECOND, SECOND};
+use trialog_sim::plan::NodeTarget;
+
+use super::{Kind, Target};
+use crate::history::Action;
+
+/// A drawn fault is skipped if its request does not come in this time. Clients commit and send heartbeats every 5 s at most, by default.
+const TRIGGER_TIMEOUT: u64 = 6 * SECOND;
+/// The untargeted faults of a round.
+const UNTARGETED: usize = 2;
+
+/// The faults that the user has chosen.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// The kinds that the seed draws from.
+    pub kinds: BTreeSet<Kind>,
+    /// The faults of a plan.
+    pub timed: Vec<TimedFault>,
+}
+
+/// A fault of a plan. The seed draws the missing fields.
+#[derive(Clone, Debug)]
+pub struct TimedFault {
+    /// Its kind.
+    pub kind: Kind,
+    /// Nanoseconds from the beginning of the faults until it is injected, or starts to wait for a request.
+    pub at: Option<u64>,
+    /// The target.
+    pub node: Option<Target>,
+    /// The other end of a link.
+    pub peer: Option<Target>,
+    /// In nanoseconds.
+    pub duration: Option<u64>,
+}
+
+/// A fault with all its details.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Planned {
+    pub kind: Kind,
+    /// It waits for one of these, unless there is none.
+    actions: &'static [Action],
+    pub node: Target,
+    pub peer: Target,
+    pub duration: u64,
+    /// The time from its request to a crash.
+    pub delay: u64,
+    /// The time from its end to the next fault.
+    gap: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Schedule {
+    sequences: Vec<Sequence>,
+    timed: Vec<(u64, Planned)>,
+}
+
+/// Drawn faults, one after the other.
+#[derive(Debug)]
+struct Sequence {
+    kinds: Vec<Kind>,
+    details: Details,
+    /// The faults of this round that are left, and the postponed ones of earlier rounds.
+    round: Vec<Planned>,
+    /// The untargeted kinds that the next rounds take.
+    untargeted: Vec<Kind>,
+    armed: Option<Planned>,
+    /// When the next fault is armed. It replaces one that still waits.
+    next_at: u64,
+}
+
+#[derive(Debug)]
+struct Details {
+    draws: Draws,
+    nodes: usize,
+    session: u64,
+}
+
+impl Selection {
+    /// Rejects the faults that a run with so many nodes, and of this duration, cannot have.
+    ///
+    /// # Errors
+    /// The first such fault.
+    pub fn validate(&self, nodes: usize, duration: Option<u64>) -> Result<(), String> {
+        let simplest = self.kinds.iter().min_by_key(|kind| kind.nodes_min());
+        if let Some(kind) = self
+            .timed
+            .iter()
+            .map(|fault| &fault.kind)
+            .chain(simplest)
+            .find(|kind| kind.nodes_min() > nodes)
+        {
+            return Err(format!(
+                "{} needs at least {} nodes; see --nodes",
+                kind.name(),
+                kind.nodes_min()
+            ));
+        }
+        for TimedFault {
+            kind,
+            at,
+            node,
+            peer,
+            ..
+        } in &self.timed
+        {
+            if let Some((at, end)) = at.zip(duration).filter(|(at, end)| at >= end) {
+                return Err(format!(
+                    "{} is at {}, but the faults end at {}; see --duration",
+                    kind.name(),
+                    Nanos(at),
+                    Nanos(end)
+                ));
+            }
+            for target in [node, peer] {
+                if let Some(Target::Node(NodeTarget::Id(id))) = target
+                    && !(1..=nodes).contains(id)
+                {
+                    return Err(format!(
+                        "{} targets node {id}, expected 1 to {nodes}",
+                        kind.name()
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Schedule {
+    /// The faults from `start` on. `session` is the broker session timeout.
+    pub fn new(
+        seed: u64,
+        selection: &Selection,
+        nodes: usize,
+        session: u64,
+        start: u64,
+        duration: u64,
+    ) -> Schedule {
+        let details = |label, id| Details {
+            draws: Draws::new(seed, label, id),
+            nodes,
+            session,
+        };
+        let possible = selection
+            .kinds
+            .iter()
+            .copied()
+            .filter(|kind| kind.nodes_min() <= nodes);
+        let (of_instances, of_cluster) =
+            possible.partition(|kind| matches!(kind, Kind::Instance(_)));
+        let sequences = [of_cluster, of_instances]
+            .into_iter()
+            .zip(0..)
+            .map(|(kinds, id)| {
+                let mut details = details("chaos sequence", id);
+                let next_at = start + details.draws.millis(1000, 2000);
+                Sequence {
+                    kinds,
+                    details,
+                    round: Vec::new(),
+                    untargeted: Vec::new(),
+                    armed: None,
+                    next_at,
+                }
+            });
+        let timed = selection.timed.iter().zip(0..).map(|(fault, id)| {
+            let mut details = details("chaos fault", id);
+            let drawn = details.draw(fault.kind, fault.kind.actions());
+            let node = fault.node.clone().unwrap_or(drawn.node.clone());
+            let peer = if drawn.peer == node {
+                drawn.node
+            } else {
+                drawn.peer
+            };
+            let planned = Planned {
+                node,
+                peer: fault.peer.clone().unwrap_or(peer),
+                duration: fault.duration.unwrap_or(drawn.duration),
+                ..drawn
+            };
+            (
+                start + fault.at.unwrap_or_else(|| details.draws.below(duration)),
+                planned,
+            )
+        });
+        Schedule {
+            sequences: sequences.collect(),
+            timed: timed.collect(),
+        }
+    }
+
+    /// Arms the faults whose time has come. `seen` holds the kinds of request that the application has sent.
+    pub fn advance(&mut self, now: u64, seen: &BTreeSet<Action>) {
+        for sequence in self
+            .sequences
+            .iter_mut()
+            .filter(|sequence| sequence.next_at <= now)
+        {
+            sequence.armed = sequence.take_next(seen);
+            sequence.next_at = now
+                + if sequence.armed.is_some() {
+                    TRIGGER_TIMEOUT
+                } else {
+                    SECOND
+                };
+        }
+    }
+
+    /// Takes a fault that waits for this request, or (`None`) for no request.
+    pub fn take_due(&mut self, now: u64, action: Option<Action>) -> Option<Planned> {
+        let is_due = |fault: &Planned| {
+            action.map_or(fault.actions.is_empty(), |action| {
+                fault.actions.contains(&action)
+            })
+        };
+        if let Some(index) = self
+            .timed
+            .iter()
+            .position(|(at, fault)| *at <= now && is_due(fault))
+        {
+            return Some(self.timed.remove(index).1);
+        }
+        self.sequences.iter_mut().find_map(|sequence| {
+            let fault = sequence.armed.take_if(|fault| is_due(fault))?;
+            sequence.next_at = now + fault.duration + fault.gap;
+            Some(fault)
+        })
+    }
+}
+
+impl Sequence {
+    fn take_next(&mut self, seen: &BTreeSet<Action>) -> Option<Planned> {
+        let applies = |fault: &Planned| fault.actions.iter().all(|action| seen.contains(action));
+        if !self.round.iter().any(applies) {
+            self.draw_round();
+        }
+        let index = self.round.iter().position(applies)?;
+        Some(self.round.remove(index))
+    }
+
+    fn draw_round(&mut self) {
+        if self.untargeted.is_empty() {
+            self.untargeted
+                .extend(self.kinds.iter().filter(|kind| kind.actions().is_empty()));
+            self.untargeted
+                .sort_by_cached_key(|_| self.details.draws.word());
+        }
+        let untargeted = self
+            .untargeted
+            .drain(..UNTARGETED.min(self.untargeted.len()))
+            .map(|kind| (kind, kind.actions()));
+        let targeted = self
+            .kinds
+            .iter()
+            .flat_map(|kind| kind.actions().chunks(1).map(|actions| (*kind, actions)));
+        let mut round = Vec::from_iter(
+            targeted
+                .chain(untargeted)
+                .map(|(kind, actions)| self.details.draw(kind, actions)),
+        );
+        round.sort_by_cached_key(|_| self.details.draws.word());
+        // A failover tests the most, so even the shortest run has one.
+        if let Some(failover) = round.iter().position(|fault| fault.kind.outlasts_session()) {
+            round.swap(0, failover);
+        }
+        round.retain(|new| {
+            !self
+                .round
+                .iter()
+                .any(|old| (old.kind, old.actions) == (new.kind, new.actions))
+        });
+        self.round.append(&mut round);
+    }
+}
+
+impl Details {
+    fn draw(&mut self, kind: Kind, actions: &'static [Action]) -> Planned {
+        let draws = &mut self.draws;
+        let node = draws.index(self.nodes);
+        let peer = (node + 1 + draws.index(self.nodes - 1)) % self.nodes;
+        let (low, high) = kind.duration_ms().unwrap_or_default();
+        Planned {
+            kind,
+            actions,
+            node: Target::Node(NodeTarget::Id(node + 1)),
+            peer: Target::Node(NodeTarget::Id(peer + 1)),
+            duration: draws.millis(low, high)
+                + if kind.outlasts_session() {
+                    self.session
+                } else {
+                    0
+                },
+            // A replicated write takes about this long.
+            delay: draws.between(1, 2 * MILLISECOND),
+            gap: match kind {
+                Kind::Instance(_) => draws.millis(3000, 5000),
+                _ => draws.millis(1000, 2500),
+            },
+        }
+    }
+}

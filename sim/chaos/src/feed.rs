@@ -1,0 +1,225 @@
+//! An idempotent producer that writes numbered records to the application's input.
+//!
+//! A partition gets its first record once the application has a position in it, so a consumer that starts at the end misses nothing.
+
+use std::collections::BTreeMap;
+use std::task::Poll;
+
+use bytes::Bytes;
+use trialog_core::ids::ProducerId;
+use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch, increment_sequence};
+use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_core::wire::{ErrorCode, ProduceRequest};
+use trialog_sim::clock::{MILLISECOND, SECOND};
+use trialog_sim::hosted::{Call, Hosted};
+
+use crate::history::{History, Partition};
+use crate::rule::{Feed, IdField};
+
+/// Far above the ids that the cluster allocates.
+const PRODUCER: ProducerId = ProducerId(1 << 40);
+const BATCH_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Debug)]
+pub struct Feeder {
+    records: Records,
+    partitions: BTreeMap<Partition, Writer>,
+    advanced_at: u64,
+    /// The error that the last batch got, if a retry cannot help.
+    rejection: Option<ErrorCode>,
+}
+
+#[derive(Debug)]
+struct Records {
+    feed: Feed,
+    header: String,
+    wall_ms: i64,
+    last_id: u64,
+}
+
+#[derive(Debug, Default)]
+struct Writer {
+    /// The records that are due, in billionths.
+    credit: u64,
+    epoch: i16,
+    sequence: i32,
+    unacknowledged: Vec<RecordToWrite>,
+    call: Option<Call>,
+}
+
+impl Feeder {
+    /// `wall_ms` is the wall-clock time at which the cluster started.
+    pub fn new(feed: Feed, id_field: &IdField, wall_ms: i64) -> Feeder {
+        let header = match id_field {
+            IdField::Header(name) => name.clone(),
+            IdField::Key | IdField::Value => "id".to_owned(),
+        };
+        Feeder {
+            records: Records {
+                feed,
+                header,
+                wall_ms,
+                last_id: 0,
+            },
+            partitions: BTreeMap::new(),
+            advanced_at: 0,
+            rejection: None,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.partitions
+            .values()
+            .all(|writer| writer.unacknowledged.is_empty())
+    }
+
+    /// Why a part of the input has not been tested.
+    pub fn untested(&self, history: &History) -> Option<String> {
+        if let Some(code) = self.rejection {
+            return Some(format!("the input topic rejected fed records with {code}"));
+        }
+        history
+            .logs
+            .of_topic(&self.records.feed.topic)
+            .find_map(|(partition, log)| {
+                let Some(reads) = history
+                    .reads
+                    .partitions
+                    .get(&partition)
+                    .filter(|reads| reads.has_position)
+                else {
+                    return Some(format!("the application never fetched from {}", log.name));
+                };
+                let last = log.visible().last()?.offset;
+                let mut shares = history
+                    .shares
+                    .partitions
+                    .get(&partition)
+                    .into_iter()
+                    .flat_map(|groups| groups.values());
+                let is_delivered = reads.deliveries_of(last).next().is_some()
+                    || shares.any(|records| records.contains_key(&last));
+                (!is_delivered).then(|| {
+                    format!(
+                        "the application stopped reading {} before its end",
+                        log.name
+                    )
+                })
+            })
+    }
+
+    /// Completes the batches in flight. If `is_open`, it also writes the records that are due.
+    pub fn advance(&mut self, cluster: &mut Hosted, history: &History, is_open: bool) {
+        let now = cluster.now();
+        let elapsed = (now - std::mem::replace(&mut self.advanced_at, now)).min(SECOND);
+        let partitions = Vec::from_iter(
+            history
+                .logs
+                .of_topic(&self.records.feed.topic)
+                .map(|(partition, _)| partition),
+        );
+        for partition in partitions
+            .iter()
+            .filter(|partition| history.reads.has_position(**partition))
+        {
+            let writer = self.partitions.entry(*partition).or_default();
+            self.rejection = writer.complete(cluster).or(self.rejection);
+            if is_open && writer.unacknowledged.is_empty() {
+                writer.credit +=
+                    elapsed * u64::from(self.records.feed.rate) / partitions.len() as u64;
+                writer.unacknowledged = self.records.draw(writer.credit / SECOND, now);
+                writer.credit %= SECOND;
+            }
+            writer.send(cluster, &self.records.feed.topic, *partition);
+        }
+        self.partitions
+            .retain(|partition, _| partitions.contains(partition));
+    }
+}
+
+impl Records {
+    fn draw(&mut self, count: u64, now: u64) -> Vec<RecordToWrite> {
+        let count_max = 1 + BATCH_BYTES_MAX / (self.feed.value.len() + 32);
+        Vec::from_iter((0..count).take(count_max).map(|_| {
+            self.last_id += 1;
+            let id = self.last_id.to_string();
+            RecordToWrite {
+                timestamp: self.wall_ms + (now / MILLISECOND).cast_signed(),
+                value: Some(self.feed.value.replace("{id}", &id).into()),
+                headers: vec![(self.header.clone(), Some(id.clone().into()))],
+                key: Some(Bytes::from(id)),
+            }
+        }))
+    }
+}
+
+impl Writer {
+    /// Takes the response, if there is one. Returns the error with which the broker has rejected the batch for good.
+    fn complete(&mut self, cluster: &mut Hosted) -> Option<ErrorCode> {
+        let Poll::Ready(response) = cluster.poll_call::<ProduceRequest>(self.call.as_ref()?) else {
+            return None;
+        };
+        self.call = None;
+        match response?
+            .responses
+            .first()?
+            .partition_responses
+            .first()?
+            .error_code
+        {
+            ErrorCode::NONE => {
+                self.sequence = increment_sequence(
+                    self.sequence,
+                    std::mem::take(&mut self.unacknowledged).len() as i32,
+                )
+            }
+            // The log has lost earlier batches, as an unclean election permits.
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID => {
+                (self.epoch, self.sequence) = (self.epoch.saturating_add(1), 0)
+            }
+            code @ (ErrorCode::MESSAGE_TOO_LARGE
+            | ErrorCode::RECORD_LIST_TOO_LARGE
+            | ErrorCode::INVALID_TIMESTAMP
+            | ErrorCode::INVALID_RECORD) => {
+                self.unacknowledged.clear();
+                return Some(code);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn send(&mut self, cluster: &mut Hosted, topic: &str, partition: Partition) {
+        let is_due = self.call.is_none() && !self.unacknowledged.is_empty();
+        let Some(leader) = cluster
+            .view()
+            .leader(topic, partition.index)
+            .filter(|_| is_due)
+        else {
+            return;
+        };
+        let options = BatchOptions {
+            attributes: 0,
+            producer_id: PRODUCER,
+            producer_epoch: self.epoch,
+            base_sequence: self.sequence,
+        };
+        let data = PartitionProduceData {
+            index: partition.index,
+            records: Some(encode_batch(options, &self.unacknowledged)),
+            ..Default::default()
+        };
+        let topic = TopicProduceData {
+            topic_id: partition.topic,
+            partition_data: vec![data],
+            ..Default::default()
+        };
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: 1000,
+            topic_data: vec![topic],
+            ..Default::default()
+        };
+        self.call = Some(cluster.call(leader, &request, SECOND));
+    }
+}

@@ -1,0 +1,165 @@
+//! The clients of the application: their processes, their group memberships, and their activity over time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Index;
+
+use trialog_sim::clock::SECOND;
+
+/// One start of one instance of the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Process {
+    /// The instance, from 1.
+    pub instance: usize,
+    /// The number of its earlier starts.
+    pub incarnation: u32,
+}
+
+/// A client id within one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientNo(usize);
+
+#[derive(Debug, Default)]
+pub struct Clients {
+    /// Whether the application has several instances, which names must distinguish.
+    pub has_instances: bool,
+    /// The observation is over. A member that leaves now was stopped, and its group stays responsible for its backlog.
+    pub is_stopping: bool,
+    list: Vec<Client>,
+    numbers: BTreeMap<(String, Option<Process>), ClientNo>,
+    /// The groups whose last sign was a heartbeat, and not a member that left.
+    active_groups: BTreeSet<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Client {
+    pub name: String,
+    pub process: Option<Process>,
+    pub connections: usize,
+    /// A fault has ended its process.
+    pub is_terminated: bool,
+    /// By the second of the run.
+    pub activity: BTreeMap<u64, Activity>,
+    members: BTreeSet<Member>,
+}
+
+/// A later variant hides an earlier one in the same second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    Requests,
+    Reads,
+    Writes,
+    Errors,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Member {
+    pub group: String,
+    pub id: String,
+    pub protocol: Protocol,
+    pub is_static: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protocol {
+    Classic,
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl Clients {
+    pub fn connect(&mut self, client_id: &str, process: Option<Process>) -> ClientNo {
+        let client = *self
+            .numbers
+            .entry((client_id.to_owned(), process))
+            .or_insert_with(|| {
+                let id = if client_id.is_empty() {
+                    "an unnamed client"
+                } else {
+                    client_id
+                };
+                let name = match process.filter(|_| self.has_instances) {
+                    Some(process) => format!("{id} (instance {})", process.instance),
+                    None => id.to_owned(),
+                };
+                self.list.push(Client {
+                    name,
+                    process,
+                    ..Client::default()
+                });
+                ClientNo(self.list.len() - 1)
+            });
+        self.list[client.0].connections += 1;
+        client
+    }
+
+    pub(super) fn disconnect(&mut self, client: ClientNo) {
+        self.list[client.0].connections -= 1;
+    }
+
+    pub(super) fn note(&mut self, client: ClientNo, now: u64, activity: Activity) {
+        let noted = self.list[client.0]
+            .activity
+            .entry(now / SECOND)
+            .or_insert(activity);
+        *noted = activity.max(*noted);
+    }
+
+    pub(super) fn on_heartbeat(&mut self, client: ClientNo, member: Member) {
+        self.active_groups.insert(member.group.clone());
+        let members = &mut self.list[client.0].members;
+        // Only the first heartbeat of the consumer protocol must have the instance id.
+        if !member.id.is_empty()
+            && !members
+                .iter()
+                .any(|known| known.group == member.group && known.id == member.id)
+        {
+            members.insert(member);
+        }
+    }
+
+    pub(super) fn on_leave(&mut self, group: &str) {
+        if !self.is_stopping {
+            self.active_groups.remove(group);
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Client> {
+        self.list.iter()
+    }
+
+    pub fn active_groups(&self) -> &BTreeSet<String> {
+        &self.active_groups
+    }
+
+    /// Takes the member ids that a client has used, for their eviction.
+    pub fn take_members(&mut self, client: ClientNo) -> BTreeSet<Member> {
+        std::mem::take(&mut self.list[client.0].members)
+    }
+
+    /// The same for all clients of a process.
+    pub fn take_members_of(&mut self, process: Process) -> Vec<Member> {
+        self.of_process(process)
+            .flat_map(|client| std::mem::take(&mut client.members))
+            .collect()
+    }
+
+    pub fn terminate(&mut self, process: Process) {
+        self.of_process(process)
+            .for_each(|client| client.is_terminated = true);
+    }
+
+    fn of_process(&mut self, process: Process) -> impl Iterator<Item = &mut Client> {
+        self.list
+            .iter_mut()
+            .filter(move |client| client.process == Some(process))
+    }
+}
+
+impl Index<ClientNo> for Clients {
+    type Output = Client;
+
+    fn index(&self, client: ClientNo) -> &Client {
+        &self.list[client.0]
+    }
+}

@@ -1,0 +1,56 @@
+//! The hashes by which the history recognizes a record.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use trialog_core::wire::batch::BatchView;
+use trialog_core::work::decoded::Batch;
+
+use crate::rule::IdField;
+
+const ATTRIBUTE_LOG_APPEND_TIME: i16 = 0x08;
+
+/// The hash of the field that a rule matches by, without the white space around it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Id(u64);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Digest {
+    /// Covers the key, the value and the headers.
+    pub content: u64,
+    pub key: u64,
+    /// The producer's timestamp. Most clients keep it in a retry.
+    pub timestamp: i64,
+    pub id: Option<Id>,
+}
+
+impl Id {
+    pub fn of(bytes: &[u8]) -> Id {
+        Id(hash(bytes.trim_ascii()))
+    }
+}
+
+/// The offset and digest of each record; `None` if the batch is corrupt.
+pub fn digests(mut view: BatchView, id_field: &IdField) -> Option<Vec<(i64, Digest)>> {
+    // The log keeps the producer's timestamps even where the broker's time overrides them.
+    view.header.attributes &= !ATTRIBUTE_LOG_APPEND_TIME;
+    let batch = Batch::open(&view).ok()?;
+    batch
+        .records()
+        .map(|record| {
+            let record = record.ok()?;
+            let digest = Digest {
+                content: hash((record.key, record.value, &record.headers)),
+                key: hash(record.key),
+                timestamp: record.timestamp,
+                id: id_field.of(&record).map(Id::of),
+            };
+            Some((record.offset, digest))
+        })
+        .collect()
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,133 @@
+//! The evidence of a run: the requests that the application sent, the responses that it received, and the records that the logs committed.
+//!
+//! It holds digests of records, never their content. [`crate::verdict`] draws the conclusions.
+
+mod clients;
+mod digest;
+mod logs;
+mod reads;
+mod requests;
+mod responses;
+mod sends;
+mod shares;
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{NodeId, Uuid};
+use trialog_sim::hosted::View;
+
+use crate::rule::IdField;
+pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
+pub use digest::Id;
+pub use logs::{Log, Logs, Partition, Status, Stored};
+pub use reads::{CommitKind, PartitionReads, Reads, ResetCause};
+pub use sends::{Attempt, Outcome, SendNo, Sends};
+pub use shares::{ShareState, Shares};
+
+#[derive(Debug, Default)]
+pub struct History {
+    pub id_field: IdField,
+    pub clients: Clients,
+    pub logs: Logs,
+    pub sends: Sends,
+    pub reads: Reads,
+    pub shares: Shares,
+    /// How often the application has listed each id as processed.
+    pub processed: BTreeMap<Id, usize>,
+}
+
+/// A kind of request that a fault can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    Read,
+    Write,
+    Commit,
+    EndTransaction,
+    Heartbeat,
+}
+
+/// The circumstances of a request or response.
+#[derive(Clone, Copy, Debug)]
+pub struct Exchange<'a> {
+    pub now: u64,
+    pub view: View<'a>,
+    pub client: ClientNo,
+    pub node: NodeId,
+    pub version: i16,
+}
+
+/// The part of a request that is needed to understand its response.
+#[derive(Debug)]
+pub enum Pending {
+    /// The index of each batch in [`Sends::attempts`].
+    Produce(Vec<usize>),
+    Fetch {
+        reads_aborted: bool,
+    },
+    ListOffsets,
+    OffsetFetch {
+        group: String,
+    },
+    Commit {
+        group: String,
+        kind: CommitKind,
+        transactional_id: Option<String>,
+        offsets: BTreeMap<Partition, i64>,
+    },
+    EndTransaction {
+        transactional_id: String,
+    },
+    ShareFetch {
+        group: String,
+    },
+    /// The response adds nothing to the history, but a fault can lose it.
+    Other,
+}
+
+impl History {
+    /// Copies the records that the logs have committed since the last call.
+    pub fn follow_logs(&mut self, now: u64, view: View<'_>) {
+        self.logs.follow(now, view, &self.id_field);
+    }
+
+    /// A connection has ended with these requests in flight.
+    pub fn on_disconnect(
+        &mut self,
+        now: u64,
+        client: ClientNo,
+        in_flight: impl Iterator<Item = Pending>,
+    ) {
+        self.clients.disconnect(client);
+        for pending in in_flight {
+            self.clients.note(client, now, Activity::Errors);
+            if let Pending::Produce(attempts) = pending {
+                attempts
+                    .into_iter()
+                    .for_each(|attempt| self.sends.complete(attempt, now, Outcome::Disconnected));
+            }
+        }
+    }
+
+    /// A message names a topic or gives its id, depending on its version.
+    fn partition(
+        &mut self,
+        exchange: &Exchange<'_>,
+        name: &str,
+        id: Uuid,
+        index: i32,
+    ) -> Option<Partition> {
+        self.logs.find(exchange.view, name, id, index)
+    }
+}
+
+impl Action {
+    pub fn describe(self) -> &'static str {
+        match self {
+            Action::Read => "a fetch",
+            Action::Write => "a write",
+            Action::Commit => "a commit",
+            Action::EndTransaction => "the end of a transaction",
+            Action::Heartbeat => "a heartbeat",
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The logic of `trialog chaos`: a real application runs against a [hosted](trialog_sim::hosted) cluster, and gets a verdict.
+//!
+//! A [`Run`] relays the application's bytes, aims faults at its requests, and keeps a history of the wire and the logs. Like the simulator,
+//! it owns no socket, process, file or clock.
+#![forbid(unsafe_code)]
+
+mod evictions;
+pub mod faults;
+mod feed;
+mod history;
+pub mod plan;
+mod proxy;
+mod recovery;
+mod report;
+pub mod rule;
+mod run;
+#[cfg(test)]
+mod tests;
+pub mod verdict;
+
+pub use history::Process;
+pub use report::Report;
+pub use run::{Output, Run, Settings};

@@ -1,0 +1,147 @@
+//! The application's connections: splits their bytes into frames, and pairs each response with its request.
+
+use std::collections::VecDeque;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use trialog_core::ids::NodeId;
+use trialog_core::wire::{
+    FrameDecoder, FrameError, Reader, RequestHeader, response_correlation_id,
+};
+use trialog_sim::hosted::View;
+
+use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};
+
+/// One connection. The history sees requests when the application sends them, and responses when it receives them.
+#[derive(Debug)]
+pub struct Connection {
+    pub node: NodeId,
+    process: Option<Process>,
+    /// Known from the first request on.
+    client: Option<ClientNo>,
+    pub requests: FrameDecoder,
+    pub responses: FrameDecoder,
+    in_flight: VecDeque<InFlight>,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    correlation_id: i32,
+    version: i16,
+    pending: Pending,
+    is_lost: bool,
+}
+
+/// The connection must be closed.
+#[derive(Debug)]
+pub struct Broken;
+
+impl From<FrameError> for Broken {
+    fn from(_: FrameError) -> Broken {
+        Broken
+    }
+}
+
+impl Connection {
+    pub fn new(node: NodeId, process: Option<Process>, request_bytes_max: u32) -> Connection {
+        Connection {
+            node,
+            process,
+            client: None,
+            requests: FrameDecoder::new(request_bytes_max),
+            responses: FrameDecoder::new(u32::MAX),
+            in_flight: VecDeque::new(),
+        }
+    }
+
+    /// Returns the sender and its action, if a fault can wait for this request. A malformed one is left to the broker.
+    pub fn on_request(
+        &mut self,
+        frame: &Bytes,
+        now: u64,
+        view: View<'_>,
+        history: &mut History,
+    ) -> Option<(ClientNo, Action)> {
+        let mut body = Reader::new(frame.clone());
+        let header = RequestHeader::decode(&mut body).ok()?;
+        let client = *self.client.get_or_insert_with(|| {
+            history.clients.connect(
+                header.client_id.as_deref().unwrap_or_default(),
+                self.process,
+            )
+        });
+        let exchange = Exchange {
+            now,
+            view,
+            client,
+            node: self.node,
+            version: header.version,
+        };
+        let (action, pending) = history.on_request(&exchange, header.api, body)?;
+        if let Some(pending) = pending {
+            self.in_flight.push_back(InFlight {
+                correlation_id: header.correlation_id,
+                version: header.version,
+                pending,
+                is_lost: false,
+            });
+        }
+        Some((client, action?))
+    }
+
+    /// Has the connection break instead of delivering the response to the last request. False if none is due, as with `acks=0`.
+    pub fn lose_response(&mut self) -> bool {
+        self.in_flight
+            .back_mut()
+            .map(|request| request.is_lost = true)
+            .is_some()
+    }
+
+    /// The next response for the application, with its length.
+    pub fn next_response(
+        &mut self,
+        now: u64,
+        view: View<'_>,
+        history: &mut History,
+    ) -> Result<Option<Bytes>, Broken> {
+        let Some(frame) = self.responses.next_frame()? else {
+            return Ok(None);
+        };
+        let id = response_correlation_id(&frame).ok();
+        if let Some(client) = self.client
+            && let Some(request) = self
+                .in_flight
+                .pop_front_if(|request| Some(request.correlation_id) == id)
+        {
+            if request.is_lost {
+                self.in_flight.push_front(request);
+                return Err(Broken);
+            }
+            let exchange = Exchange {
+                now,
+                view,
+                client,
+                node: self.node,
+                version: request.version,
+            };
+            history.on_response(&exchange, request.pending, frame.clone());
+        }
+        Ok(Some(with_length(&frame)))
+    }
+
+    pub fn on_close(self, now: u64, history: &mut History) {
+        if let Some(client) = self.client {
+            history.on_disconnect(
+                now,
+                client,
+                self.in_flight.into_iter().map(|request| request.pending),
+            );
+        }
+    }
+}
+
+pub fn with_length(frame: &[u8]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(size_of::<u32>() + frame.len());
+    bytes.put_u32(frame.len() as u32);
+    bytes.put_slice(frame);
+    bytes.freeze()
+}

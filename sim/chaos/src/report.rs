@@ -1,0 +1,185 @@
+//! The result of a run, and its HTML page.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use trialog_sim::Verdict;
+use trialog_sim::clock::{MILLISECOND, SECOND};
+use trialog_sim::hosted::CALLER_ID;
+use trialog_sim::trace::{self, Event, Kind, Rank};
+
+use crate::faults::Injected;
+use crate::history::{Activity, Clients};
+use crate::verdict::{Figures, Finding};
+
+/// The page keeps this many events of each rank below that of a change.
+const EVENTS_MAX: usize = 40_000;
+const SAMPLE_INTERVAL: u64 = 200 * MILLISECOND;
+
+/// One run.
+#[derive(Debug)]
+pub struct Report {
+    /// Its seed.
+    pub seed: u64,
+    /// The hash of the cluster's events. It depends on the application's timing.
+    pub hash: u64,
+    /// The number of those events.
+    pub events: u64,
+    /// The cluster's time at the end, in nanoseconds.
+    pub duration: u64,
+    /// The problems.
+    pub findings: Vec<Finding>,
+    /// The reasons for which the run has tested too little.
+    pub lacking: Vec<String>,
+    /// Counts of records.
+    pub figures: Figures,
+    /// The faults, in order.
+    pub faults: Vec<Injected>,
+    pub(crate) rule: Option<String>,
+    pub(crate) lanes: Value,
+    pub(crate) timeline: Timeline,
+}
+
+/// The events for the page: all changes, and a bounded selection of the others.
+#[derive(Debug, Default)]
+pub struct Timeline {
+    events: Vec<Event>,
+    counts: BTreeMap<Rank, usize>,
+    /// The index of each replica's last sample, if a newer one may replace it.
+    samples: BTreeMap<(Option<i32>, Option<String>), usize>,
+}
+
+impl Timeline {
+    pub fn add(&mut self, event: Event) {
+        let rank = event.rank();
+        let is_of_application = event
+            .client
+            .as_deref()
+            .is_some_and(|client| client != CALLER_ID);
+        match event.kind {
+            // The page has the faults of the run instead of their steps.
+            Kind::Fault(_) => return,
+            Kind::Replica(_) if rank < Rank::Change => {
+                let replica = (event.node, event.partition.clone());
+                match self
+                    .samples
+                    .get(&replica)
+                    .and_then(|index| self.events.get_mut(*index))
+                {
+                    Some(last) if last.at_ns / SAMPLE_INTERVAL == event.at_ns / SAMPLE_INTERVAL => {
+                        return *last = event;
+                    }
+                    _ => self.samples.insert(replica, self.events.len()),
+                };
+            }
+            _ if rank == Rank::Change => {}
+            _ if rank == Rank::Notable || (rank == Rank::Routine && is_of_application) => {
+                let count = self.counts.entry(rank).or_default();
+                *count += 1;
+                if *count > EVENTS_MAX {
+                    return;
+                }
+            }
+            _ => return,
+        }
+        self.events.push(event);
+    }
+}
+
+impl Report {
+    /// The first finding that the user has not allowed.
+    #[must_use]
+    pub fn violation(&self) -> Option<&Finding> {
+        self.findings.iter().find(|finding| !finding.allowed)
+    }
+
+    /// The outcome.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        match self.violation() {
+            Some(_) => Verdict::Violated,
+            None if self.lacking.is_empty() => Verdict::Passed,
+            None => Verdict::Inconclusive,
+        }
+    }
+
+    /// The number of faults of each kind.
+    #[must_use]
+    pub fn fault_counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        self.faults
+            .iter()
+            .for_each(|fault| *counts.entry(fault.kind.clone()).or_default() += 1);
+        counts
+    }
+
+    /// The page. `replay` is the command that replays the run.
+    #[must_use]
+    pub fn html(&self, replay: &str) -> String {
+        let findings = self.findings.iter().map(|finding| {
+            json!({
+                "kind": finding.kind,
+                "allowed": finding.allowed,
+                "message": finding.message,
+                "details": finding.details(),
+                "partition": finding.records.keys().next(),
+                "at": finding.at_ms * MILLISECOND,
+            })
+        });
+        let run = json!({
+            "seed": self.seed.to_string(),
+            "hash": format!("{:016x}", self.hash),
+            "verdict": self.verdict().name(),
+            "lacking": self.lacking,
+            "faults": self.fault_counts(),
+            "replay": replay,
+            "plan": Vec::from_iter(self.faults.iter().map(Injected::to_string)).join("\n"),
+            "description": "",
+            "figures": format!("{}.", self.figures),
+            "rule": self.rule,
+            "findings": Vec::from_iter(findings),
+            "clients": self.lanes,
+        });
+        let mut events = Vec::from_iter(
+            self.faults
+                .iter()
+                .map(Injected::event)
+                .chain(self.timeline.events.iter().cloned()),
+        );
+        events.sort_by_key(|event| event.at_ns);
+        trace::application_html(run, events)
+    }
+}
+
+/// The activity of each client. The processes of one instance share a lane.
+pub fn lanes(clients: &Clients) -> Value {
+    let mut lanes: BTreeMap<&str, BTreeMap<u64, Option<&str>>> = BTreeMap::new();
+    for client in clients.iter() {
+        let lane = lanes.entry(&client.name).or_default();
+        for (second, activity) in &client.activity {
+            let label = match activity {
+                Activity::Requests => "waits",
+                Activity::Reads => "reads",
+                Activity::Writes => "writes",
+                Activity::Errors => "errors",
+            };
+            lane.insert(*second, Some(label));
+            lane.entry(second + 1).or_default();
+        }
+    }
+    let lanes = lanes.into_iter().map(|(name, lane)| {
+        let activity = lane
+            .into_iter()
+            .map(|(second, label)| json!({"at": second * SECOND, "label": label}));
+        json!({"name": name, "activity": Vec::from_iter(activity)})
+    });
+    lanes.collect()
+}
+
+pub fn seconds(nanos: u64) -> String {
+    format!("{}.{} s", nanos / SECOND, nanos % SECOND / (SECOND / 10))
+}
+
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,522 @@
+//! One run: relays the application's traffic, and takes it from its first request through the faults to its recovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use trialog_core::ids::{ConnId, NodeId};
+use trialog_sim::capture::Incarnation;
+use trialog_sim::clock::{MILLISECOND, SECOND};
+use trialog_sim::hosted::{Hosted, Received, Setup, Topic};
+use trialog_sim::plan::hosted::Layout;
+
+use crate::evictions::Evictions;
+use crate::faults::{Disruption, Injected, Injector, Kind, Planned, Schedule, Selection, Trigger};
+use crate::feed::Feeder;
+use crate::history::{Action, ClientNo, History, Id, Process};
+use crate::proxy::{Broken, Connection, with_length};
+use crate::recovery::Recovery;
+use crate::report::{Report, Timeline, lanes};
+use crate::rule::{Feed, IdField, Rule};
+use crate::verdict::{Cause, Ending, Evidence, Figures, Finding};
+
+const TICK: u64 = 100 * MILLISECOND;
+/// The cluster recovers from any fault within this time.
+const HEALING_TIMEOUT: u64 = 120 * SECOND;
+
+/// The parameters of a run. Times are in nanoseconds.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Fixes the order and the details of the faults.
+    pub seed: u64,
+    /// The nodes and their properties.
+    pub layout: Layout,
+    /// The topics to create.
+    pub topics: Vec<Topic>,
+    /// The faults.
+    pub faults: Selection,
+    /// How long faults are injected. `None`: until [`Run::end_faults`].
+    pub duration: Option<u64>,
+    /// How long the application may take to catch up after them.
+    pub recovery: u64,
+    /// The number of its instances.
+    pub instances: usize,
+    /// Its obligation.
+    pub rule: Option<Rule>,
+    /// The field by which the rule matches records.
+    pub id_field: IdField,
+    /// Its input.
+    pub feed: Option<Feed>,
+    /// The kinds of finding that do not fail the run.
+    pub allowed: Vec<String>,
+}
+
+/// A task for the driver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Write bytes to the application.
+    Send(ConnId, Bytes),
+    /// Close a connection after the bytes before.
+    Close(ConnId),
+    /// Disrupt a process at once. It stays down or paused for this long.
+    Disrupt(Process, Disruption, u64),
+}
+
+/// A run in progress. Times are those of the cluster, in nanoseconds.
+#[derive(Debug)]
+pub struct Run {
+    settings: Settings,
+    cluster: Hosted,
+    connections: BTreeMap<ConnId, Connection>,
+    history: History,
+    /// The kinds of request that the application has sent.
+    seen: BTreeSet<Action>,
+    phase: Phase,
+    injector: Injector,
+    evictions: Evictions,
+    feeder: Option<Feeder>,
+    timeline: Timeline,
+    next_tick: u64,
+    outputs: Vec<Output>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// The application has neither written nor fetched yet.
+    Waiting,
+    Faults {
+        schedule: Schedule,
+        until: u64,
+    },
+    /// The cluster recovers.
+    Healing {
+        deadline: u64,
+    },
+    /// The application catches up.
+    Recovery(Recovery),
+    Complete {
+        cutoff: u64,
+        at: u64,
+        ending: Ending,
+    },
+}
+
+impl Run {
+    /// Starts the cluster. Its brokers advertise `addresses`, and their clocks begin at `wall_ms`.
+    ///
+    /// # Errors
+    /// The cluster rejects a topic, or does not start.
+    pub fn start(
+        settings: Settings,
+        addresses: &[(String, u16)],
+        wall_ms: i64,
+    ) -> Result<Run, String> {
+        let cluster = Hosted::start(Setup {
+            seed: settings.seed,
+            layout: &settings.layout,
+            topics: &settings.topics,
+            addresses,
+            wall_ms,
+            is_observed: true,
+        })?;
+        let mut history = History {
+            id_field: settings.id_field.clone(),
+            ..History::default()
+        };
+        history.clients.has_instances = settings.instances > 1;
+        Ok(Run {
+            feeder: settings
+                .feed
+                .clone()
+                .map(|feed| Feeder::new(feed, &settings.id_field, wall_ms)),
+            next_tick: cluster.now().next_multiple_of(TICK),
+            settings,
+            cluster,
+            history,
+            connections: BTreeMap::new(),
+            seen: BTreeSet::new(),
+            phase: Phase::Waiting,
+            injector: Injector::default(),
+            evictions: Evictions::default(),
+            timeline: Timeline::default(),
+            outputs: Vec::new(),
+        })
+    }
+
+    /// The cluster's time.
+    #[must_use]
+    pub fn now(&self) -> u64 {
+        self.cluster.now()
+    }
+
+    /// When [`Run::advance`] has work.
+    #[must_use]
+    pub fn next_event_at(&self) -> u64 {
+        self.cluster
+            .next_event_at()
+            .map_or(self.next_tick, |at| at.min(self.next_tick))
+    }
+
+    /// Whether the faults still wait for the application's first write or fetch.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Waiting)
+    }
+
+    /// Whether the faults are over.
+    #[must_use]
+    pub fn is_healed(&self) -> bool {
+        !matches!(self.phase, Phase::Waiting | Phase::Faults { .. })
+    }
+
+    /// Whether the application has caught up, or has had its time.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        matches!(self.phase, Phase::Complete { .. })
+    }
+
+    /// Whether a bug in a node has stopped the cluster.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.cluster.view().failure().is_some()
+    }
+
+    /// The faults so far.
+    #[must_use]
+    pub fn faults(&self) -> &[Injected] {
+        &self.injector.injected
+    }
+
+    /// The driver's tasks since the last call.
+    pub fn take_outputs(&mut self) -> Vec<Output> {
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// Shows each process of a node with its steps since the last call.
+    pub fn take_steps(&mut self, visit: impl FnMut(&Incarnation)) {
+        self.cluster.take_steps(visit);
+    }
+
+    /// The application has connected to a broker, from `process` if that is known.
+    pub fn on_open(&mut self, broker: NodeId, process: Option<Process>) -> ConnId {
+        let limit = self.cluster.view().config().socket_request_max_bytes();
+        let conn = self.cluster.connect(broker);
+        self.connections
+            .insert(conn, Connection::new(broker, process, limit));
+        conn
+    }
+
+    /// The application has sent bytes.
+    pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
+        self.relay(conn, |run, connection| {
+            connection.requests.push(bytes);
+            while let Some(frame) = connection.requests.next_frame()? {
+                if let Some((client, action)) =
+                    connection.on_request(&frame, run.now(), run.cluster.view(), &mut run.history)
+                {
+                    run.on_action(connection, client, action);
+                }
+                run.cluster.send(conn, with_length(&frame));
+            }
+            Ok(())
+        });
+    }
+
+    /// The application has closed a connection.
+    pub fn on_close(&mut self, conn: ConnId) {
+        self.relay(conn, |_, _| Err(Broken));
+    }
+
+    /// The application has listed an id as processed.
+    pub fn on_processed(&mut self, id: &[u8]) {
+        *self.history.processed.entry(Id::of(id)).or_default() += 1;
+    }
+
+    /// A process of the application has ended, and will be replaced.
+    pub fn on_terminated(&mut self, process: Process) {
+        self.history.clients.terminate(process);
+        // Its successor takes the place of a static member.
+        let members = self
+            .history
+            .clients
+            .take_members_of(process)
+            .into_iter()
+            .filter(|member| !member.is_static);
+        self.evictions.add(members, self.cluster.now() + 5 * TICK);
+    }
+
+    /// Ends the faults and the feed, unless they have ended.
+    pub fn end_faults(&mut self) {
+        if !self.is_healed() {
+            self.cluster.heal();
+            self.phase = Phase::Healing {
+                deadline: self.now().max(self.injector.pauses_end()) + HEALING_TIMEOUT,
+            };
+        }
+    }
+
+    /// The application has ended, or is being stopped. It gets no more faults, and no more time to catch up.
+    pub fn end(&mut self, has_exited: bool) {
+        self.history.clients.is_stopping = true;
+        // An application that ends by itself must have completed its later work too.
+        if has_exited && self.is_complete() {
+            self.phase = Phase::Complete {
+                cutoff: u64::MAX,
+                at: self.now(),
+                ending: Ending::Exited,
+            };
+        }
+        self.complete();
+    }
+
+    /// Advances the time to `end`.
+    pub fn advance(&mut self, end: u64) {
+        while self.next_tick <= end {
+            self.run_cluster(self.next_tick);
+            self.tick();
+            self.next_tick += TICK;
+        }
+        self.run_cluster(end);
+    }
+
+    /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
+    pub fn finish(&mut self, failure: Option<String>) -> Report {
+        let (cutoff, at, ending) = self.complete();
+        let failure = failure.map(|message| Finding {
+            faults: Vec::from_iter(self.faults().last().cloned()),
+            ..Finding::new(Cause::CommandFailed, message, self.now())
+        });
+        let is_settled = self.settle();
+        let (view, figures) = (self.cluster.view(), Figures::of(&self.history));
+        let (mut findings, mut lacking) = match view.failure() {
+            Some(bug) => (
+                vec![Finding::new(Cause::BrokerBug, bug.to_owned(), at)],
+                Vec::new(),
+            ),
+            None if !is_settled => (
+                Vec::new(),
+                vec!["the cluster did not recover, so its logs could not be checked".to_owned()],
+            ),
+            None => self.evidence(cutoff, at).check(ending, &figures),
+        };
+        if let Some(feeder) = &self.feeder
+            && lacking.is_empty()
+        {
+            lacking.extend(feeder.untested(&self.history));
+        }
+        // The other findings may be consequences of the failure.
+        findings.splice(..0, failure);
+        for finding in &mut findings {
+            finding.allowed = self
+                .settings
+                .allowed
+                .iter()
+                .any(|kind| kind == finding.kind);
+        }
+        Report {
+            seed: self.settings.seed,
+            hash: view.hash(),
+            events: view.events(),
+            duration: self.now(),
+            findings,
+            lacking,
+            figures,
+            faults: self.faults().to_vec(),
+            rule: self.settings.rule.as_ref().map(Rule::to_string),
+            lanes: lanes(&self.history.clients),
+            timeline: std::mem::take(&mut self.timeline),
+        }
+    }
+
+    fn complete(&mut self) -> (u64, u64, Ending) {
+        self.end_faults();
+        let (cutoff, at, ending) = match self.phase {
+            Phase::Complete { cutoff, at, ending } => (cutoff, at, ending),
+            _ => (u64::MAX, self.now(), Ending::Exited),
+        };
+        self.phase = Phase::Complete { cutoff, at, ending };
+        (cutoff, at, ending)
+    }
+
+    /// Runs until the logs have been complete for a while: a recovered coordinator still has markers to write.
+    fn settle(&mut self) -> bool {
+        for conn in Vec::from_iter(self.connections.keys().copied()) {
+            self.on_close(conn);
+        }
+        let (deadline, mut unsettled_at) = (self.now() + HEALING_TIMEOUT, self.now());
+        while self.now() < deadline && !self.has_failed() {
+            self.advance(self.next_tick);
+            if !self.cluster.view().is_healthy()
+                || !self.history.logs.is_complete(self.cluster.view())
+            {
+                unsettled_at = self.now();
+            } else if self.now() >= unsettled_at + 2 * SECOND {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn evidence(&self, cutoff: u64, now: u64) -> Evidence<'_> {
+        Evidence {
+            history: &self.history,
+            view: self.cluster.view(),
+            rule: self.settings.rule.as_ref(),
+            faults: self.faults(),
+            cutoff,
+            now,
+        }
+    }
+
+    /// Acts on a connection, and closes both its ends if it breaks.
+    fn relay(
+        &mut self,
+        conn: ConnId,
+        act: impl FnOnce(&mut Run, &mut Connection) -> Result<(), Broken>,
+    ) {
+        let Some(mut connection) = self.connections.remove(&conn) else {
+            return;
+        };
+        if act(self, &mut connection).is_ok() {
+            self.connections.insert(conn, connection);
+        } else {
+            connection.on_close(self.now(), &mut self.history);
+            self.cluster.close(conn);
+            self.outputs.push(Output::Close(conn));
+        }
+    }
+
+    fn run_cluster(&mut self, end: u64) {
+        self.cluster.run_until(end);
+        while let Some((conn, received)) = self.cluster.receive() {
+            self.relay(conn, |run, connection| {
+                let Received::Bytes(bytes) = received else {
+                    return Err(Broken);
+                };
+                connection.responses.push(&bytes);
+                while let Some(frame) =
+                    connection.next_response(run.now(), run.cluster.view(), &mut run.history)?
+                {
+                    run.outputs.push(Output::Send(conn, frame));
+                }
+                Ok(())
+            });
+        }
+        self.cluster
+            .take_events()
+            .into_iter()
+            .for_each(|event| self.timeline.add(event));
+    }
+
+    fn tick(&mut self) {
+        let (now, is_healed) = (self.now(), self.is_healed());
+        self.history.follow_logs(now, self.cluster.view());
+        self.evictions.advance(&mut self.cluster);
+        if let Some(feeder) = &mut self.feeder {
+            feeder.advance(&mut self.cluster, &self.history, !is_healed);
+        }
+        match self.phase {
+            Phase::Faults { until, .. } if until <= now => self.end_faults(),
+            Phase::Faults {
+                ref mut schedule, ..
+            } => {
+                schedule.advance(now, &self.seen);
+                while let Some(fault) = schedule.take_due(now, None) {
+                    self.injector.inject_untargeted(&mut self.cluster, &fault);
+                }
+            }
+            Phase::Healing { deadline } => {
+                let is_idle = self.feeder.as_ref().is_none_or(Feeder::is_idle)
+                    && self.evictions.is_idle()
+                    && self.injector.pauses_end() <= now;
+                if (is_idle && self.cluster.view().is_healthy()) || deadline <= now {
+                    self.phase = Phase::Recovery(Recovery::new(now, self.settings.recovery));
+                }
+            }
+            Phase::Recovery(mut recovery) if (now - recovery.started_at).is_multiple_of(SECOND) => {
+                let cutoff = recovery.started_at;
+                self.phase = match recovery.advance(now, self.evidence(cutoff, now).backlog()) {
+                    Some(ending) => Phase::Complete {
+                        cutoff,
+                        at: now,
+                        ending,
+                    },
+                    None => Phase::Recovery(recovery),
+                };
+            }
+            Phase::Waiting | Phase::Recovery(_) | Phase::Complete { .. } => {}
+        }
+    }
+
+    fn on_action(&mut self, connection: &mut Connection, client: ClientNo, action: Action) {
+        let now = self.now();
+        self.seen.insert(action);
+        if self.is_waiting() && matches!(action, Action::Read | Action::Write) {
+            let Settings {
+                seed,
+                ref faults,
+                ref layout,
+                duration,
+                ..
+            } = self.settings;
+            let session = self
+                .cluster
+                .view()
+                .config()
+                .broker_session_timeout_ms()
+                .unsigned_abs()
+                * MILLISECOND;
+            let schedule = Schedule::new(
+                seed,
+                faults,
+                layout.nodes(),
+                session,
+                now,
+                duration.unwrap_or(60 * SECOND),
+            );
+            self.phase = Phase::Faults {
+                schedule,
+                until: duration.map_or(u64::MAX, |duration| now + duration),
+            };
+        }
+        // A request to a broker that is down would waste the fault.
+        if let Phase::Faults { schedule, .. } = &mut self.phase
+            && self.cluster.view().serves(connection.node)
+            && let Some(fault) = schedule.take_due(now, Some(action))
+        {
+            self.inject(&fault, connection, client, action);
+        }
+    }
+
+    fn inject(
+        &mut self,
+        fault: &Planned,
+        connection: &mut Connection,
+        client: ClientNo,
+        action: Action,
+    ) {
+        let (now, clients) = (self.cluster.now(), &mut self.history.clients);
+        let process = clients[client].process;
+        match (fault.kind, process) {
+            (Kind::LostResponse, _) if !connection.lose_response() => return,
+            (Kind::ForcedRebalance, _) => self.evictions.add(clients.take_members(client), now),
+            (Kind::Instance(_), None) => return,
+            (Kind::Instance(disruption), Some(process)) => {
+                self.outputs
+                    .push(Output::Disrupt(process, disruption, fault.duration));
+                if disruption == Disruption::Pause {
+                    self.evictions
+                        .add(clients.take_members_of(process), now + 5 * TICK);
+                }
+            }
+            _ => {}
+        }
+        let trigger = Trigger {
+            action,
+            node: connection.node,
+            client: clients[client].name.clone(),
+            instance: process.map_or(1, |process| process.instance),
+        };
+        self.injector
+            .inject_targeted(&mut self.cluster, fault, &trigger);
+    }
+}

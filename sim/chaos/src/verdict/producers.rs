@@ -1,0 +1,284 @@
+//! Compares the sends of producers with the logs: lost, duplicated, reordered and abandoned records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::ids::{ProducerId, Uuid};
+use trialog_core::wire::ErrorCode;
+
+use super::finding::{Findings, Occasion};
+use super::{Backlog, Cause, Ending, Evidence};
+use crate::history::{Attempt, History, Log, Outcome, SendNo, Sends};
+use crate::rule::Sink;
+
+const PERMANENT_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::MESSAGE_TOO_LARGE,
+    ErrorCode::RECORD_LIST_TOO_LARGE,
+    ErrorCode::INVALID_RECORD,
+    ErrorCode::INVALID_TIMESTAMP,
+];
+
+/// An application may send equal records on purpose, so the checks compare counts: by topic and content.
+type Tallies<'a> = BTreeMap<(Uuid, u64), Tally<'a>>;
+
+#[derive(Default)]
+struct Tally<'a> {
+    /// The sends that are not retries.
+    intended: usize,
+    /// The log and offset of each stored copy.
+    copies: Vec<(&'a Log, i64)>,
+    /// The part of the difference that is in a finding already.
+    reported: usize,
+}
+
+pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
+    let History {
+        sends,
+        clients,
+        logs,
+        ..
+    } = evidence.history;
+    let mut backlog = Backlog::default();
+    let mut last_acknowledged = BTreeMap::new();
+    for (index, attempt) in sends
+        .attempts
+        .iter()
+        .enumerate()
+        .filter(|(_, attempt)| logs.get(attempt.partition).is_some())
+    {
+        match attempt.outcome {
+            Outcome::Acknowledged(_) => {
+                last_acknowledged.insert((attempt.client, attempt.partition), index);
+            }
+            Outcome::Pending if attempt.acks != 0 && attempt.sent_at <= evidence.cutoff => {
+                backlog.open += attempt.records.len()
+            }
+            _ => {}
+        }
+    }
+    for send in sends.unrepeated().filter(|send| is_due(evidence, *send)) {
+        let attempt = &sends.attempts[send.attempt];
+        let has_moved_on =
+            last_acknowledged.get(&(attempt.client, attempt.partition)) > Some(&send.attempt);
+        match has_moved_on || clients[attempt.client].connections == 0 {
+            true => backlog.passed += 1,
+            false => backlog.open += 1,
+        }
+    }
+    backlog
+}
+
+pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
+    let mut tallies = tally(evidence.history);
+    check_losses(evidence.history, &mut tallies, findings);
+    check_duplicates(evidence.history, &mut tallies, findings);
+    check_order(evidence.history, &tallies, findings);
+    if ending != Ending::Slow {
+        check_abandoned(evidence, &tallies, findings);
+    }
+}
+
+/// Whether the client has had the time to repeat a failed send.
+fn is_due(evidence: &Evidence<'_>, send: SendNo) -> bool {
+    let History {
+        sends,
+        clients,
+        logs,
+        ..
+    } = evidence.history;
+    let first = &sends.attempts[sends.first_send(send).attempt];
+    first.sent_at <= evidence.cutoff
+        && !clients[first.client].is_terminated
+        && logs.get(first.partition).is_some()
+}
+
+fn content(sends: &Sends, send: SendNo) -> (Uuid, u64) {
+    (
+        sends.attempts[send.attempt].partition.topic,
+        sends.digest(send).content,
+    )
+}
+
+fn exchange(attempt: &Attempt) -> Occasion {
+    Occasion::Exchange(attempt.ended_at, attempt.node)
+}
+
+/// Counts the contents of which some send has had no acknowledgement.
+fn tally(history: &History) -> Tallies<'_> {
+    let sends = &history.sends;
+    let plain = || {
+        sends
+            .iter()
+            .filter(|send| !sends.attempts[send.attempt].is_transactional)
+    };
+    let mut tallies: Tallies<'_> = plain()
+        .filter(|send| sends.offset(*send).is_none())
+        .map(|send| (content(sends, send), Tally::default()))
+        .collect();
+    for send in plain().filter(|send| !sends.retries.contains_key(send)) {
+        tallies
+            .entry(content(sends, send))
+            .and_modify(|tally| tally.intended += 1);
+    }
+    for (partition, log) in history.logs.iter() {
+        for record in log
+            .visible()
+            .filter(|record| record.transaction().is_none())
+        {
+            tallies
+                .entry((partition.topic, record.digest.content))
+                .and_modify(|tally| tally.copies.push((log, record.offset)));
+        }
+    }
+    tallies
+}
+
+impl Tally<'_> {
+    /// Accounts for one missing copy, if any is left.
+    fn take_missing(&mut self) -> bool {
+        let is_missing = self.copies.len() + self.reported < self.intended;
+        self.reported += usize::from(is_missing);
+        is_missing
+    }
+}
+
+fn check_losses<'a>(history: &'a History, tallies: &mut Tallies<'a>, findings: &mut Findings<'a>) {
+    let sends = &history.sends;
+    for send in sends.iter() {
+        let (attempt, offset) = (&sends.attempts[send.attempt], sends.offset(send));
+        let Some(log) = history.logs.get(attempt.partition) else {
+            continue;
+        };
+        // An offset below the end without a record was deleted before it could be copied.
+        let is_replaced = |offset| {
+            log.get(offset).map_or(offset >= log.end, |stored| {
+                stored.digest != *sends.digest(send)
+            })
+        };
+        let cause = match attempt.acks {
+            0 => Cause::AcksZero,
+            _ if !offset.is_some_and(is_replaced) => continue,
+            1 => Cause::AcksOne,
+            _ => Cause::TopicSettings,
+        };
+        // An earlier attempt may have stored the record.
+        if tallies
+            .get_mut(&content(sends, send))
+            .is_none_or(Tally::take_missing)
+        {
+            findings.add(cause, Some(attempt.client), log, offset, exchange(attempt));
+        }
+    }
+}
+
+fn check_duplicates<'a>(
+    history: &'a History,
+    tallies: &mut Tallies<'a>,
+    findings: &mut Findings<'a>,
+) {
+    let sends = &history.sends;
+    for first in sends.retries.values() {
+        let attempt = &sends.attempts[first.attempt];
+        if let Some(tally) = tallies.get_mut(&content(sends, *first))
+            && let Some(&(log, offset)) = tally.copies.get(tally.intended + tally.reported)
+        {
+            tally.reported += 1;
+            let cause = if attempt.producer == ProducerId::NONE {
+                Cause::RetryWithoutIdempotence
+            } else {
+                Cause::ResendAfterTimeout
+            };
+            findings.add(
+                cause,
+                Some(attempt.client),
+                log,
+                Some(offset),
+                exchange(attempt),
+            );
+        }
+    }
+}
+
+fn check_order<'a>(history: &'a History, tallies: &Tallies<'a>, findings: &mut Findings<'a>) {
+    let sends = &history.sends;
+    let stream = |send: SendNo| {
+        (
+            sends.attempts[send.attempt].client,
+            sends.attempts[send.attempt].partition,
+            sends.digest(send).key,
+        )
+    };
+    let retried = BTreeSet::from_iter(sends.retries.keys().copied().map(stream));
+    let stored = sends
+        .iter()
+        .filter(|send| retried.contains(&stream(*send)))
+        .filter_map(|send| {
+            let log = history.logs.get(sends.attempts[send.attempt].partition)?;
+            let record = log
+                .get(sends.offset(send)?)
+                .filter(|record| record.digest == *sends.digest(send))?;
+            Some((record.offset, send, log))
+        });
+    let mut stored = Vec::from_iter(stored);
+    stored.sort_by_key(|(offset, ..)| *offset);
+    let mut latest = BTreeMap::new();
+    for (offset, send, log) in stored {
+        let first = sends.first_send(send);
+        let latest = latest.entry(stream(send)).or_insert(first);
+        *latest = first.max(*latest);
+        let attempt = &sends.attempts[first.attempt];
+        // Sequence numbers keep the application's order, even where a batch first appears on the wire after its successor.
+        let is_sequenced =
+            attempt.producer != ProducerId::NONE && sends.digest(first) == sends.digest(send);
+        let is_only_copy = || {
+            tallies
+                .get(&content(sends, send))
+                .is_some_and(|tally| tally.copies.len() == 1)
+        };
+        if first < *latest
+            && first != send
+            && stream(first) == stream(send)
+            && !is_sequenced
+            && is_only_copy()
+        {
+            findings.add(
+                Cause::OvertakenRetry,
+                Some(attempt.client),
+                log,
+                Some(offset),
+                exchange(attempt),
+            );
+        }
+    }
+}
+
+fn check_abandoned<'a>(
+    evidence: &Evidence<'a>,
+    tallies: &Tallies<'a>,
+    findings: &mut Findings<'a>,
+) {
+    let History { sends, logs, .. } = evidence.history;
+    // The application may process its input again, with another result. The rule decides whether that is enough.
+    let output = evidence.rule.and_then(|rule| match &rule.sink {
+        Sink::Topic(name) => logs.topic_id(name),
+        Sink::File => None,
+    });
+    for send in sends.unrepeated().filter(|send| is_due(evidence, *send)) {
+        let attempt = &sends.attempts[send.attempt];
+        // Another producer, such as a replacement of the failed one, may have written the record.
+        let is_absent = tallies
+            .get(&content(sends, send))
+            .is_some_and(|tally| tally.copies.is_empty());
+        if is_absent
+            && Some(attempt.partition.topic) != output
+            && let Some(log) = logs.get(attempt.partition)
+        {
+            let (cause, occasion) = match attempt.outcome {
+                Outcome::Rejected(code) if PERMANENT_ERRORS.contains(&code) => {
+                    (Cause::InvalidRecord, Occasion::Habit(attempt.ended_at))
+                }
+                _ => (Cause::NoRetry, exchange(attempt)),
+            };
+            findings.add(cause, Some(attempt.client), log, None, occasion);
+        }
+    }
+}

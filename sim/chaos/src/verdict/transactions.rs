@@ -1,0 +1,75 @@
+//! Finds the transactions that the application left open.
+
+use trialog_sim::clock::SECOND;
+
+use super::finding::{Findings, Occasion};
+use super::{Cause, Ending, Evidence};
+use crate::history::Status;
+
+/// A transaction is left open if its producer neither writes nor tries to end it for this long. That is above the default
+/// `request.timeout.ms`, and below the default `transaction.timeout.ms`.
+const IDLE_MAX: u64 = 40 * SECOND;
+
+pub fn backlog(evidence: &Evidence<'_>) -> usize {
+    let transactions = evidence
+        .history
+        .logs
+        .iter()
+        .flat_map(|(_, log)| &log.transactions);
+    transactions
+        .filter(|transaction| {
+            transaction.end.is_none()
+                && transaction.written_at <= evidence.cutoff
+                && evidence.now <= transaction.written_at + IDLE_MAX
+        })
+        .count()
+}
+
+pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
+    let history = evidence.history;
+    for (_, log) in history.logs.iter() {
+        for (index, transaction) in log.transactions.iter().enumerate() {
+            let ended_at = transaction.end.map_or(evidence.now, |(at, _)| at);
+            let is_deserted = transaction.end.is_none() && ending == Ending::Exited;
+            if transaction.end.is_some_and(|(_, commits)| commits)
+                || (!is_deserted && ended_at <= transaction.written_at + IDLE_MAX)
+            {
+                continue;
+            }
+            let Some(last) = history.sends.attempts.iter().rfind(|attempt| {
+                attempt.producer == transaction.producer && attempt.sent_at <= ended_at
+            }) else {
+                continue;
+            };
+            let requests = history.sends.transaction_ends.get(&transaction.producer);
+            let last_end = requests.and_then(|times| times.iter().rfind(|at| **at <= ended_at));
+            if !is_deserted
+                && ended_at <= last.ended_at.max(last_end.copied().unwrap_or(0)) + IDLE_MAX
+            {
+                continue;
+            }
+            let cause = if history.clients[last.client].is_terminated {
+                Cause::ChangingTransactionalId
+            } else {
+                Cause::UnfinishedTransaction
+            };
+            let status = if transaction.end.is_some() {
+                Status::Aborted
+            } else {
+                Status::Open
+            };
+            for record in log
+                .records(transaction.offsets.clone(), status)
+                .filter(|record| record.transaction() == Some(index))
+            {
+                findings.add(
+                    cause,
+                    Some(last.client),
+                    log,
+                    Some(record.offset),
+                    Occasion::Interrupted(last.sent_at),
+                );
+            }
+        }
+    }
+}
