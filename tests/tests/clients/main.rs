@@ -1,6 +1,7 @@
 //! Real clients against the built binary, and what they were promised after kills and power cuts.
 #![cfg(not(madsim))]
 
+mod chaos;
 mod cli;
 mod cluster;
 mod compaction;

@@ -116,6 +116,7 @@ fn every_block_of_the_readme_has_a_test() {
             "cargo run --release -- dev",
             "tests/run",
             "trialog topic create greetings --partitions 4",
+            "seq 300000 | trialog chaos --seed 1 --duration 40s -- kcat -P -b {bootstrap} -t orders -X acks=1",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
             "trialog sim report sim/examples/acks-1.json --expect no-loss -o report.html",

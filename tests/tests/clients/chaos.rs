@@ -1,0 +1,197 @@
+//! `trialog chaos` with real applications: the README's command, and the examples with and without their mistakes.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use trialog_tests::broker::{binary, finish, full_or_smoke, java, kafka_jars, root, run};
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The exit code and stdout of shell commands.
+fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
+    let script = format!("trialog() {{ \"$0\" \"$@\"; }}\n{text}");
+    let (status, out, _) = finish(
+        Command::new("sh")
+            .args(["-c", &script])
+            .arg(binary())
+            .current_dir(home),
+        TIMEOUT,
+    );
+    (status.code(), out)
+}
+
+#[test]
+fn kcat_loses_records_with_acks_1_and_none_with_idempotence() {
+    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
+    let command = readme
+        .lines()
+        .find(|line| line.contains("| trialog chaos "))
+        .expect("the command");
+    let command = command.replace("seq ", "seq -f PRIVATE%.0f ");
+    let home = tempfile::tempdir().expect("a directory");
+    let (code, out) = shell(home.path(), &command);
+    assert!(
+        code == Some(1)
+            && out.contains("VIOLATED lost: rdkafka lost")
+            && out.contains("Set acks=all"),
+        "{out}"
+    );
+
+    let (code, out) = shell(
+        home.path(),
+        "trialog sim replay chaos-runs/seed-1 --detail changes",
+    );
+    assert!(
+        code == Some(1) && out.contains("at a write by rdkafka") && out.contains("steps exactly"),
+        "{out}"
+    );
+    assert_eq!(
+        shell(home.path(), "grep -rl PRIVATE chaos-runs"),
+        (Some(1), String::new())
+    );
+
+    let (code, out) = shell(
+        home.path(),
+        &command.replace("acks=1", "enable.idempotence=true"),
+    );
+    assert_eq!(code, Some(0), "{out}");
+}
+
+#[test]
+fn commands_that_fail_or_test_nothing_do_not_pass() {
+    let home = tempfile::tempdir().expect("a directory");
+    for (arguments, code, text) in [
+        ("-- false", 1, "VIOLATED command-failed"),
+        ("-- true", 2, "no client connected"),
+        ("--startup 1s -- sleep 1000", 2, "no client connected"),
+        ("-- ./absent", 64, "cannot run ./absent"),
+        ("--disrupt kill", 64, "needs a command"),
+        (
+            "--topic orders:1:9 -- true",
+            78,
+            "cannot create the topic orders",
+        ),
+    ] {
+        let (status, out) = shell(home.path(), &format!("trialog chaos {arguments} 2>&1"));
+        assert!(
+            status == Some(code) && out.contains(text),
+            "{arguments}: {status:?} {out}"
+        );
+    }
+}
+
+/// Runs a line of `cases.txt`, and returns the result and stderr.
+fn run_example(case: &[&str], application: &Command, seed: u64, is_fixed: bool) -> (Value, String) {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(binary());
+    command
+        .args([
+            "chaos",
+            "--json",
+            "--duration",
+            "40s",
+            "--seed",
+            &seed.to_string(),
+        ])
+        .args(&case[3..])
+        .arg("--");
+    command
+        .arg(application.get_program())
+        .args(application.get_args())
+        .args(is_fixed.then_some("--fixed"));
+    let (_, out, err) = finish(command.current_dir(home.path()), TIMEOUT);
+    (
+        serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{err}")),
+        err,
+    )
+}
+
+/// The runs mostly wait, so the examples of a language run at once.
+fn check_examples(language: &str, application: impl Fn(&str) -> Command + Sync) {
+    let cases =
+        std::fs::read_to_string(root().join("sim/examples/chaos/cases.txt")).expect("the cases");
+    let cases = Vec::from_iter(
+        cases
+            .lines()
+            .map(|line| Vec::from_iter(line.split_whitespace()))
+            .filter(|case| case[0] == language),
+    );
+    assert!(!cases.is_empty());
+    let application = &application;
+    std::thread::scope(|scope| {
+        for case in &cases {
+            scope.spawn(move || {
+                let is_caught = (1..=3).any(|seed| {
+                    let (result, _) = run_example(case, &application(case[1]), seed, false);
+                    result["findings"]
+                        .as_array()
+                        .expect("a list")
+                        .iter()
+                        .any(|finding| finding["cause"] == case[2])
+                });
+                assert!(is_caught, "{case:?}");
+            });
+            scope.spawn(move || {
+                for seed in 1..=full_or_smoke(20, 1) {
+                    let (result, err) = run_example(case, &application(case[1]), seed, true);
+                    assert_eq!(result["verdict"], "passed", "{case:?}\n{result}\n{err}");
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn python_examples_pass_only_without_their_mistakes() {
+    check_examples("python", |name| {
+        let mut command = Command::new(root().join(".cache/python/bin/python"));
+        command
+            .arg("-B")
+            .arg(root().join(format!("sim/examples/chaos/python/{name}.py")));
+        command
+    });
+}
+
+#[test]
+fn go_examples_pass_only_without_their_mistakes() {
+    let home = tempfile::tempdir().expect("a directory");
+    let program = home.path().join("examples");
+    run(
+        Command::new("go")
+            .args(["build", "-buildvcs=false", "-o"])
+            .arg(&program)
+            .current_dir(root().join("sim/examples/chaos/go")),
+        TIMEOUT,
+    );
+    check_examples("go", |name| {
+        let mut command = Command::new(&program);
+        command.arg(name);
+        command
+    });
+}
+
+#[test]
+fn java_examples_pass_only_without_their_mistakes() {
+    let classes = tempfile::tempdir().expect("a directory");
+    let class_path = format!("{}:{}/*", classes.path().display(), kafka_jars().display());
+    let sources = root()
+        .join("sim/examples/chaos/java")
+        .read_dir()
+        .expect("the examples")
+        .map(|entry| entry.expect("a file").path());
+    run(
+        Command::new("javac")
+            .args(["-proc:none", "-cp", &class_path, "-d"])
+            .arg(classes.path())
+            .args(sources),
+        TIMEOUT,
+    );
+    check_examples("java", |name| {
+        // The last class path counts.
+        let mut command = java("-cp");
+        command.args([&class_path, name]);
+        command
+    });
+}
