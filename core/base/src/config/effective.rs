@@ -88,7 +88,7 @@ mod tests {
         let describe = |name| documentation(name).unwrap_or("nothing");
         assert!(describe("retention.ms").starts_with("Segments whose newest"));
         assert_eq!(describe("background.threads"), WITHOUT_EFFECT);
-        assert_eq!(describe("share.session.timeout.ms"), WITHOUT_EFFECT);
+        assert_eq!(describe("share.assignor.offload.enable"), WITHOUT_EFFECT);
         assert_eq!(describe("my.own"), "nothing");
     }
 }

@@ -160,7 +160,41 @@ fn sensible(topic: Uuid) -> Vec<Bytes> {
     frame(all, &DescribeAclsRequest::default());
     frame(all, &CreateAclsRequest::default());
     frame(all, &DeleteAclsRequest::default());
+    add_share_and_streams_requests(all, topic);
     frames
+}
+
+fn add_share_and_streams_requests(all: &mut Vec<Bytes>, topic_id: Uuid) {
+    let (group_id, member_id) = (Str::from("g"), Str::from("AAAAAAAAAAAAAAAAAAAAAg"));
+    frame(
+        all,
+        &ShareGroupHeartbeatRequest {
+            group_id: group_id.clone(),
+            member_id: member_id.clone(),
+            subscribed_topic_names: Some(vec!["t".into()]),
+            ..Default::default()
+        },
+    );
+    let topic = share_fetch_request::FetchTopic {
+        topic_id,
+        partitions: vec![Default::default()],
+        ..Default::default()
+    };
+    frame(
+        all,
+        &ShareFetchRequest {
+            group_id: Some(group_id),
+            member_id: Some(member_id),
+            max_records: 10,
+            topics: vec![topic],
+            ..Default::default()
+        },
+    );
+    frame(all, &ShareAcknowledgeRequest::default());
+    frame(all, &ShareGroupDescribeRequest::default());
+    frame(all, &DescribeShareGroupOffsetsRequest::default());
+    frame(all, &StreamsGroupHeartbeatRequest::default());
+    frame(all, &StreamsGroupDescribeRequest::default());
 }
 
 /// A frame with some of its bytes changed, removed, or duplicated.

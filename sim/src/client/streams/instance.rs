@@ -179,6 +179,11 @@ impl Instance {
             operator::reset(cx, session, application, Tag::Other);
         } else if let Some(commit) = thread.commit(cx, application) {
             session.request_in(cx, 9, &commit, Tag::Other);
+        } else if one_in(cx, 20) {
+            let request = message!(StreamsGroupTopologyDescriptionUpdateRequest {
+                group_id: application.group()
+            });
+            session.request(cx, &request, Tag::Other);
         }
         session.in_flight() > 0
     }
