@@ -324,6 +324,7 @@ const STD: &[&str] = &[
     "slice",
     "str",
     "sync",
+    "task",
     "time",
 ];
 
