@@ -13,7 +13,7 @@ public class DeadPollThread {
         var consumer = new KafkaConsumer<String, String>(
             Common.settings("mailer", Map.of("group.id", "mailer", "auto.offset.reset", "earliest", "enable.auto.commit", false)));
         consumer.subscribe(List.of("orders"));
-        Executors.newSingleThreadExecutor().submit(() -> {
+        Executors.newFixedThreadPool(1).submit(() -> {
             while (true) {
                 var records = consumer.poll(Duration.ofMillis(500));
                 if (records.isEmpty()) {
