@@ -113,6 +113,7 @@ trialog_base::mutants! {
     JournalWithoutLock = 411,
     CleanWithoutSyncedOffset = 412,
     AppendOverRolledBackEpochs = 413,
+    StopDuringTruncation = 414,
     FlushIndexOfUnsyncedBatches = 420,
     OmitUnsyncedIndexEntries = 421,
     KeepOutdatedIndexEntries = 422,

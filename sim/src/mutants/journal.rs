@@ -40,4 +40,7 @@ bank! {
 
     /// The journal takes batches while `meta.properties` lets Apache Kafka open the directory, which would ignore them.
     JournalWithoutLock: on storage [Lost],
+
+    /// A stop does not wait for a truncation. The directory keeps its journal, so Apache Kafka cannot take it over.
+    StopDuringTruncation: on storage [Derived],
 }

@@ -158,6 +158,14 @@ impl World {
     pub fn stop(&mut self) -> Checked {
         self.process.trace.note(|| "stop".to_owned());
         (self.phase, self.has_stopped) = (Phase::Stopping, true);
+        let store = &self.process.store;
+        let is_healthy = self.full_for == 0
+            && !self.is_corrupted
+            && !self
+                .partitions
+                .iter()
+                .any(|partition| partition.is_taken_offline)
+            && (0..self.setup.dirs).all(|dir| store.directory_online(dir) && !store.is_full(dir));
         self.call(|store, cx| store.shutdown(cx, 1))?;
         if self.full_for > 0 && self.process.draws.one_in(2) {
             let steps = self.process.draws.below(20);
@@ -168,6 +176,12 @@ impl World {
         let disk = &self.process.disk;
         for partition in &mut self.partitions {
             let marker = disk.durable_root_file(partition.dir, ".kafka_cleanshutdown");
+            require!(
+                marker.is_some() || !is_healthy || self.process.has_failed,
+                Derived,
+                "the shutdown of /d{} is not clean, although its disk works",
+                partition.dir
+            );
             if marker.is_some() && partition.state == State::Exists && !self.process.has_failed {
                 partition.on_synced(partition.end);
                 partition.proven = partition.synced;

@@ -84,7 +84,7 @@ impl Reserve {
     }
 
     /// Whether batches are rejected, for lack of disk space or of file descriptors.
-    pub(super) fn has_shortage(&self) -> bool {
+    pub fn has_shortage(&self) -> bool {
         self.rejection.is_some()
     }
 

@@ -42,6 +42,9 @@ impl LogStore {
         if let Some(change) = change {
             self.on_change_completed(cx, waiter, change);
         }
+        if matches!(result, Err(DiskError::Full | DiskError::TooManyOpen)) {
+            self.shutdown.note_shortage();
+        }
         match waiter {
             Waiter::Ignored => return,
             Waiter::Plan(plan, step) => self.on_plan_step(cx, plan, step, &result),
@@ -81,6 +84,7 @@ impl LogStore {
             (LogOp::Cleaning, result) => self.advance_cleaning(cx, id, CleaningInput::Job(result)),
             _ => {}
         }
+        self.advance_shutdown(cx);
     }
 
     /// Calls into a log, unless it is gone, and then handles its signals.

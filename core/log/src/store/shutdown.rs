@@ -25,6 +25,8 @@ pub struct Shutdown {
     busy: VecDeque<LogId>,
     /// The number of logs that are writing their final files.
     closing: usize,
+    /// An operation has failed for lack of disk space or file descriptors. No timer retries it now, so a changing log may never finish.
+    has_shortage: bool,
     /// Directories with a log that could not be closed.
     unclean: BTreeSet<usize>,
     /// Directories that are writing their marker.
@@ -60,6 +62,7 @@ impl Shutdown {
         }
         io.blocks = BlockCache::default();
         for directory in dirs {
+            self.has_shortage |= directory.reserve.has_shortage();
             directory.reserve.release(cx, io);
             directory.reserve.retry_deferred(cx, io, logs);
         }
@@ -70,6 +73,10 @@ impl Shutdown {
         if self.phase != Phase::NotStarted {
             self.unclean.insert(dir);
         }
+    }
+
+    pub fn note_shortage(&mut self) {
+        self.has_shortage |= self.phase != Phase::NotStarted;
     }
 
     pub fn on_log_closed(&mut self) {
@@ -141,7 +148,12 @@ impl Shutdown {
             let dir = log.dir();
             match log.close(cx, io) {
                 Closing::Started => self.closing += 1,
-                Closing::Busy => {
+                Closing::Changing
+                    if self.has_shortage || cx.mutants.has(Mutant::StopDuringTruncation) =>
+                {
+                    self.note_unclosable_log(dir)
+                }
+                Closing::Busy | Closing::Changing => {
                     found_busy += 1;
                     self.busy.push_back(id);
                 }

@@ -27,6 +27,8 @@ pub enum Closing {
     Started,
     /// Operations are in flight. Try again later.
     Busy,
+    /// A truncation or the log's creation must end first, which may take disk space.
+    Changing,
     /// The log needs recovery at the next startup.
     Impossible,
     Unnecessary,
@@ -206,7 +208,7 @@ impl Log {
     /// A checkpoint file that the log waited for is durable.
     pub fn on_checkpointed(&mut self, cx: &mut Cx<'_>, io: &mut Io, kind: CheckpointKind) {
         if let State::Creating { stale_checkpoints } = self.state {
-            if stale_checkpoints > 0 && !io.stopping {
+            if stale_checkpoints > 0 {
                 self.create_after(cx, io, stale_checkpoints - 1);
             }
             return;
@@ -299,8 +301,10 @@ impl Log {
         if self.state == State::Closed || self.is_deleted() {
             return Closing::Unnecessary;
         }
-        if !self.is_serving() {
-            return Closing::Impossible;
+        match self.state {
+            _ if self.is_serving() => {}
+            State::Online | State::Creating { .. } => return Closing::Changing,
+            _ => return Closing::Impossible,
         }
         self.advance_cleaning(cx, io, CleaningInput::Cancel);
         let data = &self.data;
