@@ -6,7 +6,7 @@
 //!
 //! | The leader's log is | It would | Check |
 //! |---|---|---|
-//! | shorter | truncate this one | No truncation goes below [`Quorum::committed_end`], which survives a restart. |
+//! | shorter | truncate this one | No truncation goes below [`Quorum::committed_end`], which survives a restart, or removes an observer's records of the leader's own epoch. |
 //! | longer, or in a later epoch | append to this one, or truncate its tail | An observer first compares one batch, the witness, with the leader's. |
 //! | trimmed beyond this one | replace it with a snapshot | The snapshot must have this broker, or the topic of one of its partitions. |
 
@@ -49,6 +49,8 @@ pub(super) struct Divergence {
     proven_end: Option<Offset>,
     /// The latest batch that is known to be committed, or else the first one after the snapshot.
     pub witness: Option<Witness>,
+    /// The last batch of the startup scan. It becomes the witness if the leader has trimmed the first one.
+    last_scanned: Option<Witness>,
     /// During the startup scan: the last leader change, until a metadata record follows it.
     epoch_start: Option<Witness>,
     has_marker: bool,
@@ -85,13 +87,14 @@ impl Divergence {
 
     /// A snapshot replaces the log.
     pub fn forget_batches(&mut self) {
-        (self.witness, self.epoch_start) = (None, None);
+        (self.witness, self.last_scanned, self.epoch_start) = (None, None, None);
     }
 
     /// Takes the next batch of the startup scan. A controller writes metadata only once the first record of its epoch is committed, in
     /// Kafka too. So metadata records prove the commit of the leader change before them.
     pub fn scan(&mut self, view: &BatchView, controls: &[Control]) {
         self.witness.get_or_insert(Witness::of(view));
+        self.last_scanned = Some(Witness::of(view));
         if matches!(controls.first(), Some(Control::LeaderChange(_))) {
             self.epoch_start = Some(Witness::of(view));
         } else if let Some(start) = self.epoch_start.take_if(|_| !view.header.is_control()) {
@@ -103,6 +106,7 @@ impl Divergence {
     /// The log now ends at `end`.
     pub fn truncate(&mut self, end: Offset) {
         self.witness.take_if(|witness| witness.base >= end);
+        self.last_scanned.take_if(|last| last.base >= end);
     }
 }
 
@@ -171,6 +175,18 @@ impl Quorum {
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
+        // The leader's log may start between the witness and this log's end, so that the next fetch would append to this log unchecked.
+        if partition.snapshot_id.end_offset >= 0
+            && let Some(last) = self
+                .divergence
+                .last_scanned
+                .take_if(|last| last.base > requested.base)
+            && !cx.mutants.has(Mutant::TrustTrimmedWitness)
+        {
+            self.divergence.witness = Some(last);
+            self.set_fetching(Fetching::Due(cx.now.mono));
+            return self.fetch_if_due(cx, store);
+        }
         let records = partition.records.unwrap_or_default().to_bytes();
         let first = batch::batches(&records).next().and_then(Result::ok);
         // This node may have applied further batches meanwhile, and so have a newer witness than the one that the response is about.

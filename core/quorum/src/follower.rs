@@ -492,7 +492,11 @@ impl Quorum {
         let diverging = &partition.diverging_epoch;
         let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
         let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
-        if common_end < self.committed_end() || common_end >= self.next {
+        // A leader never loses records of its own epoch, so this one has reused the epoch. Only an observer can outlive a history.
+        let is_reused = diverging.epoch == self.state.epoch.0
+            && !self.is_voter()
+            && !cx.mutants.has(Mutant::TruncateWithinLeaderEpoch);
+        if is_reused || common_end < self.committed_end() || common_end >= self.next {
             return self.reject_leader(cx, store);
         }
         if cx.mutants.has(Mutant::KeepDivergingTail) {

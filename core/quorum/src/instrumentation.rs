@@ -30,6 +30,8 @@ trialog_base::mutants! {
     ForgetCommittedMetadata = 189,
     SkipHistoryCheck = 190,
     TrustForeignSnapshot = 191,
+    TrustTrimmedWitness = 415,
+    TruncateWithinLeaderEpoch = 416,
     CompareLatestWitness = 309,
     LeadWithoutMajority = 288,
     ObserveDeadLeader = 289,

@@ -120,6 +120,14 @@ bank! {
     ForgetCommittedMetadata: on 3 [Lost]
         missed "no fault destroys a majority of the voters; scenarios cover it",
 
+    /// An observer compares no batch with a newly formatted controller that has trimmed the first one it requests.
+    TrustTrimmedWitness: on 3 [InconsistentOffset]
+        missed "no fault destroys a majority of the voters; a unit test covers it",
+
+    /// An observer truncates its records of the leader's own epoch, which a newly formatted controller has reused.
+    TruncateWithinLeaderEpoch: on 3 [InconsistentOffset]
+        missed "no fault destroys a majority of the voters; a scenario covers it",
+
     /// An observer trusts equal epochs and offsets, and appends the history of a newly formatted controller to its own.
     SkipHistoryCheck: on 3 [InconsistentOffset]
         missed "no fault destroys a majority of the voters; a scenario covers it",

@@ -6,6 +6,16 @@ use trialog_wire::fetch_response::{FetchableTopicResponse, PartitionData};
 use super::*;
 use crate::follower::Fetching;
 
+fn response_with(partition: PartitionData) -> FetchResponse {
+    FetchResponse {
+        responses: vec![FetchableTopicResponse {
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
 /// An observer requests the leader's first batch, and applies its own second batch before the response arrives. True if it then stops.
 fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
     let mut world = World::new(&[2]);
@@ -17,16 +27,10 @@ fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
         first: views[nth].header.base_offset,
         next: views[nth].header.last_offset().next(),
     };
-    let response = FetchResponse {
-        responses: vec![FetchableTopicResponse {
-            partitions: vec![PartitionData {
-                records: Some(Parts::from(leader_batch.clone())),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
+    let response = response_with(PartitionData {
+        records: Some(Parts::from(leader_batch.clone())),
         ..Default::default()
-    };
+    });
     world.with(|quorum, cx, store| {
         (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
         (quorum.next, quorum.synced, quorum.high_watermark) = (Offset(4), Offset(4), Offset(4));
@@ -50,4 +54,27 @@ fn the_response_is_compared_with_the_batch_that_was_requested() {
         rejects_leader(&Bytes::from(timeless(&same)), Mutants::NONE),
         "another history has other timestamps"
     );
+}
+
+#[test]
+fn the_last_batch_replaces_a_witness_that_the_leader_has_trimmed() {
+    let mutant = Mutants::only(crate::instrumentation::Mutant::TrustTrimmedWitness);
+    for (mutants, compares_again) in [(Mutants::NONE, true), (mutant, false)] {
+        let mut world = World::new(&[2]);
+        world.mutants = mutants;
+        let mut trimmed = PartitionData::default();
+        trimmed.snapshot_id.end_offset = 1;
+        world.with(|quorum, cx, store| {
+            (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
+            (quorum.next, quorum.synced) = (Offset(4), Offset(4));
+            for view in batches(&bytes(LOG)).take(2) {
+                quorum.divergence.scan(&view.expect("a batch"), &[]);
+            }
+            quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
+            quorum.on_witness(cx, store, LeaderEpoch(1), Some(response_with(trimmed)));
+        });
+        let is_comparing = matches!(&world.quorum.role, Role::Follower(following)
+            if matches!(following.fetching, Fetching::Verifying(witness) if witness.base > Offset(0)));
+        assert_eq!(is_comparing, compares_again);
+    }
 }
