@@ -208,6 +208,18 @@ fn an_older_client_keeps_its_epoch() {
 }
 
 #[test]
+fn a_commit_after_the_timeout_is_fenced() {
+    let mut bench = Bench::new(2, 0);
+    let producer = bench.open();
+    bench.wait(900_000);
+    assert!(!bench.write_markers().0.commit);
+    assert_eq!(
+        bench.end(producer, true, true),
+        failed(ErrorCode::PRODUCER_FENCED)
+    );
+}
+
+#[test]
 fn a_request_waits_for_the_previous_markers_but_not_for_ever() {
     let mut bench = Bench::new(2, 0);
     let first = bench.open();

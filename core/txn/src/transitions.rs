@@ -271,6 +271,8 @@ fn end_with_next_epoch(
 fn repeat_end(current: &Metadata, commit: bool, cx: Context) -> Decided {
     match current.state {
         State::Empty | State::Ongoing => Err(ErrorCode::PRODUCER_FENCED),
+        // A timeout has overtaken the commit. Kafka Streams recovers from this code, but not from the next one. KAFKA-20785.
+        State::CompleteAbort if commit => Err(ErrorCode::PRODUCER_FENCED),
         state if state != completed(commit) => Err(ErrorCode::INVALID_TXN_STATE),
         // A timeout has aborted the transaction of the last epoch, and had no spare id.
         state if current.producer.epoch == i16::MAX => {

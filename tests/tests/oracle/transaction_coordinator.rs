@@ -88,7 +88,17 @@ fn random_requests(broker: &Broker, level: i16, seed: u64) -> Vec<String> {
                 if error == OK {
                     has_kept_epoch = !is_new;
                 }
-                ("end", error)
+                // Kafka 4.4.0 lacks the fix of KAFKA-20785.
+                let is_late_commit = is_new
+                    && flag
+                    && deviation < 2
+                    && described.transaction_state == "CompleteAbort";
+                match error {
+                    ErrorCode::INVALID_TXN_STATE if is_late_commit => {
+                        ("end", ErrorCode::PRODUCER_FENCED)
+                    }
+                    _ => ("end", error),
+                }
             }
         };
         let after = client.describe();

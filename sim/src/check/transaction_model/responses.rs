@@ -164,6 +164,8 @@ fn end_error(
         }
         _ if wrong_producer.is_some() => wrong_producer,
         Status::Empty | Status::Ongoing if is_retry => Some(ErrorCode::PRODUCER_FENCED),
+        // KAFKA-20785.
+        Status::Complete(false) if is_retry && commit => Some(ErrorCode::PRODUCER_FENCED),
         Status::Ongoing => None,
         _ if bumps_epoch && !is_retry => commit.then_some(ErrorCode::INVALID_TXN_STATE),
         status => (status != Status::Complete(commit)).then_some(ErrorCode::INVALID_TXN_STATE),
