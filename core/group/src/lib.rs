@@ -184,6 +184,7 @@ impl Groups {
         request_ctx: RequestContext,
         request: Request,
     ) {
+        self.free_id_of_disabled_share_group(ctx, &request);
         if let Some(error) = self.share_group_conflict(&request) {
             return ctx.reply(request_ctx.waiter, request.error_response(error));
         }

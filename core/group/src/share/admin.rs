@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::event::{Event, Level, RebalanceReason};
 use trialog_machine::Waiter;
 use trialog_wire::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -242,6 +243,47 @@ impl Groups {
         if !self.share.groups[id].members.is_empty() {
             return success.fail(ErrorCode::NON_EMPTY_GROUP);
         }
+        self.put_share_tombstones(ctx, id);
+        success
+    }
+
+    /// While share groups are off, a consumer that joins under the id of one replaces it, as in release 0.3. A broker of that release may
+    /// lead the group's partition of `__share_group_state`, so that state stays.
+    pub(crate) fn free_id_of_disabled_share_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request: &crate::Request,
+    ) {
+        let id = match request {
+            crate::Request::JoinGroup(join) => &join.group_id,
+            crate::Request::ConsumerGroupHeartbeat(join) if join.member_epoch == 0 => {
+                &join.group_id
+            }
+            _ => return,
+        };
+        let Some(group) = self
+            .share
+            .groups
+            .get(id)
+            .filter(|_| ctx.image.share_version() == 0)
+        else {
+            return;
+        };
+        let id = &id.detached();
+        for member in Vec::from_iter(group.members.keys().cloned()) {
+            self.remove_share_member(ctx, id, &member, RebalanceReason::MemberLeft);
+        }
+        self.fail_share_request(ctx, id, ErrorCode::GROUP_ID_NOT_FOUND);
+        self.put_share_tombstones(ctx, id);
+        ctx.out.event(Event::Note {
+            level: Level::Warn,
+            message: format!(
+                "A consumer has taken over the id of the share group {id:?}. That group is deleted."
+            ),
+        });
+    }
+
+    fn put_share_tombstones(&mut self, ctx: &mut CoordinatorContext, id: &Str) {
         // Kafka needs each of them, in this order, even if the record was never written.
         for tombstone in [
             Entry::Assigned(None),
@@ -250,7 +292,6 @@ impl Groups {
         ] {
             self.put_share(ctx, id, tombstone);
         }
-        success
     }
 }
 

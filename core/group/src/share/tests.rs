@@ -14,6 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn bench() -> Bench {
     let mut bench = Bench::new(&[], &[("jobs", 2)]);
     bench.image.features.insert("group.version".into(), 1);
+    bench.image.features.insert("share.version".into(), 1);
     bench
 }
 
@@ -149,4 +150,26 @@ fn a_share_consumer_cannot_take_the_id_of_another_group() {
     let mut bench = bench();
     commit(&mut bench, "queue", &[("jobs", 0, 5)]);
     assert_eq!(heartbeat(&mut bench, 0), Err(ErrorCode::GROUP_ID_NOT_FOUND));
+}
+
+#[test]
+fn a_consumer_replaces_a_share_group_while_the_feature_is_off() {
+    let mut bench = bench();
+    assert_eq!(heartbeat(&mut bench, 0), Ok(0));
+    bench.image.features.insert("share.version".into(), 0);
+    let join = crate::Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest {
+        group_id: "queue".into(),
+        member_id: "c".into(),
+        rebalance_timeout_ms: 1_000,
+        subscribed_topic_names: Some(vec!["jobs".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    });
+    let response = bench.call("client", 1, join);
+    assert!(
+        matches!(response, crate::Response::ConsumerGroupHeartbeat(joined) if joined.member_epoch > 0)
+    );
+    finish_calls(&mut bench, Ok(()));
+    bench.pass(60 * SECOND);
+    assert_eq!(bench.replayed().share, ShareGroups::default());
 }
