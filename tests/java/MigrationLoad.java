@@ -7,6 +7,7 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.Set;
@@ -15,6 +16,7 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
@@ -32,12 +34,15 @@ import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.InvalidTxnStateException;
+import org.apache.kafka.common.errors.ProducerFencedException;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
@@ -68,7 +73,7 @@ public class MigrationLoad {
     static final AtomicLongArray acknowledged = new AtomicLongArray(PARTITIONS);
     /** For each reading group, the number of records that it has read from each partition. */
     static final List<AtomicLongArray> read = new ArrayList<>();
-    static final AtomicLong commits = new AtomicLong(), aborts = new AtomicLong();
+    static final AtomicLong commits = new AtomicLong(), aborts = new AtomicLong(), replacedProducers = new AtomicLong();
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
@@ -123,8 +128,7 @@ public class MigrationLoad {
 
     static Void copy(String id) throws InterruptedException {
         KafkaConsumer<Long, Long> consumer = consumer("group.id", "copiers", "group.protocol", "consumer");
-        KafkaProducer<Long, Long> producer = new KafkaProducer<>(config("transactional.id", id), new LongSerializer(), new LongSerializer());
-        producer.initTransactions();
+        KafkaProducer<Long, Long> producer = transactionalProducer(id);
         consumer.subscribe(List.of("in"));
         for (long attempt = 1; ; ) {
             ConsumerRecords<Long, Long> records = consumer.poll(POLL);
@@ -132,7 +136,7 @@ public class MigrationLoad {
             boolean committed = false;
             producer.beginTransaction();
             try {
-                records.forEach(record -> producer.send(new ProducerRecord<>("out", record.partition(), null, record.value())));
+                for (var record : records) producer.send(new ProducerRecord<>("out", record.partition(), null, record.value()));
                 producer.sendOffsetsToTransaction(records.nextOffsets(), consumer.groupMetadata());
                 // The transaction stays open for most of the time, so that a stopping node leaves some behind.
                 Thread.sleep(200);
@@ -148,11 +152,33 @@ public class MigrationLoad {
                 commits.incrementAndGet();
                 continue;
             }
-            producer.abortTransaction();
+            try {
+                producer.abortTransaction();
+            } catch (KafkaException error) {
+                failUnlessFromDeposedCoordinator(error);
+                producer.close(Duration.ZERO);
+                producer = transactionalProducer(id);
+            }
             aborts.incrementAndGet();
             // The position comes from the coordinator, so a wrong offset there loses or repeats records.
             consumer.committed(consumer.assignment()).forEach((partition, offset) -> consumer.seek(partition, offset == null ? 0 : offset.offset()));
         }
+    }
+
+    static KafkaProducer<Long, Long> transactionalProducer(String id) {
+        KafkaProducer<Long, Long> producer = new KafkaProducer<>(config("transactional.id", id), new LongSerializer(), new LongSerializer());
+        producer.initTransactions();
+        return producer;
+    }
+
+    /**
+     * Until a deposed coordinator has unloaded its partition, Kafka's TransactionCoordinator.endTransaction decides from the outdated state. It
+     * rejects a transaction that began at its successor with one of two fatal errors. That is rare, so a third one fails the test.
+     */
+    static void failUnlessFromDeposedCoordinator(Throwable error) {
+        boolean matches = Stream.iterate(error, Objects::nonNull, Throwable::getCause)
+            .anyMatch(cause -> cause instanceof ProducerFencedException || cause instanceof InvalidTxnStateException);
+        if (!matches || replacedProducers.incrementAndGet() > 2) fail(error);
     }
 
     static void startShareGroup(Admin admin) throws Exception {
@@ -202,8 +228,8 @@ public class MigrationLoad {
             "processing.guarantee", "exactly_once_v2", "commit.interval.ms", "500", "replication.factor", "3"));
         KafkaStreams streams = new KafkaStreams(builder.build(), properties);
         streams.setUncaughtExceptionHandler(error -> {
-            fail(error);
-            return null;
+            failUnlessFromDeposedCoordinator(error);
+            return StreamThreadExceptionResponse.REPLACE_THREAD;
         });
         streams.start();
         startReader("counts", "reader-4", "classic");
@@ -324,7 +350,8 @@ public class MigrationLoad {
     }
 
     static void fail(Throwable error) {
-        error.printStackTrace();
+        // Some of Kafka's exceptions have no stack trace, and the test looks for one.
+        new AssertionError(error).printStackTrace();
         Runtime.getRuntime().halt(1);
     }
 }

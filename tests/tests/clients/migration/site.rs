@@ -121,11 +121,12 @@ impl Site {
 
     /// Sends the load a command, and returns its report.
     pub fn load(&mut self, command: &str) -> String {
+        self.check_load();
         self.load.write(format!("{command}\n"));
         self.commands += 1;
         let mut report = None;
         until(&format!("the load has done `{command}`"), || {
-            assert!(!self.load.stderr().contains("\tat "), "the load has failed");
+            self.check_load();
             let stdout = self.load.stdout();
             report = stdout
                 .lines()
@@ -135,6 +136,11 @@ impl Site {
             report.is_some()
         });
         report.expect("a report")
+    }
+
+    fn check_load(&self) {
+        let stderr = self.load.stderr();
+        assert!(!stderr.contains("\tat "), "the load has failed:\n{stderr}");
     }
 
     /// Stops a node, and starts `kind` with the same properties and log directory.
