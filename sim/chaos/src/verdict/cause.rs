@@ -92,8 +92,8 @@ causes! {
         "Only a producer with the same transactional.id aborts it at once. Until its timeout, it blocks all read_committed consumers.",
         "Give each instance a transactional.id that stays the same across restarts, or lower transaction.timeout.ms to about 10 s.";
     StalledGroup "stalled": "has not consumed {}, although the cluster has recovered",
-        "The consumer has stopped polling, usually after an error from a poll or a commit, or its group rebalances without end.",
-        "Keep polling after an error, or exit so that the process is restarted. Keep the work between two polls below max.poll.interval.ms.";
+        "The consumer has stopped polling, usually after an error from a poll or a commit, or its group rebalances without end. A librdkafka consumer that lost a connection just before it joined waits for its next metadata refresh.",
+        "Keep polling after an error, or exit so that the process is restarted. Keep the work between two polls below max.poll.interval.ms. With librdkafka, lower topic.metadata.refresh.interval.ms.";
     DeliveryLimit "discarded": "used up the delivery attempts of {}",
         "A share group drops a record that reaches share.delivery.count.limit without being accepted.",
         "Acknowledge or renew each record before its lock expires, and set the group property errors.deadletterqueue.topic.name.";

@@ -22,6 +22,8 @@ def producer(client_id, overrides):
 
 def consumer(group, overrides=None):
     defaults = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    # If librdkafka loses its connection during the Metadata request before its first join, it waits for this refresh, by default 5 minutes.
+    defaults["topic.metadata.refresh.interval.ms"] = 10_000
     client = Consumer(settings(group) | defaults | (overrides or {}))
     client.subscribe(["orders"])
     return client
