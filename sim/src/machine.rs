@@ -140,6 +140,8 @@ pub struct Machine {
     pub has_stalled: bool,
     /// Until this simulated time, jobs are slow and the gaps between chunks of long work are long.
     pub starved_until: u64,
+    /// Until this simulated time, the disk is full and another process takes the space of the node's reserve.
+    pub contended_until: u64,
     /// Until this simulated time, its network traffic is delayed or stalled.
     pub unreachable_until: u64,
     /// When the process that runs began to serve; 0 before that.
@@ -422,6 +424,7 @@ impl Machine {
             stall: None,
             has_stalled: false,
             starved_until: 0,
+            contended_until: 0,
             unreachable_until: 0,
             ready_at: 0,
             halted: false,

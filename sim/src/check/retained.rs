@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::ids::PartitionIndex;
 use trialog_core::wire::batch::BatchHeader;
 
 use super::invariant::Invariant;
@@ -79,8 +80,9 @@ impl Retention {
         node_view: &NodeView<'_>,
         model: &Model,
     ) -> Option<i64> {
-        let (name, _) = dir.rsplit_once('-')?;
-        let properties = model.admin.properties(node_view.image.topics.id(name)?)?;
+        let (name, index) = dir.rsplit_once('-')?;
+        let topic = node_view.image.topics.id(name)?;
+        let properties = model.admin.properties(topic)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (age, size) = (value("retention.ms"), value("retention.bytes"));
 
@@ -92,7 +94,15 @@ impl Retention {
         }
         let files = node_view.disk.durable_files(root, dir);
         let segments = medium::segments(&files);
-        let (base, first) = segments.iter().next().filter(|_| segments.len() > 1)?;
+        let ((base, first), end) = segments.iter().zip(segments.keys().skip(1)).next()?;
+        // Kafka's `UnifiedLog.deletableSegments` also keeps a segment that reaches above the high watermark.
+        let replica = node_view.node().and_then(|node| {
+            node.partitions()
+                .find(topic, PartitionIndex(index.parse().ok()?))
+        });
+        if replica.is_some_and(|replica| replica.high_watermark().0 < *end) {
+            return None;
+        }
         let all: usize = segments.values().map(|segment| segment.len()).sum();
         let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
         let is_old = age.is_some_and(|age| {

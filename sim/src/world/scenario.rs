@@ -362,6 +362,7 @@ impl Runner {
 
     pub(crate) fn contended(&mut self, machine: MachineId) -> String {
         self.env.machines[machine].disk.set_contended();
+        self.env.machines[machine].contended_until = u64::MAX / 2;
         "nothing grows, whatever is freed".to_owned()
     }
 
@@ -379,7 +380,9 @@ impl Runner {
     }
 
     pub(crate) fn full(&mut self, machine: MachineId, full: bool) -> String {
-        self.env.machines[machine].disk.set_full(full);
+        let machine = &mut self.env.machines[machine];
+        machine.disk.set_full(full);
+        machine.contended_until = machine.contended_until.min(self.env.now);
         match full {
             true => "nothing grows".to_owned(),
             false => "there is room".to_owned(),

@@ -13,6 +13,8 @@ use crate::clock::{MILLISECOND, SECOND};
 
 /// A request waits this long for a new log or a checkpoint, which a full disk holds up.
 const DISK_TIMEOUT: u64 = 5 * SECOND;
+/// A node retries a write that has found the disk full at this interval.
+const FULL_DISK_RETRY: u64 = SECOND;
 /// A broker forwards a request again if the controller has not responded for this long.
 const FORWARD_ATTEMPT: u64 = 10 * SECOND;
 /// InitProducerId waits this long for a block of producer ids.
@@ -120,6 +122,22 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
     }
 }
 
+/// Until when a request of a single node may wait for a write, because not even the reserve has space. Its timeout applies as in a cluster.
+/// Kafka sends no response at all: `LogManager.handleLogDirFailure` halts a broker whose only directory has failed a write.
+fn awaits_space_until(request: &InFlight, since: u64, node_view: &NodeView<'_>) -> Option<u64> {
+    let [machine] = node_view.machines else {
+        return None;
+    };
+    let retried_at =
+        (machine.contended_until > 0).then_some(machine.contended_until + FULL_DISK_RETRY)?;
+    let timeout = match (&request.kind, wait_of(request, true, node_view)) {
+        (RequestKind::Produce(produce), Wait::Timeout(timeout)) => timeout.max(produce.timeout),
+        (_, Wait::Timeout(timeout)) => timeout,
+        (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,
+    };
+    Some(retried_at.min(since.saturating_add(timeout)))
+}
+
 impl Responses {
     /// The network has dropped a connection between two nodes without notifying them.
     pub fn connection_dropped_silently(&mut self, model: &Model) {
@@ -181,6 +199,9 @@ impl Responses {
                 }
             }
         };
+        let deadline = awaits_space_until(request, since, node_view).map_or(deadline, |until| {
+            deadline.max(until + node_view.local_slack())
+        });
         if model.now > deadline {
             let (api, conn) = (request.api.name(), request.conn);
             let (waited, allowed) = (

@@ -73,9 +73,11 @@ pub(in crate::plan) fn clients(
         cx.draws("probes", 0).pick(&[0, 100, 400, 400])
     };
     let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
+    // A throttled retry can arrive after its producer has expired. It is then a duplicate in Kafka too (`ProducerStateManager.isProducerExpired`).
+    let has_quotas = !cx.is_custom() && !producers_expire(config.set());
     let quota_admins = list(
         "quota_admins",
-        if cx.is_custom() { &[0] } else { &[0, 0, 0, 1] },
+        if has_quotas { &[0, 0, 0, 1] } else { &[0] },
     )?;
     let has_throttles = cx.has_throttles(cluster);
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;

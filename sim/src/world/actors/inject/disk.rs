@@ -40,7 +40,10 @@ pub(super) fn fill(env: &mut Env, mut fault: Active) {
     });
     let disk = &mut env.machines[fault.machine].disk;
     match fault.draws.below(4) {
-        0 => disk.set_contended(),
+        0 => {
+            disk.set_contended();
+            env.machines[fault.machine].contended_until = env.now + fault.duration;
+        }
         // The first of several concurrent writes still fits.
         1 => disk.set_free_bytes(Some(fault.draws.below(4000))),
         _ => disk.set_full(true),

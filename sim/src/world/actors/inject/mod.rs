@@ -181,6 +181,7 @@ pub fn repair(env: &mut Env, keeps_dropped: bool) {
         for until in [
             &mut machine.slow_until,
             &mut machine.starved_until,
+            &mut machine.contended_until,
             &mut machine.unreachable_until,
         ] {
             *until = env.now.min(*until);

@@ -8,7 +8,7 @@ use trialog_core::wire::Str;
 use super::{Active, Done, Targeted, TargetedFaults};
 use crate::client::{Client, SECOND};
 use crate::faults::Fault;
-use crate::machine::node_id;
+use crate::machine::{machine_of, node_id};
 use crate::net::MachineId;
 use crate::plan::ADMIN;
 use crate::trace::Injection;
@@ -119,6 +119,12 @@ fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
                 true => {
                     !state.isr.contains(&node_id(machine)) || !image.is_unfenced(node_id(machine))
                 }
+                // An ISR member that is down may return without its eligibility, as it always does in Kafka. The ELR must then lead.
+                false if state.elr.contains(&node_id(machine)) => state
+                    .isr
+                    .iter()
+                    .filter_map(|id| machine_of(*id))
+                    .any(|member| env.machines[member].serves()),
                 false => !state.isr.is_empty() && !state.isr.contains(&node_id(machine)),
             })
 }
