@@ -199,6 +199,8 @@ impl Log {
         ) && self.truncations.is_empty();
         let expires_below = match self.cleanup {
             _ if !is_free || self.state != State::Online || io.stopping => return true,
+            // The logs of a failed directory go offline in chunks.
+            _ if io.has_failed(self.dir()) => return true,
             Cleanup::Unconfigured => return true,
             Cleanup::BelowStart => None,
             Cleanup::ExpiredBelow(offset) => Some(offset),
