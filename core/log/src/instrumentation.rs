@@ -114,6 +114,8 @@ trialog_base::mutants! {
     CleanWithoutSyncedOffset = 412,
     AppendOverRolledBackEpochs = 413,
     StopDuringTruncation = 414,
+    RollPastTornTail = 417,
+    CleanByUnsyncedMarker = 418,
     FlushIndexOfUnsyncedBatches = 420,
     OmitUnsyncedIndexEntries = 421,
     KeepOutdatedIndexEntries = 422,

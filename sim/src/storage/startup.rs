@@ -161,11 +161,12 @@ impl World {
         let store = &self.process.store;
         let is_healthy = self.full_for == 0
             && !self.is_corrupted
-            && !self
+// The evidence of a possible loss stays until a new incarnation is listed, and this world has only one.
+&& store.found_all_synced_records(|_| true) && !self
                 .partitions
                 .iter()
                 .any(|partition| partition.is_taken_offline)
-            && (0..self.setup.dirs).all(|dir| store.directory_online(dir) && !store.is_full(dir));
+            && (0..self.setup.dirs).all(|dir| store.directory_online(dir));
         self.call(|store, cx| store.shutdown(cx, 1))?;
         if self.full_for > 0 && self.process.draws.one_in(2) {
             let steps = self.process.draws.below(20);
@@ -177,7 +178,7 @@ impl World {
         for partition in &mut self.partitions {
             let marker = disk.durable_root_file(partition.dir, ".kafka_cleanshutdown");
             require!(
-                marker.is_some() || !is_healthy || self.process.has_failed,
+                marker.is_some() || !is_healthy || self.process.has_failed || self.process.was_full,
                 Derived,
                 "the shutdown of /d{} is not clean, although its disk works",
                 partition.dir

@@ -65,6 +65,9 @@ pub struct Contents {
     pub offsets: Offsets,
     /// In ascending order. An online log has at least one, and the last is active.
     pub segments: Vec<Segment>,
+    /// The last segment that recovery found, until its length is synced. Its torn end could come back, and recovery would then drop
+    /// all later segments, so none of their records is durable yet.
+    pub recovered_segment: Option<Offset>,
     pub tail: Tail,
     pub epochs: EpochCache,
     pub producers: Producers,
@@ -96,6 +99,7 @@ impl Contents {
             config,
             offsets: Offsets::default(),
             segments: Vec::new(),
+            recovered_segment: None,
             tail: Tail::default(),
             epochs: EpochCache::default(),
             producers: Producers::default(),
@@ -257,8 +261,13 @@ impl Contents {
         let filled = self.offsets.filled;
         let unsynced = self
             .unsynced_segments()
-            .find(|segment| !segment.entry_synced);
+            .find(|segment| !self.is_reachable_after_crash(segment));
         unsynced.map_or(filled, |segment| filled.min(segment.base))
+    }
+
+    /// Whether a recovery after a power loss would find the segment, and get as far.
+    pub fn is_reachable_after_crash(&self, segment: &Segment) -> bool {
+        segment.entry_synced && self.recovered_segment.is_none()
     }
 
     /// The files that a sync up to `end` must cover.

@@ -725,3 +725,25 @@ fn an_epoch_without_records_does_not_claim_a_replicated_gap() {
         (LeaderEpoch(0), base)
     );
 }
+
+#[test]
+fn a_transaction_replaces_no_record_until_its_marker_is_synced() {
+    fn scenario(mutants: Mutants) {
+        let mut log = Fixture::new(0, mutants);
+        log.config.flush_messages = Some(1_000_000);
+        log.world.store.configure(log.id, log.config.clone());
+        let pair = [("key".to_owned(), false)];
+        log.put(None, &pair);
+        log.put(Some(40), &pair);
+        log.roll();
+        log.end_transaction(40, true);
+        log.commit();
+        log.clean();
+        assert_eq!(log.check()[0].0, 0);
+        log.roll();
+        log.clean();
+        assert_eq!(log.check()[0].0, 1);
+    }
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::CleanByUnsyncedMarker, scenario));
+}

@@ -1,10 +1,12 @@
 //! When a segment ends, and when a producer is forgotten.
 
-use trialog_wire::ids::LogId;
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::{LogId, Offset, PartitionIndex};
 
-use super::world::{World, batch};
-use super::{small, values};
-use crate::LogConfig;
+use super::world::{World, batch, topic_id};
+use super::{fails_with, small, small_log, values, world_with};
+use crate::instrumentation::Mutant;
+use crate::{LogConfig, LogEvent, LogStore};
 
 /// A log `t` that rolls only by the limits that `change` sets.
 fn log_with(change: impl FnOnce(&mut LogConfig)) -> (World, LogId) {
@@ -128,4 +130,49 @@ fn recovery_rebuilds_an_index_with_the_interval_of_its_topic() {
         let index = &world.disk.tree()["t-0/00000000000000000000.index"];
         assert_eq!(index.len(), entries * 8, "{created}, then {set:?}");
     }
+}
+
+#[test]
+fn a_new_segment_is_not_durable_while_a_torn_tail_can_come_back() {
+    fn scenario(mutants: Mutants) {
+        for seed in 0..20 {
+            let mut world = world_with(seed, 10);
+            world.mutants = mutants;
+            world.write_back();
+            world.crash(true);
+            world.disk.corrupt("t-0/00000000000000000000.log", |bytes| {
+                bytes.extend([7; 30])
+            });
+            world.call(LogStore::start);
+            let id = loop {
+                assert!(world.step());
+                let found = world.store.find(topic_id("t"), PartitionIndex(0));
+                if let Some(id) = found.filter(|id| world.reported.contains(&LogEvent::Opened(*id)))
+                {
+                    break id;
+                }
+            };
+            world.disk.delay_all();
+            world.store.configure(
+                id,
+                LogConfig {
+                    segment_ms: 1000,
+                    ..small_log()
+                },
+            );
+            world.put(id, &batch(&values(10, 2), 1_000_000, None));
+            while world.step() {}
+            assert_eq!(world.contents(id).active().base, Offset(10));
+            if seed % 4 == 0 {
+                world.disk.release_late();
+                world.settle();
+                assert_eq!(world.durable(id), 12);
+            }
+            let durable = world.durable(id);
+            let id = world.restart(true);
+            assert!(world.values(id).len() as i64 >= durable, "seed {seed}");
+        }
+    }
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::RollPastTornTail, scenario));
 }

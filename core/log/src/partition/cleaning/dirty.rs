@@ -26,7 +26,12 @@ pub fn dirty_section(data: &Contents, now_ms: i64, mutants: &mut Mutants) -> Opt
     }
     let checkpoint = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
     let start = checkpoint.max(data.oldest_base());
-    let stable = data.last_stable_offset(offsets.high_watermark);
+    // With relaxed flushing, a power loss can take a committed marker. Its transaction must not have replaced any record by then.
+    let stable = data.last_stable_offset(offsets.high_watermark.min(offsets.durable));
+    let stable = mutants.instead(Mutant::CleanByUnsyncedMarker, stable, || {
+        data.last_stable_offset(offsets.high_watermark)
+            .min(offsets.durable)
+    });
     let (mut end, mut clean_bytes, mut dirty_bytes, mut is_overdue) = (start, 0, 0, false);
     for (segment, next) in data.segments.iter().zip(data.segments.iter().skip(1)) {
         if !segment.sealed || !next.entry_synced || next.base > offsets.synced {

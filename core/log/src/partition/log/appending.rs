@@ -61,9 +61,10 @@ impl Log {
     pub fn note_high_watermark(&mut self, offset: Offset) {
         let offsets = &mut self.data.offsets;
         offsets.high_watermark = offsets.high_watermark.max(offset.min(offsets.end));
+        // The cleaner needs the transactions whose markers a power loss could take.
         self.data
             .producers
-            .note_high_watermark(offsets.high_watermark);
+            .note_high_watermark(offsets.high_watermark.min(offsets.durable));
     }
 
     /// Whether the result of the write of the batch that ends with `last` still matters.
@@ -265,6 +266,9 @@ impl Log {
 
     pub fn on_entries_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, up_to: Offset) {
         self.data.epochs.on_directory_synced();
+        self.data
+            .recovered_segment
+            .take_if(|base| *base == up_to || cx.mutants.has(Mutant::RollPastTornTail));
         for segment in &mut self.data.segments {
             segment.is_created_late &= segment.base != up_to;
             segment.entry_synced |=

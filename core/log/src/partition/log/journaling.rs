@@ -92,7 +92,7 @@ impl Log {
         let position = active
             .size
             .checked_sub(len)
-            .filter(|_| active.entry_synced)?;
+            .filter(|_| self.data.is_reachable_after_crash(active))?;
         Some(Entry {
             log: self.end_at(offsets.end),
             start,

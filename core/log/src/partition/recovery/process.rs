@@ -594,6 +594,7 @@ impl Recovery {
                     data.epochs
                         .await_directory_sync(self.evidence.recovery_point);
                 }
+                data.recovered_segment = Some(active.base);
                 let mut sync = folder.sync(cx.mutants);
                 // The log may serve meanwhile, so a later stage could find the segment rolled and its file closed.
                 let first = if unlink.is_empty() {
