@@ -7,6 +7,7 @@ use trialog_core::config::{Config, cache};
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
+use trialog_net::objects::Objects;
 use trialog_net::sasl::SaslThreads;
 use trialog_net::tls::Tls;
 use trialog_net::tuning::Tuning;
@@ -78,7 +79,12 @@ pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
 }
 
 /// Starts the network and job threads.
-pub fn start_threads(tuning: &Tuning, sasl: SaslThreads, tls: Tls) -> Result<Threads, Failure> {
+pub fn start_threads(
+    tuning: &Tuning,
+    sasl: SaslThreads,
+    tls: Tls,
+    objects: Objects,
+) -> Result<Threads, Failure> {
     let failed = |error| {
         Failure::failed(format_args!(
             "cannot start the network and worker threads: {error}. Check `ulimit -u` and `ulimit -n`."
@@ -88,6 +94,7 @@ pub fn start_threads(tuning: &Tuning, sasl: SaslThreads, tls: Tls) -> Result<Thr
     // The stepping thread may serve plaintext sockets, but it never encrypts.
     let tls_network = (network.is_none() && tls.is_used()).then(|| network_runtime(1));
     Ok(Threads {
+        objects,
         sasl,
         tls,
         network: network.transpose().map_err(failed)?,

@@ -19,6 +19,7 @@ use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::listen;
+use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 use trialog_net::tls::Tls;
 use trialog_net::{machine, metrics};
@@ -149,6 +150,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     let config = runtime::fit_cache(serve.config)?;
     let tls = Tls::load(&config, machine::cores()).map_err(Failure::config)?;
     let sasl = security::start(&config)?;
+    let objects = Objects::start(&config, machine::cores()).map_err(Failure::config)?;
     let mut roots = Vec::new();
     for (n, path) in (0..).zip(config.log_dirs()) {
         let root = PathBuf::from(path);
@@ -208,7 +210,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         },
         frame_memory_bytes,
         sockets: tuning.sockets,
-        threads: runtime::start_threads(&tuning, sasl, tls)?,
+        threads: runtime::start_threads(&tuning, sasl, tls, objects)?,
         hooks: Hooks {
             witness,
             ready: Some(ready),

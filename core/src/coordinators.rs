@@ -39,6 +39,7 @@ macro_rules! one {
             other @ (Component::Log
             | Component::Quorum
             | Component::Api
+            | Component::Remote
             | Component::Broker
             | Component::Forward
             | Component::Producer

@@ -16,7 +16,9 @@ mod instrumentation;
 pub mod node;
 
 pub use catalog::{mark, mutant};
-pub use trialog_base::{acl, config, escape, event, io, keyring, peer, pending, rng, time, work};
+pub use trialog_base::{
+    acl, config, escape, event, io, keyring, murmur, object, peer, pending, rng, time, work,
+};
 pub use trialog_controller as controller;
 pub use trialog_coordinator as coordinator;
 pub use trialog_group as group;
@@ -27,6 +29,7 @@ pub use trialog_partition::fetch;
 pub use trialog_producer as producer;
 pub use trialog_quorum as quorum;
 pub use trialog_quota as quota;
+pub use trialog_remote as remote;
 pub use trialog_sasl as sasl;
 pub use trialog_share as share;
 pub use trialog_txn as txn;

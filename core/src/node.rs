@@ -82,6 +82,7 @@ mod replication;
 mod scheduler;
 mod share;
 mod tasks;
+mod tiering;
 mod transactions;
 mod wakeups;
 
@@ -103,6 +104,7 @@ use trialog_partition::follower::Followers;
 use trialog_partition::{Partitions, Replicas};
 use trialog_producer::InternalProducer;
 use trialog_quorum::{Outage, Quorum, QuorumConfig};
+use trialog_remote::RemoteStorage;
 use trialog_wire::ids::{ConnId, NodeId};
 
 use crate::api::Handlers;
@@ -151,6 +153,8 @@ pub struct Node {
     store: LogStore,
     partitions: Partitions,
     replicas: Replicas,
+    /// `None` without tiered storage.
+    remote: Option<Box<RemoteStorage>>,
     followers: Followers,
     coordinators: Coordinators,
     outbound: transactions::Outbound,
@@ -215,6 +219,7 @@ impl Node {
             changes: ChangeReporter::default(),
             broker: Broker::new(&config, boot),
             replicas: Replicas::new(id),
+            remote: RemoteStorage::new(&config),
             followers: Followers::new(&config),
             conns: Connections::new(&config),
             api: Handlers::new(&config),
@@ -313,6 +318,7 @@ impl Node {
             Input::Disk { token, result } => match token.component {
                 Component::Log => self.store.on_disk(cx, token, result),
                 Component::Quorum
+                | Component::Remote
                 | Component::Api
                 | Component::Group
                 | Component::Broker
@@ -325,6 +331,7 @@ impl Node {
             },
             Input::Worked { token, result } => match token.component {
                 Component::Log => self.store.on_worked(cx, token, result),
+                Component::Remote => self.with_remote(|remote| remote.on_worked(cx, token, result)),
                 Component::Api => self.api.produce.on_validated(
                     cx,
                     &mut self.conns,
@@ -352,6 +359,9 @@ impl Node {
                 }
                 Component::Quorum | Component::Broker | Component::Forward => {}
             },
+            Input::Object { token, result } => {
+                self.with_remote(|remote| remote.on_object(cx, token, result))
+            }
             Input::DiskUsage {
                 dir,
                 total_bytes,
@@ -377,6 +387,12 @@ impl Node {
             Some(Component::Quorum)
         } else if self.followers.peers().has(conn) {
             Some(Component::Follow)
+        } else if self
+            .remote
+            .as_mut()
+            .is_some_and(|remote| remote.peers().has(conn))
+        {
+            Some(Component::Remote)
         } else if self.broker.client.peers.has(conn) {
             Some(Component::Broker)
         } else if self.outbound.channels.peers.has(conn) {
@@ -398,6 +414,7 @@ impl Node {
             Component::Quorum => self
                 .quorum
                 .on_peers(cx, &mut self.store, |peers, cx| peers.on_input(cx, input)),
+            Component::Remote => self.with_remote(|remote| remote.peers().on_input(cx, input)),
             Component::Follow => self.followers.peers().on_input(cx, input),
             Component::Broker => self.broker.client.peers.on_input(cx, input),
             Component::Forward => self.forwarding.peers.on_input(cx, input),

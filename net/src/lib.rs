@@ -21,6 +21,8 @@ pub mod listen;
 pub mod machine;
 #[cfg(not(madsim))]
 pub mod metrics;
+#[cfg_attr(madsim, path = "objects/absent.rs")]
+pub mod objects;
 mod pool;
 mod priority;
 pub mod recorder;

@@ -239,6 +239,10 @@ catalogue! {
     BlankVoter "blank-voter": Targeted, on Node, nodes 3, seeds 25 every 20, involves [DisksReplaced, PowerCut];
     /// A reassignment is cancelled while only an added replica is in sync. It needs a partition that the admin has reduced to one replica.
     UnsafeCancellation "unsafe-cancellation": Targeted, on Any, nodes 3, seeds 60 every 3, lasts 3000 to 6000, involves [LinkClog, CleanRestart];
+    /// The object store of tiered storage rejects or ignores every request.
+    StoreOutage "store-outage": Network, on Any, nodes 1, seeds 60 every 20, lasts 500 to 12000;
+    /// Requests to the object store are slow, fail before or after they take effect, or take effect after their timeout.
+    StoreErrors "store-errors": Network, on Any, nodes 1, seeds 85 every 8, lasts 1000 to 8000;
 }
 
 impl Fault {
@@ -275,6 +279,11 @@ impl Fault {
                     Vec::from_iter(families).join(", ")
                 )
             })
+    }
+
+    /// Does it need tiered storage?
+    pub(crate) fn affects_store(self) -> bool {
+        matches!(self, Fault::StoreOutage | Fault::StoreErrors)
     }
 
     /// Does it need `cluster.dynamic_quorum`?

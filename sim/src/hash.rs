@@ -170,6 +170,10 @@ impl RollingHash {
             | Input::Produce { .. }
             | Input::BeginBatch
             | Input::EndBatch => self.shown(input),
+            Input::Object { token, result } => {
+                self.word(17 + u64::from(result.is_ok()));
+                self.token(*token);
+            }
             Input::Wakeup => self.word(10),
             Input::Shutdown => self.word(11),
         }
@@ -326,6 +330,11 @@ impl RollingHash {
                 self.word(43);
                 self.word(conn.0);
                 self.shown(role);
+            }
+            Effect::Object { token, request } => {
+                self.token(*token);
+                self.text(&request.key);
+                self.shown(&request.op.summary());
             }
             Effect::Halt { halt } => match halt {
                 Halt::Clean => self.word(41),

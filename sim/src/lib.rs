@@ -18,6 +18,7 @@ mod limits;
 mod machine;
 pub mod mutants;
 pub mod net;
+mod objects;
 pub mod plan;
 pub mod report;
 pub mod script;

@@ -6,7 +6,13 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// The prefixes of properties that are not drawn here.
-const LEFT_OUT: [&str; 35] = [
+const LEFT_OUT: [&str; 40] = [
+    // They are drawn with tiered storage, and must be consistent with each other.
+    "local.",
+    "log.local.",
+    "log.remote.",
+    "remote.",
+    "trialog.remote.",
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken the guarantee of acks=all, so only one topic draws them.

@@ -50,7 +50,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["pending", "keyring"],
             // An Effect carries Events, so `io` is above `event`.
             &["io"],
-            &["event"],
+            &["event", "murmur", "object"],
             &["work", "acl", "instrumentation"],
             &[
                 "time",
@@ -84,6 +84,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "clock",
                 "coverage",
                 "limits",
+                "objects",
                 "text",
                 "users",
                 "voter_set",
@@ -208,6 +209,7 @@ const NEED_LOG: &[&str] = &[
     "trialog-coordinator",
     "trialog-producer",
     "trialog-share",
+    "trialog-remote",
     "trialog-txn",
 ];
 

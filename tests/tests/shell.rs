@@ -383,7 +383,11 @@ impl Machine for Script {
                 self.completed(now, token, out);
             }
             Input::Worked { token, .. } => self.completed(now, token, out),
-            Input::Wakeup | Input::DiskUsage { .. } | Input::BeginBatch | Input::EndBatch => {}
+            Input::Wakeup
+            | Input::DiskUsage { .. }
+            | Input::Object { .. }
+            | Input::BeginBatch
+            | Input::EndBatch => {}
             Input::Shutdown => self.stopping = true,
             Input::Connected { .. }
             | Input::ConnectFailed { .. }

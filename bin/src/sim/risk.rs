@@ -61,6 +61,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// The outcomes by incident, and within one by file.
 fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure> {
     let Seeds { first, last } = args.seeds;
+    let mut are_tiered = true;
     let mut planners = Vec::new();
     for file in &args.files {
         let planner = Source::of_incident(incidents[0], file, &args.overrides).planner()?;
@@ -71,10 +72,14 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
                 message: format!("{}: {message}", file.display()),
             })?;
         planner.warn_of_ineffective_settings(&example.plan);
+        are_tiered &= example.plan.properties.contains_key("trialog.remote.url");
         planners.push((file, planner));
     }
     let mut cells = Vec::new();
     for &incident in incidents {
+        if incident == Incident::StoreOutage && args.incident.is_empty() && !are_tiered {
+            continue;
+        }
         for (file, planner) in &planners {
             cells.push((incident, file, planner.with_incident(incident)));
         }

@@ -29,6 +29,8 @@
 //! **Work.** [`Effect::Work`] is a pure job over payload bytes. The driver calls [`work::run`](crate::work::run), inline or on another thread,
 //! and returns the result with [`Input::Worked`], in any order.
 //!
+//! **Objects.** [`object`](crate::object) has the contract of [`Effect::Object`].
+//!
 //! **Batches.** A driver may put the inputs that are ready between [`Input::BeginBatch`] and [`Input::EndBatch`]. The core may then delay
 //! work until the end, so that requests share it. The driver still carries out the effects of each step, and never waits within a batch.
 //!
@@ -51,6 +53,7 @@ use crate::config::Channel;
 use crate::event::Event;
 use crate::mark::MarkId;
 use crate::mutant::Mutants;
+use crate::object::{ObjectRequest, ObjectResult};
 use crate::rng::Rng;
 use crate::time::{Now, WallMs};
 use crate::trigger::{Trigger, Triggers};
@@ -90,6 +93,8 @@ pub enum Component {
     Share,
     /// The share coordinator.
     ShareState,
+    /// Tiered storage.
+    Remote,
 }
 
 impl Component {
@@ -97,9 +102,11 @@ impl Component {
     #[must_use]
     pub fn channel(self) -> Channel {
         match self {
-            Component::Follow | Component::Transaction | Component::Producer | Component::Share => {
-                Channel::InterBroker
-            }
+            Component::Follow
+            | Component::Transaction
+            | Component::Producer
+            | Component::Share
+            | Component::Remote => Channel::InterBroker,
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
             Component::Log | Component::Api | Component::Group | Component::ShareState => {
                 unreachable!("{self:?} opens no connections")
@@ -112,6 +119,7 @@ impl Component {
     pub fn trigger(self) -> Trigger {
         match self {
             Component::Log => Trigger::Storage,
+            Component::Remote => Trigger::Remote,
             Component::Quorum => Trigger::Quorum,
             Component::Api => Trigger::Requests,
             Component::Group => Trigger::Group,
@@ -264,6 +272,13 @@ pub enum Input {
         /// The job's result.
         result: JobResult,
     },
+    /// A request of [`Effect::Object`] has ended.
+    Object {
+        /// The effect's token.
+        token: Token,
+        /// The request's result.
+        result: ObjectResult,
+    },
     /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
     DiskUsage {
         /// The index in [`Boot::log_dirs`].
@@ -390,6 +405,13 @@ pub enum Effect {
         role: SaslRole,
         /// The step's input.
         step: Box<Step>,
+    },
+    /// Send a request to the object store. Completes with [`Input::Object`].
+    Object {
+        /// Returned with the completion.
+        token: Token,
+        /// The request.
+        request: Box<ObjectRequest>,
     },
     /// The node has ended; the driver closes everything and stops.
     Halt {
@@ -771,4 +793,6 @@ pub enum Wake {
     Broker,
     /// A replica fetch or an ISR check is due.
     Replicas,
+    /// Tiered storage has a periodic check, a retry or a deadline.
+    Remote,
 }

@@ -29,6 +29,8 @@ pub enum Purpose {
     KeyHash = 12,
     /// The value that identifies one use of a journal file.
     JournalSalt = 13,
+    /// Ids of remote segments.
+    RemoteSegmentId = 18,
     /// Ids of ACLs.
     AclId = 20,
 }

@@ -24,6 +24,8 @@ pub enum Trigger {
     Forward,
     /// A replica fetcher or one of its partitions.
     Follow,
+    /// Tiered storage: a result that it waits for, or a request for remote records.
+    Remote,
     /// The group coordinator.
     Group,
     /// The transaction coordinator, its markers, or the verifications of partition leaders.

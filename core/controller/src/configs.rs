@@ -229,6 +229,10 @@ impl Controller {
             };
         }
         resources::check(&self.config, resource, &after)?;
+        if resource.kind == Resource::TOPIC {
+            trialog_base::config::tiering::check_change(&self.config, before, &after)
+                .map_err(|error| ApiError::new(ErrorCode::INVALID_CONFIG, error.message))?;
+        }
         self.check_exists(resource)?;
         // Nothing that outlives the request may hold its frame.
         let resource_name = resource.name.detached();

@@ -1,5 +1,6 @@
 //! The parsed and resolved properties that the log uses.
 
+use trialog_base::config::tiering::Tiering;
 use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
 use trialog_wire::ids::NodeId;
@@ -54,6 +55,10 @@ pub struct LogConfig {
     pub compression: Option<Compression>,
     /// The level of `compression`'s codec.
     pub compression_level: i32,
+    /// The broker has tiered storage, so the log may start below its first segment, now or after a restart.
+    pub may_be_tiered: bool,
+    /// The properties of a tiered topic.
+    pub tiering: Option<Tiering>,
 }
 
 impl Default for LogConfig {
@@ -82,6 +87,8 @@ impl Default for LogConfig {
             timestamp_after_max_ms: 3_600_000,
             compression: None,
             compression_level: 0,
+            may_be_tiered: false,
+            tiering: None,
         }
     }
 }
@@ -317,6 +324,8 @@ impl From<&trialog_base::config::LogConfig> for LogConfig {
                 Stamp::LogAppendTime => TimestampType::LogAppendTime,
             },
             timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
+            may_be_tiered: false,
+            tiering: None,
             timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
             compression,
             compression_level,

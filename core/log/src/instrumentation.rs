@@ -1,6 +1,9 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    ForgetRemoteStart = 480,
+    RestoreWithoutProducers = 481,
+    KeepUploadedSegments = 482,
     AckBeforeSync = 0,
     SkipTornTailCheck = 1,
     ForgetDirectorySync = 2,

@@ -35,8 +35,10 @@ pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use instrumentation::{Mark, Mutant};
-pub use partition::{Epochs, LogView, decode_producer_snapshot};
-pub use store::{IdleFuture, LogStore, MoveView};
+pub use partition::{
+    ClosedSegment, Epochs, LogView, RestorePoint, SegmentSummary, decode_producer_snapshot,
+};
+pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
 pub use types::{
     Append, AppendError, Appended, DiskUsage, FoundTimestamp, LogEvent, Lookup, LookupOutcome,
     NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,

@@ -262,6 +262,8 @@ pub enum ReadError {
     Stopping,
     /// The data on disk is corrupt or unreadable: `KAFKA_STORAGE_ERROR`. Holds the message for the operator.
     Damaged(String),
+    /// The records are only in the object store, which has not delivered them: `REQUEST_TIMED_OUT`.
+    Remote,
 }
 
 impl ReadError {
@@ -271,6 +273,7 @@ impl ReadError {
         match self {
             ReadError::OutOfRange { .. } => 1,
             ReadError::NotCommitted => 78,
+            ReadError::Remote => 7,
             ReadError::Offline(_) | ReadError::Stopping | ReadError::Damaged(_) => 56,
         }
     }

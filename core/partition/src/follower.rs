@@ -22,7 +22,7 @@ use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult};
-use trialog_log::{LogStore, LogView};
+use trialog_log::{LogStore, LogView, RemoteRequest, RestorePoint};
 use trialog_metadata::Image;
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use trialog_wire::fetch_response::PartitionData;
@@ -49,6 +49,8 @@ const SHORT_WAIT_MS: i32 = 10;
 /// The ListOffsets timestamps for the log end offset and the log start offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+/// The ListOffsets timestamp for the first offset on the leader's disk. KIP-405.
+const EARLIEST_LOCAL: i64 = -4;
 /// The backoff after an error that a metadata update is expected to resolve.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -66,6 +68,7 @@ pub enum InFlight {
 #[allow(missing_docs)]
 pub enum Bound {
     Start,
+    LocalStart,
     End,
 }
 
@@ -503,7 +506,7 @@ impl Followers {
                     self.catch_up.on_fetch(log, view.end);
                     // Send the epoch of the last record: an epoch without records says nothing about the replica's content.
                     let sends_epoch = !cx.mutants.has(Mutant::ForgetLastEpoch);
-                    let last_epoch = match view.end > view.start && sends_epoch {
+                    let last_epoch = match view.end > view.log_start && sends_epoch {
                         true => store.epoch_at(log, Offset(view.end.0 - 1)),
                         false => LeaderEpoch::NONE,
                     };
@@ -702,6 +705,11 @@ impl Followers {
                 return self.request_offset(cx, partition, replica, Bound::End);
             }
             ErrorCode::NONE => {}
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
+                if view.config.tiering.is_some() && !cx.mutants.has(Mutant::RetryMovedOffset) =>
+            {
+                return self.request_offset(cx, partition, replica, Bound::LocalStart);
+            }
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 return self.request_offset(cx, partition, replica, Bound::End);
             }
@@ -732,7 +740,7 @@ impl Followers {
         // The leader has no epochs below its log start, so it cannot detect whether a log that ends there has diverged. Advancing only the log
         // start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
         if view.end == Offset(data.log_start_offset)
-            && view.start < view.end
+            && view.log_start < view.end
             && partition.high_watermark() < view.end
             && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch
             && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
@@ -856,6 +864,7 @@ impl Followers {
             current_leader_epoch: epoch.0,
             timestamp: match bound {
                 Bound::Start => EARLIEST,
+                Bound::LocalStart => EARLIEST_LOCAL,
                 Bound::End => LATEST,
             },
             ..Default::default()
@@ -887,6 +896,7 @@ impl Followers {
         let topic = response.and_then(|response| response.topics.into_iter().next());
         let data = topic.and_then(|topic| topic.partitions.into_iter().next());
         let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
+        let epoch = LeaderEpoch(data.as_ref().map_or(-1, |data| data.leader_epoch));
         let (Some(offset), Some(view), Some(partition), Some(replica)) = (
             data.map(|data| Offset(data.offset)),
             store.view(log),
@@ -899,6 +909,12 @@ impl Followers {
             self.catch_up.on_leader_end(store, log, offset);
         }
         match bound {
+            Bound::LocalStart => {
+                store
+                    .remote()
+                    .request(cx, log, RemoteRequest::Restore(offset, epoch));
+                return self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
+            }
             Bound::End if offset >= view.end => {
                 return self.request_offset(cx, partition, replica, Bound::Start);
             }
@@ -911,6 +927,28 @@ impl Followers {
             }
         }
         self.set_phase(cx, log, Phase::Truncating);
+    }
+
+    /// Restarts a replica at the end of a remote segment. Its next fetch has the last restored epoch, so the leader detects a segment of
+    /// another history. A replica that is busy requests the point again if it still needs it.
+    pub fn restore(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partition: &mut Partition,
+        point: RestorePoint,
+    ) {
+        let log = partition.log;
+        if self
+            .replicas
+            .get(&log)
+            .is_some_and(|replica| !matches!(replica.phase, Phase::Writing | Phase::Truncating))
+        {
+            self.mid_batch_starts.remove(&log);
+            partition.on_truncation();
+            store.restore(cx, log, point);
+            self.set_phase(cx, log, Phase::Truncating);
+        }
     }
 
     /// When [`Followers::resume`] is due.
@@ -936,7 +974,7 @@ impl Followers {
 /// Deletes the records below the leader's log start offset, once the replica's high watermark has reached it.
 fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start: Offset) {
     let (log, committed) = (partition.log, partition.high_watermark());
-    if start <= committed && store.view(log).is_some_and(|view| view.start < start) {
+    if start <= committed && store.view(log).is_some_and(|view| view.log_start < start) {
         store.note_high_watermark(log, committed);
         // If the store rejects this, the next fetch tries again.
         let _ = store.delete_records(cx, log, start);

@@ -1,6 +1,8 @@
 //! The mutants and coverage marks of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    RemoteOffsetOutOfRange = 483,
+    RetryMovedOffset = 484,
     TrustPartitionMetadata = 11,
     ServeAboveHighWatermark = 66,
     ServeLastStableOffset = 118,

@@ -175,7 +175,10 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
         };
         let brokers = Eligibility::of(logs.image, partition);
         let may_join = |id, epoch| brokers.may_join(id, epoch);
-        let start = logs.store.view(log).map_or(Offset(0), |view| view.start);
+        let start = logs
+            .store
+            .view(log)
+            .map_or(Offset(0), |view| view.log_start);
         let Some(isr) = partition.propose(now, lag, start, cx.mutants, may_join) else {
             continue;
         };

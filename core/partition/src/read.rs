@@ -81,7 +81,7 @@ pub fn read(
         false => partition.usable(epoch)?,
     }
     let view = store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
-    let (start, written) = (view.start, view.written);
+    let (start, written) = (view.log_start, view.written);
     let committed = partition.high_watermark();
     let rule = Mutant::ServeAboveHighWatermark;
     let last_stable_offset = store.last_stable_offset(log, committed);
@@ -106,6 +106,14 @@ pub fn read(
         result.diverging = diverges(store, log, start, epoch, request.from)?;
         if result.diverging.is_some() {
             return Ok(result);
+        }
+    }
+    if (start..view.start).contains(&request.from) {
+        if request.isolation == Isolation::LogEnd {
+            return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+        }
+        if cx.mutants.has(Mutant::RemoteOffsetOutOfRange) {
+            return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
     }
     if request.max_bytes < 0 && (start..below).contains(&request.from) {

@@ -11,6 +11,7 @@ mod strays;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use trialog_base::config::tiering::{self, Tiering};
 use trialog_base::config::{Config, LogConfig};
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
@@ -456,8 +457,10 @@ pub fn store_config(config: &Config) -> StoreConfig {
     let defaults = StoreConfig::default();
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
     let int = |value: i64| u32::try_from(value).unwrap_or(u32::MAX);
-    let default_config =
-        trialog_log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()));
+    let default_config = trialog_log::LogConfig {
+        may_be_tiered: config.remote_log_storage_system_enable(),
+        ..trialog_log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()))
+    };
     // Nothing may remove a record of the metadata log before a snapshot holds it.
     let metadata_config = trialog_log::LogConfig {
         segment_bytes: int(config.metadata_log_segment_bytes()),
@@ -509,7 +512,12 @@ impl<'a> Properties<'a> {
         }
         let resource = Resource::topic(topic.clone());
         let resolved = LogConfig::resolve(self.config, self.image.config(&resource));
-        let properties = trialog_log::LogConfig::from(&resolved);
+        let properties = trialog_log::LogConfig {
+            may_be_tiered: self.config.remote_log_storage_system_enable(),
+            tiering: Tiering::of(self.config, self.image.config(&resource))
+                .filter(|_| !tiering::is_always_local(topic)),
+            ..trialog_log::LogConfig::from(&resolved)
+        };
         let min_isr = resolved.min_insync_replicas;
         self.last = Some((topic.clone(), properties.clone(), min_isr));
         (properties, min_isr)

@@ -45,7 +45,9 @@ pub use readiness::{
 };
 pub use shutdown::{Shutdown, ShutdownStep};
 pub use stall::is_served_while_withdrawn;
-pub use unsupported::{check_features, report_tiered_topics, report_unsupported};
+pub use unsupported::{
+    check_features, check_tiered_logs, report_tiered_topics, report_unsupported,
+};
 
 /// The kinds of request that a broker sends about itself. At most one of each is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -43,6 +43,8 @@ pub struct Gauges {
     pub directories: Vec<DirectoryGauges>,
     /// The replication throttles of the leader and of the follower.
     pub throttles: [ThrottleStatus; 2],
+    /// Tiered storage; all zero without it.
+    pub remote: trialog_remote::StoreGauges,
     /// The usage of each limit, indexed by [`Limit`]. A limit that applies to each partition shows the fullest one.
     pub limits: [Usage; Limit::ALL.len()],
     /// Counts that include what has no row.
@@ -97,6 +99,8 @@ pub struct Totals {
     pub moving_replicas: usize,
     /// Those whose last cleaning pass failed.
     pub uncleanable_replicas: usize,
+    /// The closed segments without a copy, in the tiered partitions that this broker leads.
+    pub upload_lag_bytes: u64,
     /// Partitions that this broker leads.
     pub leaders: usize,
     /// Those with a replica outside the ISR.
@@ -203,6 +207,11 @@ impl Scan {
             connections: node.connections_by_listener().to_vec(),
             directories: directories.collect(),
             throttles: node.throttles(),
+            remote: node
+                .remote
+                .as_ref()
+                .map(|remote| remote.gauges())
+                .unwrap_or_default(),
             limits: coordinator_limits(node),
             totals: Totals {
                 topics: node.image().topics.len(),
@@ -327,7 +336,7 @@ impl Gauges {
         let leader = local
             .filter(|local| local.leads() && local.is_open())
             .map(|local| LeaderGauges {
-                start: log.start,
+                start: log.log_start,
                 high_watermark: local.high_watermark(),
                 last_stable: store.last_stable_offset(local.log, local.high_watermark()),
                 replicas: partition
@@ -340,6 +349,7 @@ impl Gauges {
             });
         if let Some(leader) = &leader {
             totals.leaders += 1;
+            totals.upload_lag_bytes += log.upload_lag_bytes();
             totals.under_replicated += usize::from(leader.in_sync < leader.replicas);
             totals.under_min_isr += usize::from(leader.in_sync < leader.min_in_sync);
         }

@@ -27,6 +27,7 @@ impl Node {
         if self.phase == Phase::Starting
             && is_current(self)
             && let Err(message) = broker::check_stored_security(&self.file, &self.image)
+                .and_then(|()| broker::check_tiered_logs(&self.file, &self.image, &self.store))
         {
             return self.halt(cx, Halt::Fatal(message));
         }

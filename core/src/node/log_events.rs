@@ -35,6 +35,11 @@ impl Node {
         if !too_late && self.quorum.on_log_event(cx, &mut self.store, &event) {
             return;
         }
+        if let Some(remote) = &mut self.remote
+            && remote.on_log_event(cx, &event)
+        {
+            return;
+        }
         if changes_storage(&event) {
             cx.wake(Trigger::Storage);
         }
@@ -78,8 +83,9 @@ impl Node {
                     self.coordinators.on_read(cx, read, outcome)
                 }
                 Component::Api => self.on_read(cx, read, Progress::Read(read, outcome)),
-                // The quorum has taken its reads above, and the log completes its own without an event.
+                // The quorum and tiered storage have taken their reads above, and the log completes its own without an event.
                 Component::Quorum
+                | Component::Remote
                 | Component::Log
                 | Component::Broker
                 | Component::Forward

@@ -192,7 +192,12 @@ impl Node {
                 return self.halt(cx, Halt::Fatal(message));
             }
             if self.is_broker() {
-                crate::broker::report_tiered_topics(cx, &self.image, delta.configs.iter());
+                crate::broker::report_tiered_topics(
+                    cx,
+                    &self.config,
+                    &self.image,
+                    delta.configs.iter(),
+                );
             }
         }
         if !self.is_broker() {
@@ -212,6 +217,7 @@ impl Node {
         self.followers.update_throttle(cx, config, image, &delta);
         self.notify_groups(cx, &delta);
         self.broker.lifecycle.on_metadata(cx.now.mono, &self.image);
+        self.with_remote(|remote| remote.on_metadata(cx, &delta));
         self.followers.guard.note(self.id, &self.image, &delta);
         self.replicas.note(&self.image, delta);
         self.compare_logs();

@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 26] = [
+pub(super) const TASKS: [Task; 27] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -147,6 +147,23 @@ pub(super) const TASKS: [Task; 26] = [
         run: Run::Once(Node::replicate),
         timer: |node| node.followers.next_wakeup(),
         on_timer: |node, cx| node.followers.peers().on_wakeup(cx),
+        ..SHORT
+    },
+    Task {
+        name: "tiered storage",
+        triggers: &[Trigger::Remote, Phase],
+        run: Run::Once(Node::run_tiered_storage),
+        timer: |node| {
+            node.remote
+                .as_ref()
+                .filter(|_| node.is_ready())?
+                .next_wakeup()
+        },
+        on_timer: |node, cx| {
+            if node.is_ready() {
+                node.with_remote(|remote| remote.peers().on_wakeup(cx));
+            }
+        },
         ..SHORT
     },
     Task {

@@ -101,6 +101,9 @@ impl Node {
         };
         self.store
             .note_high_watermark(log, partition.high_watermark());
+        if let Some(remote) = &mut self.remote {
+            remote.on_commit(cx, partition.topic_id);
+        }
         let committed = partition.take_committed();
         let fetches: Vec<RequestId> = partition.watchers.requests(Watch::Commits).collect();
         self.wake_all(cx, log, committed);

@@ -42,6 +42,7 @@ use crate::conn::{self, Message, Socket};
 use crate::disk::{Completion, Disk};
 use crate::events::{ConnectionWarning, EventLog};
 use crate::frame_memory::FrameMemory;
+use crate::objects::Objects;
 use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
 use crate::tls::Tls;
@@ -103,6 +104,8 @@ pub struct Threads {
     pub work: Work,
     /// Runs the steps of SASL exchanges.
     pub sasl: SaslThreads,
+    /// The client of the object store.
+    pub objects: Objects,
     /// The TLS settings, with the threads for handshakes.
     pub tls: Tls,
     /// The runtime for TLS connections, if there are no network threads.
@@ -139,6 +142,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         disk: world.disk,
         work: world.threads.work,
         sasl: world.threads.sasl,
+        objects: world.threads.objects,
         event_log: EventLog::default(),
         hooks: world.hooks,
         sync_starts: SyncStarts::new(),
@@ -170,6 +174,7 @@ struct Driver<M> {
     disk: Box<dyn Disk>,
     work: Work,
     sasl: SaslThreads,
+    objects: Objects,
     event_log: EventLog,
     hooks: Hooks<M>,
     sync_starts: SyncStarts,
@@ -194,6 +199,7 @@ impl<M: Machine> Driver<M> {
     async fn run(&mut self, inbox: &mut Receiver<Message>, mut stop: Receiver<Stop>) -> Ended {
         let mut messages = Vec::with_capacity(BATCH_MAX);
         let mut logins = Vec::new();
+        let mut stored = Vec::new();
         let mut alarm = Alarm::default();
         let mut stopping = false;
         let mut yielded = Instant::now();
@@ -220,6 +226,7 @@ impl<M: Machine> Driver<M> {
                 let disk = self.disk.poll(cx, &mut self.queues.disk_results);
                 let work = self.work.poll(cx, &mut self.queues.job_results);
                 let sasl = self.sasl.poll(cx, &mut logins);
+                let objects = self.objects.poll(cx, &mut stored);
                 let network = inbox.poll_recv_many(cx, &mut messages, BATCH_MAX).map(drop);
                 if let Some(inspections) = &mut self.hooks.inspections
                     && let Poll::Ready(Some(next)) = inspections.poll_recv(cx)
@@ -234,7 +241,7 @@ impl<M: Machine> Driver<M> {
                     return Poll::Ready(());
                 }
                 // `Ready` sorts before `Pending`.
-                let polled = disk.min(work).min(sasl).min(network);
+                let polled = disk.min(work).min(sasl).min(objects).min(network);
                 has_waited |= polled.is_pending();
                 polled
             });
@@ -264,6 +271,7 @@ impl<M: Machine> Driver<M> {
                 self.begin_batch();
             }
             self.step_results();
+            stored.drain(..).for_each(|input| self.step(input));
             for (conn, outcome) in logins.drain(..) {
                 self.step(Input::Sasl { conn, outcome });
             }
@@ -383,6 +391,7 @@ impl<M: Machine> Driver<M> {
                 Effect::Disk { token, op } => self.queues.disk_ops.push((token, op)),
                 Effect::Work { token, job } => self.queues.jobs.push((token, job)),
                 Effect::Sasl { conn, role, step } => self.sasl.submit(conn, role, step),
+                Effect::Object { token, request } => self.objects.submit(token, *request),
                 Effect::Halt { halt } => self.halt = Some(halt),
             }
         }

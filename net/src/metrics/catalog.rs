@@ -51,6 +51,7 @@ impl Collector for Snapshot {
             self.replication_throttles(out)?;
             self.partitions(out)?;
             self.cleaner(out)?;
+            self.tiered_storage(out)?;
             self.groups(out)?;
             self.share_groups(out)?;
             self.limits(out)?;
@@ -456,6 +457,50 @@ impl Snapshot {
             "kafka_server_brokertopicmetrics_replicationbytesout_total",
             "Batch bytes to followers.",
             counters.replication_bytes_out,
+        )
+    }
+
+    fn tiered_storage(&self, out: &mut Encoder) -> fmt::Result {
+        let remote = &self.gauges.remote;
+        out.gauge(
+            "trialog_remote_store_failing",
+            "1 while requests to the object store fail or time out.",
+            i64::from(remote.is_failing),
+        )?;
+        out.gauge(
+            "trialog_remote_metadata_lagging_partitions",
+            "Partitions of the remote metadata topic that this broker has not read to their end.",
+            remote.lagging_metadata_partitions,
+        )?;
+        out.gauge(
+            "trialog_remote_segments",
+            "Remote segments in the cluster.",
+            remote.segments,
+        )?;
+        out.gauge(
+            "trialog_remote_upload_lag_bytes",
+            "Closed segments that this broker still has to upload.",
+            self.gauges.totals.upload_lag_bytes,
+        )?;
+        out.counter(
+            "trialog_remote_requests_total",
+            "Requests to the object store.",
+            remote.requests,
+        )?;
+        out.counter(
+            "trialog_remote_errors_total",
+            "Requests to the object store that failed or timed out.",
+            remote.errors,
+        )?;
+        out.counter(
+            "trialog_remote_uploaded_bytes_total",
+            "Bytes written to the object store.",
+            remote.uploaded_bytes,
+        )?;
+        out.counter(
+            "trialog_remote_downloaded_bytes_total",
+            "Bytes read from the object store.",
+            remote.downloaded_bytes,
         )
     }
 

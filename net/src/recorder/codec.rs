@@ -11,6 +11,7 @@ use trialog_core::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot,
     LogDirBoot, Name, Token,
 };
+use trialog_core::object::{ObjectDone, ObjectError};
 use trialog_core::sasl::{Outcome, Secret};
 use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
@@ -447,6 +448,7 @@ enums! {
         8 => Producer {}
         9 => Share {}
         10 => ShareState {}
+        12 => Remote {}
     }
     Input {
         0 => Start {}
@@ -466,6 +468,18 @@ enums! {
         14 => Produce { conn: conn, produce: produce }
         15 => BeginBatch {}
         16 => EndBatch {}
+        17 => Object { token: token, result: result }
+    }
+    ObjectDone {
+        0 => Done {}
+        1 => Id { 0: id }
+        2 => Read { 0: bytes }
+    }
+    ObjectError {
+        0 => NotFound {}
+        1 => Denied {}
+        2 => TimedOut {}
+        3 => Failed {}
     }
     Outcome {
         0 => Continue { token: token, state: state }

@@ -89,6 +89,7 @@ outlines! {
     31 => ListBatches { token, len }
     32 => DeadLetters { token, len, letters_digest }
     40 => Sasl { conn, role_digest, len }
+    41 => Object { token, key_digest, operation_digest, len }
 }
 
 impl Outline {
@@ -127,6 +128,16 @@ impl Outline {
                 role_digest: debug_digest(role),
                 len: step.token.0.len() as u64,
             },
+            Effect::Object { token, request } => {
+                redactor.requested(*token, &request.key);
+                let (operation, len) = request.op.summary();
+                Kind::Object {
+                    token: pack(*token),
+                    key_digest: Digest::of(&request.key),
+                    operation_digest: Digest::of(operation),
+                    len,
+                }
+            }
             Effect::Halt { halt } => Kind::Halt {
                 fatal: u64::from(*halt != Halt::Clean),
             },

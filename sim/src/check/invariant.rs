@@ -19,6 +19,7 @@ pub enum Invariant {
     Damaged,
     Unsynced,
     Derived,
+    Tiered,
     Retained,
     Compaction,
     Configured,
@@ -73,6 +74,7 @@ impl Invariant {
             Invariant::Damaged => "damaged",
             Invariant::Unsynced => "unsynced",
             Invariant::Derived => "derived",
+            Invariant::Tiered => "tiered",
             Invariant::Retained => "retained",
             Invariant::Compaction => "compaction",
             Invariant::Configured => "configured",
@@ -143,6 +145,9 @@ impl Invariant {
                 "A commit, deletion or vote is synced before a response reports it."
             }
             Invariant::Derived => "Indexes, snapshots and checkpoints agree with their log.",
+            Invariant::Tiered => {
+                "Each retained record is on the local disk or in a committed, intact object. Objects never change, and none lacks metadata."
+            }
             Invariant::Retained => "Records past their retention are deleted.",
             Invariant::Compaction => {
                 "A cleaning pass leaves one record per key, and keeps records for min.compaction.lag.ms and tombstones for delete.retention.ms."

@@ -57,6 +57,7 @@ pub mod moved;
 pub mod offsets_log;
 mod share;
 pub mod stored;
+pub(crate) mod tiered;
 
 pub use checker::Checker;
 pub(crate) use fencing::late_markers;

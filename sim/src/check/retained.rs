@@ -89,7 +89,13 @@ impl Retention {
         let deletes = (properties.get("cleanup.policy"))
             .or(model.topic_default("cleanup.policy"))
             .is_none_or(|policy| policy.contains("delete"));
-        if !deletes || (age.is_none() && size.is_none()) {
+        // As in Kafka, a tiered segment waits for the object store. `tiered` checks its limits once the faults have ended.
+        if properties
+            .get("remote.storage.enable")
+            .is_some_and(|value| value == "true")
+            || !deletes
+            || (age.is_none() && size.is_none())
+        {
             return None;
         }
         let files = node_view.disk.durable_files(root, dir);

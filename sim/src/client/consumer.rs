@@ -85,7 +85,7 @@ enum OffsetQuery {
     Earliest,
     EarliestLocal,
     Latest,
-    /// A special timestamp of tiered storage. Nothing is tiered, so the result must be -1.
+    /// A special timestamp of tiered storage. Unless the topic is tiered, the result must be -1.
     Tiered(i64),
     Lookup(Target),
 }

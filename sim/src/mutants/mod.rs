@@ -77,6 +77,7 @@ mod replication;
 mod requests;
 mod share;
 mod streams;
+mod tiering;
 mod transactions;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
@@ -97,6 +98,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         requests::ENTRIES,
         share::ENTRIES,
         streams::ENTRIES,
+        tiering::ENTRIES,
         transactions::ENTRIES,
     ];
     families.into_iter().flatten()

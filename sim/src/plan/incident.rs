@@ -45,11 +45,13 @@ pub enum Incident {
     BrokerThenDisk,
     /// A broker is killed. Shortly before it returns, all other brokers lose power, so only an unclean election can end the outage.
     BrokerThenPower,
+    /// The object store of a tiered topic is down.
+    StoreOutage,
 }
 
 impl Incident {
     /// Every incident.
-    pub const ALL: [Incident; 9] = [
+    pub const ALL: [Incident; 10] = [
         Incident::BrokerDies,
         Incident::DiskLost,
         Incident::RackLost,
@@ -59,6 +61,7 @@ impl Incident {
         Incident::BrokerThenBroker,
         Incident::BrokerThenDisk,
         Incident::BrokerThenPower,
+        Incident::StoreOutage,
     ];
 
     /// Its name on the command line.
@@ -74,6 +77,7 @@ impl Incident {
             Incident::BrokerThenBroker => "broker-then-broker",
             Incident::BrokerThenDisk => "broker-then-disk",
             Incident::BrokerThenPower => "broker-then-power",
+            Incident::StoreOutage => "store-outage",
         }
     }
 
@@ -96,6 +100,15 @@ impl Incident {
             .is_none_or(|ms| ms as u64 >= DELIVERY_TIMEOUT * 1000);
         let producers = (0..PARTITIONS)
             .flat_map(|index| [deduplicates, false].map(|idempotent| producer(index, idempotent)));
+        let mut configs =
+            json!({"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1});
+        let mut needed = json!({});
+        if self == Incident::StoreOutage {
+            needed["remote.log.storage.system.enable"] = true.into();
+            configs["remote.storage.enable"] = true.into();
+            configs["internal.segment.bytes"] = 3000.into();
+            configs["local.retention.bytes"] = 3000.into();
+        }
         Document::of(json!({
             "description": self.name(),
             "nodes": NODES_MAX,
@@ -107,11 +120,11 @@ impl Incident {
                 "log_dirs": 1,
                 "machines": vec![machine; NODES_MAX],
             },
-            "properties": {},
+            "properties": needed,
             "topics": [{
                 "partitions": PARTITIONS,
                 "replication_factor": replicas,
-                "configs": {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1},
+                "configs": configs,
             }],
             "clients": {
                 "producers": Vec::from_iter(producers),
@@ -146,6 +159,7 @@ impl Incident {
                 .map(power_cut(REPAIR))
                 .collect(),
             Incident::PowerFails => (1..=NODES_MAX).map(power_cut(5)).collect(),
+            Incident::StoreOutage => vec![step(Fault::StoreOutage, "", START, REPAIR)],
             Incident::NetworkSplits => vec![step(Fault::Isolation, LEADER, START, REPAIR)],
             Incident::RollingRestart => {
                 let mut next = START;
@@ -196,7 +210,7 @@ impl Step {
     fn to_json(&self) -> Value {
         // A node with new disks returns as soon as the others can do without its old ones.
         let duration = self.kind.spec().duration_ms.map(|_| seconds(self.duration));
-        json!({"kind": self.kind, "node": self.node, "at": seconds(self.at), "duration": duration})
+        json!({"kind": self.kind, "node": (!self.node.is_empty()).then_some(&self.node), "at": seconds(self.at), "duration": duration})
     }
 }
 

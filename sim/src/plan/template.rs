@@ -262,6 +262,10 @@ impl Template {
             .map_err(|why| PlanError::new("acks", why))?;
         Ok(Context {
             needs_clock_jumps: root.is_written() || self.only == Some([Fault::ClockJump].into()),
+            needs_tiering: self
+                .only
+                .as_ref()
+                .is_some_and(|only| only.iter().all(|kind| kind.affects_store())),
             needs_dynamic_quorum: self
                 .only
                 .as_ref()

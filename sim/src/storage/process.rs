@@ -192,6 +192,7 @@ impl Process {
                 | Effect::Resume { .. }
                 | Effect::Close { .. }
                 | Effect::FrameLimit { .. }
+                | Effect::Object { .. }
                 | Effect::Sasl { .. }
                 | Effect::Halt { .. }) => {
                     return Err((Invariant::Boundary, format!("the store requests {other:?}")));

@@ -148,6 +148,7 @@ impl World {
             ReadError::Damaged(_) => self.is_corrupted || self.process.has_failed,
             // The event that takes a log offline is checked by itself.
             ReadError::Offline(_) | ReadError::Stopping => true,
+            ReadError::Remote => false,
             ReadError::NotCommitted => self
                 .serving(index)
                 .is_none_or(|(_, view)| view.high_watermark < view.end),

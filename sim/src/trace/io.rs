@@ -33,6 +33,7 @@ pub fn input(input: &Input) -> String {
         | Input::Sent { .. }
         | Input::Closed { .. }
         | Input::DiskUsage { .. }
+        | Input::Object { .. }
         | Input::BeginBatch
         | Input::EndBatch
         | Input::Wakeup
@@ -46,6 +47,7 @@ pub fn effect(effect: &Effect) -> String {
         Effect::Disk { token, op } => format!("{} {}", name(*token), Disk::brief(op)),
         Effect::Work { token, .. } => format!("{} work", name(*token)),
         Effect::Connect { .. }
+        | Effect::Object { .. }
         | Effect::Sasl { .. }
         | Effect::Pause { .. }
         | Effect::Resume { .. }

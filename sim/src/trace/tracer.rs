@@ -185,6 +185,7 @@ impl Tracer {
             | Input::Sent { .. }
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
+            | Input::Object { .. }
             | Input::BeginBatch
             | Input::EndBatch
             | Input::Wakeup => {}

@@ -100,6 +100,7 @@ impl Driven {
                 Effect::Disk { .. } | Effect::Work { .. } => self.waiting.push_back(effect),
                 Effect::Halt { .. } => self.halted = true,
                 Effect::Connect { .. }
+                | Effect::Object { .. }
                 | Effect::Sasl { .. }
                 | Effect::Pause { .. }
                 | Effect::Resume { .. }

@@ -60,7 +60,7 @@ fn the_log_explains_a_rebalance_and_a_failover() {
             Duration::from_secs(60),
         );
     };
-    trialog("topic create orders -p 3 -r 3 -X remote.log.copy.disable=true");
+    trialog("topic create orders -p 3 -r 3 -X preallocate=true");
     await_line(
         &logs,
         &json!({"event": "property_ignored", "level": "WARN", "resource": "orders"}),
@@ -131,7 +131,7 @@ fn a_filter_without_a_valid_level_keeps_the_default() {
 fn suppressed_warnings_are_counted_at_their_level() {
     let log = log_with("warn", |cli| {
         // Every change logs the property again.
-        cli.text("topic create t -X remote.log.copy.disable=true");
+        cli.text("topic create t -X preallocate=true");
         for change in 0..30 {
             cli.text(&format!(
                 "topic alter t -X retention.ms={}",

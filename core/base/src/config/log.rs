@@ -198,10 +198,7 @@ pub fn check_topic(config: &Config, topic: &BTreeMap<String, String>) -> Result<
         ));
     }
     if values.get(topic_key::REMOTE_STORAGE_ENABLE) {
-        return Err(ConfigError::new(
-            "remote.storage.enable",
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
-        ));
+        return super::tiering::check_topic(config, topic, values.has_policy("compact"));
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ mod replication;
 mod roles;
 mod security;
 pub mod table;
+pub mod tiering;
 pub mod unknown;
 pub mod zookeeper;
 
@@ -610,13 +611,10 @@ impl Config {
                 format!("{key}={class}: this release has {what}; remove the property")
             });
         }
-        require(
-            !self.remote_log_storage_system_enable(),
-            "remote.log.storage.system.enable",
-            &|| {
-                "remote.log.storage.system.enable=true: this release has no tiered storage; remove the property".to_owned()
-            },
-        );
+        let problem = tiering::url_problem(self);
+        require(problem.is_none(), "trialog.remote.url", &|| {
+            problem.unwrap_or_default().to_owned()
+        });
     }
 }
 

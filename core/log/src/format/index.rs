@@ -191,6 +191,31 @@ impl SegmentIndex {
         Some((Offset(base.0 + i64::from(*offset)), *position))
     }
 
+    /// Keeps one entry of each index for every `spacing` bytes of the segment. Returns the remaining offsets and positions.
+    pub fn thin(&mut self, base: Offset, spacing: u32) -> Vec<(Offset, u32)> {
+        let mut previous = 0;
+        self.offsets.retain(|&(_, position)| {
+            let is_kept = position - previous >= spacing;
+            if is_kept {
+                previous = position;
+            }
+            is_kept
+        });
+        self.offsets.shrink_to_fit();
+        let last_time =
+            |offset| self.times[..self.times.partition_point(|entry| entry.1 <= offset)].last();
+        self.times = self
+            .offsets
+            .iter()
+            .filter_map(|entry| last_time(entry.0))
+            .copied()
+            .collect();
+        self.times.dedup();
+        let absolute =
+            |&(offset, position): &(u32, u32)| (Offset(base.0 + i64::from(offset)), position);
+        self.offsets.iter().map(absolute).collect()
+    }
+
     /// The last entry of the time index.
     pub fn last_time(&self) -> Option<MaxTimestamp> {
         let (timestamp, offset) = *self.times.last()?;

@@ -16,6 +16,7 @@ use super::offsets::Offsets;
 use super::producers::Producers;
 use super::segment::Segment;
 use super::tail::Tail;
+use super::tier::{RestorePoint, Tier};
 use crate::config::LogConfig;
 use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
 use crate::format::checkpoint::LEADER_EPOCHS;
@@ -81,6 +82,10 @@ pub struct Contents {
     pub index_flush: Option<Box<IndexFlush>>,
     pub checkpointed: Checkpointed,
     pub gaps: Gaps,
+    /// Set if the log is tiered, and from startup until its configuration shows that it is not.
+    pub tier: Option<Tier>,
+    /// The state with which the pending full truncation ends.
+    pub restore: Option<Box<RestorePoint>>,
 }
 
 /// A write of index entries that is in progress.
@@ -96,6 +101,8 @@ impl Contents {
     pub fn new(identity: Identity, config: LogConfig) -> Contents {
         Contents {
             identity,
+            tier: config.tiering.map(|_| Tier::new(Offset(0), Offset(0))),
+            restore: None,
             config,
             offsets: Offsets::default(),
             segments: Vec::new(),
@@ -223,6 +230,25 @@ impl Contents {
         self.next_base(base).unwrap_or(self.offsets.end)
     }
 
+    /// The log start offset, which may be in the object store.
+    pub fn log_start(&self) -> Offset {
+        self.tier.map_or(self.offsets.start, |tier| tier.start)
+    }
+
+    pub fn durable_log_start(&self) -> Offset {
+        self.tier
+            .map_or(self.offsets.durable_start, |tier| tier.durable_start)
+    }
+
+    pub fn checkpointable_log_start(&self) -> Offset {
+        self.offsets.checkpointable_start().min(self.log_start())
+    }
+
+    /// Whether only the object store has the record at `offset`.
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        (self.log_start()..self.offsets.start).contains(&offset)
+    }
+
     pub fn oldest_base(&self) -> Offset {
         self.segments
             .first()
@@ -314,7 +340,7 @@ impl Contents {
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let unstable = self.producers.first_unstable(high_watermark);
         unstable.map_or(high_watermark, |first| {
-            first.max(self.offsets.start).min(high_watermark)
+            first.max(self.log_start()).min(high_watermark)
         })
     }
 

@@ -22,9 +22,11 @@ mod rolling;
 mod segment;
 mod segment_reader;
 mod snapshotter;
+mod summary;
 mod sync;
 mod table;
 mod tail;
+mod tier;
 mod view;
 mod writer;
 
@@ -36,7 +38,9 @@ pub use log::{Closing, Disposal, Log};
 pub use producers::decode_producer_snapshot;
 pub use read::ReadInput;
 pub use recovery::{Evidence, RecoveryInput};
+pub use summary::SegmentSummary;
 pub use table::Logs;
+pub use tier::{ClosedSegment, RestorePoint};
 pub use view::LogView;
 
 #[cfg(test)]

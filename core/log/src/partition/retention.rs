@@ -19,6 +19,8 @@ pub enum Decision {
     /// It is not yet committed, synced and sealed.
     Wait,
     Delete,
+    /// It has expired before its upload. The start of a tiered log does not follow from its files, so that moves first.
+    AdvanceStart(Offset),
     /// It has expired but is active. It is deleted once it is sealed.
     Roll,
     /// Its maximum timestamp must first be read from its time index, or verified against its batches.
@@ -51,10 +53,15 @@ pub fn decide(
     if end > offsets.high_watermark.min(synced) || !is_on_disk {
         return Decision::Wait;
     }
-    if !is_active && end <= offsets.start {
-        return Decision::Delete;
+    if !is_active && end <= data.log_start() {
+        return match data.tier {
+            Some(tier) if tier.durable_start < end => Decision::Wait,
+            _ => Decision::Delete,
+        };
     }
-    if !config.delete || !(Some(end) <= expires_below || mutants.has(Mutant::ExpireAtEveryRoll)) {
+    if !(config.delete || data.tier.is_some())
+        || !(Some(end) <= expires_below || mutants.has(Mutant::ExpireAtEveryRoll))
+    {
         return Decision::Keep;
     }
     let expired = if is_active {
@@ -62,7 +69,26 @@ pub fn decide(
     } else {
         Decision::Delete
     };
-    if let Ok(limit) = u64::try_from(config.retention_bytes) {
+    let (expired, retention_bytes, retention_ms) = match data.tier.zip(config.tiering) {
+        None => (expired, config.retention_bytes, config.retention_ms),
+        Some((tier, local))
+            if is_active
+                || (end <= tier.copied_end && !mutants.has(Mutant::KeepUploadedSegments)) =>
+        {
+            (
+                expired,
+                local.local_retention_bytes,
+                local.local_retention_ms,
+            )
+        }
+        Some((tier, _)) if config.delete && tier.start == offsets.start => (
+            Decision::AdvanceStart(end),
+            config.retention_bytes,
+            config.retention_ms,
+        ),
+        Some(_) => return Decision::Keep,
+    };
+    if let Ok(limit) = u64::try_from(retention_bytes) {
         let excess = data.size_bytes().saturating_sub(limit);
         let leaves_enough = excess >= u64::from(oldest.size);
         if excess > 0
@@ -72,12 +98,12 @@ pub fn decide(
             return expired;
         }
     }
-    if config.retention_ms < 0 {
+    if retention_ms < 0 {
         return Decision::Keep;
     }
     let largest = oldest.largest_timestamp();
     let first = || largest.and(oldest.first_timestamp).or(largest);
-    let is_old = |ms: i64| now_ms.saturating_sub(ms) > config.retention_ms;
+    let is_old = |ms: i64| now_ms.saturating_sub(ms) > retention_ms;
     // One flipped bit in a time index makes a segment look old. Unless its file is old too, the batches are read first.
     let is_suspect = oldest.max_is_from_index && !is_active && !is_old(oldest.modified.0);
     match mutants.instead(Mutant::ExpireByFirstTimestamp, largest, first) {
@@ -107,7 +133,9 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         data.offsets.synced
     );
     data.offsets.start = data.offsets.start.max(next);
-    data.aborted.truncate_start(next);
+    // The result of the segment's last read may still be on its way to a consumer, for which a tiered log keeps these records.
+    data.aborted
+        .truncate_start(if data.tier.is_some() { base } else { next });
     data.snapshots.remove(&base);
     cx.out.mark(Mark::RetentionDeletedSegment);
     io.blocks.invalidate(data.id(), base..=base);

@@ -18,8 +18,12 @@ pub struct LogView<'a> {
     pub dir: usize,
     /// The topic's configuration.
     pub config: &'a LogConfig,
-    /// The log start offset.
+    /// The log start offset. In a tiered log it may be below `start`.
+    pub log_start: Offset,
+    /// The first offset on the local disk.
     pub start: Offset,
+    /// The end of the records that are known to be in the object store; 0 if there are none.
+    pub copied_end: Offset,
     /// The log start offset that survives power loss.
     pub durable_start: Offset,
     /// One past the last accepted record.
@@ -51,6 +55,23 @@ pub struct LogView<'a> {
 }
 
 impl LogView<'_> {
+    /// Bytes in the rolled segments that are still to be uploaded.
+    #[must_use]
+    pub fn upload_lag_bytes(&self) -> u64 {
+        if self
+            .config
+            .tiering
+            .is_none_or(|tiering| tiering.is_copy_disabled)
+        {
+            return 0;
+        }
+        let pending = self
+            .all_segments
+            .windows(2)
+            .filter(|pair| pair[1].base > self.copied_end);
+        pending.map(|pair| u64::from(pair[0].size)).sum()
+    }
+
     /// Bytes in all segments. It adds them up, so Produce and Fetch do not call it.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {

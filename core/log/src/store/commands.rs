@@ -110,7 +110,7 @@ impl LogStore {
     /// Replaces a log's configuration. Nothing is deleted from a log that was found at startup before this call.
     pub fn configure(&mut self, id: LogId, config: LogConfig) {
         if let Some(log) = self.logs.get_mut(id) {
-            log.configure(config);
+            log.configure(&mut self.io, config);
             self.dirs[log.dir()]
                 .index_intervals
                 .update(&mut self.io, log);
@@ -300,6 +300,13 @@ impl LogStore {
         id: LogId,
         read: Read,
     ) -> Result<ReadOutcome, ReadError> {
+        let mut read = read;
+        if self.is_remote(id, read.from) {
+            read.from = self.remote.skip_gaps(id, read.from);
+            if self.is_remote(id, read.from) {
+                return Ok(ReadOutcome::Ready(self.remote.read(cx, id, read)));
+            }
+        }
         self.with_log(cx, id, |log, cx, io| log.read(cx, io, read))
             .ok_or_else(deleted)?
     }
@@ -352,6 +359,7 @@ impl LogStore {
     }
 
     fn request_truncation(&mut self, cx: &mut Cx<'_>, id: LogId, target: Target) {
+        self.remote.forget(id);
         self.with_log(cx, id, |log, cx, io| log.request_truncation(cx, io, target));
         self.advance_maintenance(cx, id);
     }
@@ -438,7 +446,7 @@ impl LogStore {
         }
     }
 
-    /// Only the quorum uses small files.
+    /// The quorum and tiered storage use small files. Each recognizes its results by their ids.
     fn new_file_request(&mut self, log: Option<LogId>) -> ReadId {
         ReadId {
             nth: self.io.ops.new_id(),

@@ -8,6 +8,7 @@ mod moves;
 mod opener;
 mod plans;
 mod queries;
+mod remote_cache;
 mod repairs;
 mod retention_check;
 mod routing;
@@ -16,7 +17,9 @@ mod shutdown;
 mod stall_state;
 mod stalls;
 mod state;
+mod tiering;
 mod truncations;
 
 pub use move_state::{IdleFuture, MoveView};
+pub use remote_cache::{RemoteBlock, RemoteCache, RemoteRequest};
 pub use state::LogStore;

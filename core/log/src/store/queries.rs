@@ -61,7 +61,7 @@ impl LogStore {
     pub fn is_in_memory(&self, id: LogId, offset: Offset) -> bool {
         self.logs
             .get(id)
-            .is_some_and(|log| log.is_in_memory(&self.io, offset))
+            .is_some_and(|log| log.is_in_memory(&self.io, offset) || log.is_remote(offset))
     }
 
     /// The greatest known leader epoch up to `epoch`, and its end offset; (-1, -1) if unknown. KIP-101.
@@ -79,7 +79,7 @@ impl LogStore {
     pub fn epoch_at(&self, id: LogId, offset: Offset) -> LeaderEpoch {
         self.logs
             .get(id)
-            .filter(|log| offset >= log.offsets().start)
+            .filter(|log| offset >= log.log_start())
             .map_or(LeaderEpoch::NONE, |log| log.epochs().at(offset))
     }
 
@@ -98,10 +98,19 @@ impl LogStore {
         from: Offset,
         below: Offset,
     ) -> impl Iterator<Item = (ProducerId, Offset)> {
-        self.logs
+        let remote = self
+            .is_remote(id, from)
+            .then(|| self.remote.aborted(id, from, below))
+            .flatten();
+        let local = self
+            .logs
             .get(id)
+            .filter(|_| remote.is_none())
+            .map(|log| log.aborted(from, below));
+        remote
             .into_iter()
-            .flat_map(move |log| log.aborted(from, below))
+            .flatten()
+            .chain(local.into_iter().flatten())
     }
 
     /// The state of a log's producers, in order of id.

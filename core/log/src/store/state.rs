@@ -5,6 +5,7 @@ use trialog_base::io::Boot;
 use super::cleaner::Cleaner;
 use super::move_state::Moves;
 use super::opener::Opener;
+use super::remote_cache::RemoteCache;
 use super::retention_check::RetentionCheck;
 use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
@@ -30,6 +31,7 @@ pub struct LogStore {
     pub(super) repairs: Repairs,
     pub(super) shutdown: Shutdown,
     pub(super) stalls: Stalls,
+    pub(super) remote: RemoteCache,
 }
 
 impl LogStore {
@@ -55,6 +57,7 @@ impl LogStore {
             retention: RetentionCheck::default(),
             cleaner: Cleaner::default(),
             moves: Moves::default(),
+            remote: RemoteCache::default(),
             repairs: Repairs::default(),
             shutdown: Shutdown::default(),
         }

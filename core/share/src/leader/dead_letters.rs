@@ -127,7 +127,7 @@ impl SharePartition {
         };
         let log = logs
             .view(self.log)
-            .map_or(0..0, |view| view.start.0..view.end.0);
+            .map_or(0..0, |view| view.log_start.0..view.end.0);
         let high_watermark = logs
             .partitions
             .of(self.log)

@@ -199,7 +199,7 @@ impl SharePartition {
         logs: &LocalLogs,
         resources: &mut Resources,
     ) -> Result<Option<i64>, ErrorCode> {
-        let log_start = logs.view(self.log)?.start.0;
+        let log_start = logs.view(self.log)?.log_start.0;
         while let Some(next) = self.window.next_available(&self.settings) {
             let buffer = self
                 .buffer(resources)

@@ -143,6 +143,10 @@ impl SharePartition {
         match read(cx, logs.store, logs.partitions, self.log, request).map(|result| result.outcome)
         {
             Ok(ReadOutcome::Later(read)) => _ = resources.reads.insert(read, (self.id, purpose)),
+            // The block is being loaded from the object store, and serves a retry.
+            Ok(ReadOutcome::Ready(_)) if logs.store.awaits_remote(self.log, Offset(from)) => {
+                self.on_read(cx, resources, purpose, Err(ErrorCode::OFFSET_NOT_AVAILABLE))
+            }
             Ok(ReadOutcome::Ready(records)) => self.on_read(cx, resources, purpose, Ok(records)),
             Err(error) => self.on_read(cx, resources, purpose, Err(error)),
         }
@@ -188,6 +192,15 @@ impl SharePartition {
         let Stage::Listing(source, records) = std::mem::take(&mut self.reading.stage) else {
             return;
         };
+        // The records have left the disk or the cache since the read, and their aborted transactions with them.
+        if source.is_read_committed
+            && spans
+                .iter()
+                .any(|span| logs.store.awaits_remote(self.log, span.last))
+        {
+            self.reading.stage = Stage::Failed(ErrorCode::OFFSET_NOT_AVAILABLE, cx.now.mono);
+            return;
+        }
         let (mut batches, mut next, mut position) =
             (Vec::with_capacity(spans.len()), source.from, 0);
         let mut push = |end: i64, len: usize, is_deliverable: bool| {

@@ -218,16 +218,17 @@ impl SharePartition {
     ) -> Result<(), ErrorCode> {
         let latest = led(logs, &self.key).and_then(latest_offset);
         match self.settings.offset_reset {
-            OffsetReset::Earliest => self.start_at(cx, logs.view(self.log)?.start),
+            OffsetReset::Earliest => self.start_at(cx, logs.view(self.log)?.log_start),
             OffsetReset::Latest => self.start_at(cx, latest?),
             OffsetReset::ByDuration(age_ms) => {
                 let target = TimestampTarget::AtLeast(cx.now.wall.0.saturating_sub(age_ms).max(0));
                 let below = latest?;
                 self.storing.stage = Stage::LookingUp(below);
-                match logs
-                    .store
-                    .lookup_timestamp(cx, self.log, TimestampQuery { target, below })
-                {
+                match logs.store.lookup_in_both_tiers(
+                    cx,
+                    self.log,
+                    TimestampQuery { target, below },
+                ) {
                     Ok(LookupOutcome::Later(read)) => _ = resources.lookups.insert(read, self.id),
                     Ok(LookupOutcome::Ready(found)) => self.on_lookup(cx, Ok(found)),
                     Err(error) => self.on_lookup(cx, Err(error)),

@@ -227,6 +227,28 @@ fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRe
                     ("compression.type", "producer"),
                 ],
             ),
+            trialog_base::config::tiering::METADATA_TOPIC => internal(
+                config,
+                alone,
+                topic,
+                InternalKeys {
+                    partitions: broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_NUM_PARTITIONS,
+                    replication_factor:
+                        broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_REPLICATION_FACTOR,
+                    segment_bytes: broker_key::LOG_SEGMENT_BYTES,
+                    min_isr: Some(broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_MIN_ISR),
+                },
+                // A lost record loses a segment, so no default of the brokers may apply.
+                &[
+                    ("cleanup.policy", "delete"),
+                    ("retention.ms", "-1"),
+                    ("retention.bytes", "-1"),
+                    ("flush.messages", "1"),
+                    ("flush.ms", "9223372036854775807"),
+                    ("max.message.bytes", "1048588"),
+                    ("unclean.leader.election.enable", "false"),
+                ],
+            ),
             "__transaction_state" => internal(
                 config,
                 alone,

@@ -1,6 +1,6 @@
 //! ListOffsets, versions 1 to 11: the start and end of a log, and offsets by timestamp, which may need disk reads.
 //!
-//! There is no tiered storage, so the queries about it return no offset.
+//! A lookup in a tiered log may also wait for the object store.
 
 use std::collections::BTreeMap;
 
@@ -275,6 +275,7 @@ fn list_offset(
         DEBUGGING_CONSUMER => partition.readable(epoch)?,
         _ => partition.usable(epoch)?,
     }
+    let is_store_failing = logs.store.remote().is_store_failing;
     let view = logs.view(log)?;
     let (committed, end) = (partition.high_watermark(), view.end);
     let known = match isolation {
@@ -304,11 +305,21 @@ fn list_offset(
         };
         Ok(Found::Ready(found(version, index, record)))
     };
+    let at_record = |offset| at(offset, Some(logs.store.epoch_at(log, offset)));
     let target = match timestamp {
         LATEST if error != ErrorCode::NONE => return Err(error),
         LATEST => return at(readable, Some(leader_epoch)),
-        EARLIEST | EARLIEST_LOCAL => {
-            return at(view.start, Some(logs.store.epoch_at(log, view.start)));
+        EARLIEST => return at_record(view.log_start),
+        EARLIEST_LOCAL => return at_record(view.start),
+        LATEST_TIERED if view.copied_end > Offset(0) => {
+            return at_record(Offset(view.copied_end.0 - 1));
+        }
+        // `trialog status` learns of an outage this way.
+        EARLIEST_PENDING_UPLOAD if view.config.tiering.is_some() => {
+            return match is_store_failing {
+                true => Err(ErrorCode::REQUEST_TIMED_OUT),
+                false => at_record(view.copied_end.max(view.start)),
+            };
         }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return at(Offset(-1), None),
         // The greatest timestamp may be in a record that is not yet known to be committed.
@@ -328,7 +339,7 @@ fn list_offset(
         target,
         below: known,
     };
-    let outcome = logs.store.lookup_timestamp(cx, log, query);
+    let outcome = logs.store.lookup_in_both_tiers(cx, log, query);
     match outcome.map_err(|error| ErrorCode(error.code()))? {
         LookupOutcome::Ready(record) => Ok(Found::Ready(fallback.or(version, index, record))),
         LookupOutcome::Later(read) => Ok(Found::Later(read, fallback)),

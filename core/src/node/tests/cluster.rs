@@ -267,6 +267,7 @@ impl Cluster {
                 assert_eq!(halt, Halt::Clean, "node {}", at + 1);
                 self.kill(at);
             }
+            Effect::Object { .. } => panic!("no topic is tiered"),
             Effect::Sasl { .. } => panic!("no listener has SASL"),
             Effect::Pause { .. } | Effect::Resume { .. } | Effect::FrameLimit { .. } => {}
         }

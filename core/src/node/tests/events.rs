@@ -95,10 +95,7 @@ fn an_ignored_property_is_reported_when_set_and_after_a_restart() {
     let mut world = World::ready();
     let conn = world.connect();
     let mut request = topic_request("t", 1);
-    for (name, value) in [
-        ("retention.ms", "1000000"),
-        ("remote.log.copy.disable", "true"),
-    ] {
+    for (name, value) in [("retention.ms", "1000000"), ("preallocate", "true")] {
         request.topics[0].configs.push(CreatableTopicConfig {
             name: name.into(),
             value: Some(value.into()),
@@ -114,7 +111,7 @@ fn an_ignored_property_is_reported_when_set_and_after_a_restart() {
         let expected = Event::PropertyIgnored {
             kind: "topic",
             resource: "t".into(),
-            property: "remote.log.copy.disable".into(),
+            property: "preallocate".into(),
         };
         assert_eq!(Vec::from_iter(ignored), [expected]);
         world.restart();

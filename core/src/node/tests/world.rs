@@ -201,6 +201,7 @@ impl World {
                 }
                 Effect::FrameLimit { .. } => {}
                 Effect::Halt { halt } => self.halted = Some(halt),
+                Effect::Object { .. } => panic!("no topic is tiered"),
                 Effect::Sasl { .. } => panic!("no listener has SASL"),
                 Effect::Connect { .. } => panic!("a single node opens no connections"),
             }

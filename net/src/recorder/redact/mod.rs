@@ -12,6 +12,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
 use trialog_core::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
 use trialog_core::log::format::journal;
 use trialog_core::log::frontier_without_batch_checksums;
+use trialog_core::object::ObjectDone;
 use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::KeyMap;
@@ -37,6 +39,8 @@ pub(super) struct Redactor {
     keep_payloads: bool,
     files: Files,
     connections: Connections,
+    /// The requests in flight for manifests and indexes, which have no record contents, and which a replay needs.
+    index_requests: BTreeSet<Token>,
 }
 
 /// Part of a file that can only be redacted once it is complete, because its checksums span the parts.
@@ -123,6 +127,14 @@ impl Redactor {
                     | DiskDone::Listed { .. } => {}
                 }
             }
+            Input::Object { token, result } => {
+                if !self.index_requests.remove(token)
+                    && !self.keep_payloads
+                    && let Ok(ObjectDone::Read(bytes)) = result
+                {
+                    *bytes = zeros(bytes.len());
+                }
+            }
             Input::Worked { token, result } => self.job_result(*token, result),
             Input::Sasl { conn, outcome } => match outcome {
                 Outcome::Continue { token, state } => {
@@ -146,6 +158,13 @@ impl Redactor {
             | Input::Shutdown => {}
         }
         (input, fragment)
+    }
+
+    /// Must see every request to the object store.
+    pub(super) fn requested(&mut self, token: Token, key: &str) {
+        if key.ends_with(".indexes") || key.ends_with(".rsm-manifest") {
+            self.index_requests.insert(token);
+        }
     }
 
     /// Must see every disk operation, in order.
@@ -175,7 +194,9 @@ impl Redactor {
                 for batch in &mut scanned.batches {
                     batch.header.crc = 0;
                     // After a corrupt index entry or length, this "header" is the middle of a record.
-                    if !batch.crc_holds && token.component == Component::Log {
+                    if !batch.crc_holds
+                        && matches!(token.component, Component::Log | Component::Remote)
+                    {
                         (batch.header, batch.marker) = (EMPTY_HEADER, None);
                     }
                 }

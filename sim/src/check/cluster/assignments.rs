@@ -151,6 +151,11 @@ impl AdminRequests {
         if *name == OFFSETS_TOPIC {
             return vec![configured(broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR)];
         }
+        if *name == trialog_core::config::tiering::METADATA_TOPIC {
+            return vec![configured(
+                broker_key::RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_REPLICATION_FACTOR,
+            )];
+        }
         if *name == TRANSACTIONS_TOPIC {
             return vec![configured(
                 broker_key::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,

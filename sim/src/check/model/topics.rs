@@ -43,6 +43,8 @@ pub struct TopicRules {
     pub loose_flush: bool,
     /// `unclean.leader.election.enable`.
     pub unclean: bool,
+    /// `remote.storage.enable`.
+    pub tiered: bool,
 }
 
 impl TopicRules {
@@ -86,6 +88,7 @@ impl TopicRules {
                 .filter(|_| deletes)
                 .and_then(|bytes| bytes.parse().ok()),
             replicated: false,
+            tiered: value("remote.storage.enable") == Some("true"),
             loose_flush: number("flush.ms").is_some()
                 || number("flush.messages").is_some_and(|count| count > 1),
             unclean: value("unclean.leader.election.enable")

@@ -47,6 +47,15 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
     let verification = || VERIFICATIONS * (decision() + SECOND);
     match (&request.kind, request.api) {
         (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
+        (_, ApiKey::ListOffsets)
+            if node_view
+                .node()
+                .is_some_and(|node| node.config().remote_log_storage_system_enable()) =>
+        {
+            Wait::Timeout(nanos(
+                node_view.property(broker_key::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
+            ))
+        }
         (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
         (_, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) => Wait::Timeout(SHARE_COMMIT),
         (

@@ -382,6 +382,17 @@ impl Responses {
         partition: PartitionParams,
         node_view: &NodeView<'_>,
     ) -> Option<u64> {
+        // As in Kafka, a fetch returns nothing while the object store has not delivered.
+        if node_view
+            .node()
+            .zip(node_view.replica(log))
+            .is_some_and(|(node, replica)| {
+                node.store()
+                    .is_remote(replica.log, trialog_core::ids::Offset(partition.offset))
+            })
+        {
+            return None;
+        }
         if let Some(term) = self.term(request, log, node_view) {
             return match params.follower {
                 Some(_) if self.may_be_held(request, log, partition.offset, node_view) => None,

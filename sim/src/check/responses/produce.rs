@@ -191,7 +191,7 @@ impl Responses {
             && let Some(partition) = model.partitions.get_mut(&tp)
             && let Some(view) = node_view.view(log)
         {
-            partition.start_at_rejection = partition.start_at_rejection.max(view.start.0);
+            partition.start_at_rejection = partition.start_at_rejection.max(view.log_start.0);
         }
     }
 }

@@ -188,7 +188,12 @@ fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
     ])?;
     let (name, value) = ("min.insync.replicas".into(), Some(value.into()));
     let (resource_type, validate_only) = (Resource::TOPIC, code == ErrorCode::NONE);
-    let probe = if target.below(2) == 0 {
+    // AlterConfigs replaces all properties, which would disable tiered storage.
+    let is_tiered = target
+        .metadata()
+        .config(&Resource::topic(resource_name.clone()))
+        .contains_key("remote.storage.enable");
+    let probe = if target.below(2) == 0 && !is_tiered {
         let configs = vec![message!(alter_configs_request::AlterableConfig {
             name,
             value

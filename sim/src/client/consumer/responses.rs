@@ -116,11 +116,18 @@ impl Consumer {
                 else {
                     continue;
                 };
+                // As in Kafka, a lookup fails if the object store does not respond in time.
+                if result.error_code == ErrorCode::REQUEST_TIMED_OUT
+                    && cx.checker.rules(tp.topic).tiered
+                {
+                    continue;
+                }
                 if result.error_code != ErrorCode::NONE {
                     self.on_error(cx, tp, result.error_code);
                     continue;
                 }
                 match query {
+                    OffsetQuery::EarliestLocal if cx.checker.rules(tp.topic).tiered => {}
                     OffsetQuery::Reset | OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
                         cx.checker
                             .check_log_start(&self.name(), tp, result.offset, *bounds);
@@ -149,7 +156,7 @@ impl Consumer {
                         cx.checker.acknowledged();
                     }
                     OffsetQuery::Tiered(which) => {
-                        if result.offset != -1 {
+                        if result.offset != -1 && !cx.checker.rules(tp.topic).tiered {
                             cx.checker.violate(
                                 Invariant::Protocol,
                                 format!(
@@ -274,6 +281,8 @@ impl Consumer {
                 && !cx.checker.is_rolled_back(*tp)
                 && exists
                 && is_known
+// The object store may be slower than the fetch's wait. `check/responses` covers the local records.
+&& !cx.checker.rules(tp.topic).tiered
                 && !cx.checker.is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {

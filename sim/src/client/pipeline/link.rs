@@ -184,7 +184,8 @@ impl Link {
             ("min.insync.replicas", min_isr),
             ("unclean.leader.election.enable", "false"),
         ];
-        let configs = configs.map(|(name, value)| {
+        let tiered = pipeline.tiered.then_some(("remote.storage.enable", "true"));
+        let configs = configs.into_iter().chain(tiered).map(|(name, value)| {
             message!(create_topics_request::CreatableTopicConfig {
                 name: name.into(),
                 value: Some(value.into())
@@ -195,7 +196,7 @@ impl Link {
                 name,
                 num_partitions: pipeline.partitions,
                 replication_factor: pipeline.replication_factor,
-                configs: configs.to_vec()
+                configs: configs.clone().collect()
             })
         });
         let request = message!(CreateTopicsRequest {

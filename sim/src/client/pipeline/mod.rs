@@ -29,6 +29,8 @@ pub struct Pipeline {
     pub replication_factor: i16,
     /// The topics are compacted. Keys are unique, so the cleaner removes only aborted records and markers.
     pub compacted: bool,
+    /// The topics are tiered.
+    pub tiered: bool,
     /// Its clients.
     pub members: Vec<Member>,
 }

@@ -166,6 +166,7 @@ impl Schedule<'_> {
                 .cluster
                 .dynamic_quorum
                 .is_some_and(|quorum| quorum.starts_static),
+            _ if kind.affects_store() => super::is_tiered(&self.plan.properties),
             _ if kind.changes_voters() => self.plan.cluster.dynamic_quorum.is_some(),
             _ => true,
         };

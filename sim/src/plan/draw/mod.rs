@@ -20,7 +20,7 @@ use crate::hardware::{Hardware, SKEW_MS_MAX};
 use crate::machine::DynamicQuorum;
 pub(super) use clients::clients;
 pub(super) use faults::faults;
-pub(super) use properties::{is_set_in, producers_expire, properties};
+pub(super) use properties::{is_set_in, is_tiered, producers_expire, properties};
 pub(super) use topics::topics;
 
 /// The settings that the user has fixed.
@@ -41,6 +41,8 @@ pub(super) struct Context<'a> {
     pub needs_clock_jumps: bool,
     /// The user has selected only faults that change voters.
     pub needs_dynamic_quorum: bool,
+    /// Only faults of the object store are selected.
+    pub needs_tiering: bool,
 }
 
 impl Context<'_> {

@@ -33,11 +33,13 @@ pub(super) fn pipeline(
         true => 1,
         false => config.transaction_state_log_replication_factor() as i16,
     };
+    let tiered = config.remote_log_storage_system_enable() && !item.is_written();
     let drawn = Pipeline {
         id: id as u32,
         partitions: draws.pick(&[1, 2, 3]),
         replication_factor,
-        compacted: draws.one_in(2),
+        compacted: draws.one_in(2) && !tiered,
+        tiered,
         members: Vec::new(),
     };
     let mut pipeline = item.over(drawn, &["members"])?;

@@ -43,6 +43,7 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
     if super::streams::items(cx, cluster).is_ok_and(|items| !items.is_empty()) {
         drawn.streams();
     }
+    drawn.tiered_storage(cluster);
     if !cx.has_config {
         drawn.limits(cluster);
         drawn.coordinator();
@@ -60,6 +61,48 @@ struct Drawn<'a> {
 }
 
 impl Drawn<'_> {
+    /// The default seeds that end in 4 or 9 have tiered storage.
+    fn tiered_storage(&mut self, cluster: &Cluster) {
+        let cx = self.cx;
+        if cx.needs_tiering || (cx.seed % 5 == 4 && !cx.is_custom() && !cx.root.is_written()) {
+            self.set(TIERED_STORAGE, &[true]);
+        }
+        if !is_tiered(&self.properties) {
+            return;
+        }
+        self.set("trialog.remote.url", &["s3://simulated"]);
+        self.set(
+            "rlmm.config.remote.log.metadata.topic.num.partitions",
+            &[1, 2],
+        );
+        self.set(
+            "rlmm.config.remote.log.metadata.topic.replication.factor",
+            &[cluster.brokers.min(3)],
+        );
+        // With the defaults, a run would end before its first upload.
+        self.set("remote.log.manager.task.interval.ms", &[500, 1000]);
+        self.set("log.retention.check.interval.ms", &[500, 2000]);
+        self.set("trialog.remote.request.timeout.ms", &[1500]);
+        self.set("remote.list.offsets.request.timeout.ms", &[500]);
+        if cx.has_config {
+            return;
+        }
+        self.set("log.local.retention.bytes", &[0, 1000, 2000]);
+        self.set("trialog.remote.part.bytes", &[1000, 3000, 8 << 20]);
+        self.set("trialog.remote.cache.bytes", &[50_000, 128 << 20]);
+        self.set("remote.log.manager.task.retry.backoff.ms", &[100, 500]);
+        self.set("remote.log.manager.copier.thread.pool.size", &[3, 10]);
+        self.set("remote.log.reader.threads", &[2, 10]);
+        self.set(
+            "remote.log.manager.copy.max.bytes.per.second",
+            &[200_000, i64::MAX],
+        );
+        self.set(
+            "remote.log.manager.fetch.max.bytes.per.second",
+            &[500_000, i64::MAX],
+        );
+    }
+
     /// Sets `name` to one of `values`, unless it is set.
     fn set<T: Copy + ToString>(&mut self, name: &str, values: &[T]) {
         if !is_set_in(&self.properties, name) {
@@ -270,4 +313,13 @@ impl Drawn<'_> {
             self.set("group.consumer.max.size", &[3, 3, 4]);
         }
     }
+}
+
+const TIERED_STORAGE: &str = "remote.log.storage.system.enable";
+
+/// Do the brokers have tiered storage?
+pub(in crate::plan) fn is_tiered(properties: &Properties) -> bool {
+    properties
+        .get(TIERED_STORAGE)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }

@@ -47,6 +47,9 @@ pub(in crate::plan) fn topics(
         };
         if !field.is_written() && !cx.has_config {
             configure(cx, &mut topic);
+            if config.remote_log_storage_system_enable() {
+                tier(cx, &mut topic, config);
+            }
         }
         item.over(topic, &[])
     });
@@ -98,5 +101,26 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
             true => set(100, "flush.ms", &["100", "2000"]),
             false => set(100, "flush.messages", &["5", "1000"]),
         }
+    }
+}
+
+/// Makes a topic tiered, unless its properties forbid that. Its segments roll within seconds, but no faster than they can be uploaded.
+fn tier(cx: &Context<'_>, topic: &mut NewTopic, config: &Config) {
+    let mut draws = cx.draws("tiered topic", topic.id.into());
+    let mut configs = topic.configs.clone();
+    configs.retain(|name, _| !name.starts_with("segment."));
+    for (name, value) in [
+        ("remote.storage.enable", "true"),
+        ("internal.segment.bytes", draws.pick(&["3000", "6000"])),
+        ("local.retention.ms", draws.pick(&["-2", "1000"])),
+    ] {
+        configs.insert(name.to_owned(), value.to_owned());
+    }
+    // It must have objects before its deletion.
+    if topic.id == DELETED {
+        configs.insert("segment.ms".to_owned(), "1000".to_owned());
+    }
+    if trialog_core::config::log::check_topic(config, &configs).is_ok() {
+        topic.configs = configs;
     }
 }

@@ -80,7 +80,8 @@ fn audit_disk(env: &mut Env, machine: MachineId) {
         if checker.is_corrupt_on(machine, tp) {
             return None;
         }
-        let deletable = match checker.has_retention(tp) {
+        // The checker of tiered storage covers the offsets below the first segment.
+        let deletable = match checker.has_retention(tp) || checker.rules(tp.topic).tiered {
             true => i64::MAX,
             false => checker.kept_from(tp),
         };

@@ -7,6 +7,7 @@ use super::audit::audit;
 use super::inject::directories::lift_move_limits;
 use super::inject::{Injector, inject};
 use super::storage::moving_broker;
+use super::tiering::Tiering;
 use super::transactions::{open_transaction, unstable_partitions};
 use crate::check::{Invariant, Subject, replicas};
 use crate::client::consumer::Consumer;
@@ -108,7 +109,8 @@ impl Ending {
             && down(env).is_none()
             && under_replicated(env).is_none()
             && moving_broker(env).is_none()
-            && unstable_partitions(env).is_empty();
+            && unstable_partitions(env).is_empty()
+            && env.actor::<Tiering>().unfinished(env).is_none();
         match env.stage {
             Stage::Safety | Stage::Liveness | Stage::FaultFree { .. } | Stage::Over => {}
             Stage::Drain { .. } if resting && !self.faults.is_empty() => self.inject_drained(env),
@@ -140,6 +142,7 @@ impl Ending {
                     let who = who.or(moving_broker(env).map(|at| {
                         format!("a move between the log directories of node {}", at + 1)
                     }));
+                    let who = who.or_else(|| env.actor::<Tiering>().unfinished(env));
                     let stuck = under_replicated(env).filter(|_| down.is_none());
                     let subject =
                         stuck.map_or(Subject::Node, |dir| env.checker.subject_of_dir(&dir, None));

@@ -14,6 +14,7 @@ mod login_probes;
 pub mod operator;
 mod pacing;
 mod storage;
+mod tiering;
 mod transactions;
 
 use super::env::Actor;
@@ -39,6 +40,7 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<inject::Disasters>(),
         actor::<inject::LostMetadata>(),
         actor::<invalid_inits::InvalidInits>(),
+        actor::<tiering::Tiering>(),
     ]
 }
 

@@ -217,7 +217,7 @@ impl Env {
                     self.disk_done(machine, op, token, error);
                 }
             }
-            Event::SaslDone {
+            Event::Completed {
                 machine,
                 incarnation,
                 input,

@@ -202,6 +202,8 @@ impl Env {
                 );
             }
             Effect::Sasl { conn, role, step } => self.submit_sasl(machine, conn, role, &step),
+            // The object store is an actor, which has received the signal.
+            Effect::Object { .. } => {}
             Effect::Halt { halt } => self.halted(machine, halt),
         }
         self.deliver(out);

@@ -35,8 +35,8 @@ pub enum Event {
         token: Token,
         job: Box<Job>,
     },
-    /// A step of a SASL exchange completes.
-    SaslDone {
+    /// A SASL step or a request to the object store ends.
+    Completed {
         machine: MachineId,
         incarnation: u64,
         input: Box<trialog_core::io::Input>,
@@ -71,7 +71,7 @@ impl Event {
         match self {
             Event::Disk { machine, .. }
             | Event::Worked { machine, .. }
-            | Event::SaslDone { machine, .. }
+            | Event::Completed { machine, .. }
             | Event::Wakeup { machine, .. }
             | Event::Net(Endpoint::Node(machine), _) => Some(*machine),
             _ => None,

@@ -39,7 +39,7 @@ impl Env {
         let delay = host
             .choices
             .delay(host.pace.work, Subsystem::WorkLatency, 4);
-        let event = Event::SaslDone {
+        let event = Event::Completed {
             machine,
             incarnation: host.incarnation,
             input: Box::new(Input::Sasl { conn, outcome }),

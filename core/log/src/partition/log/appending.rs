@@ -274,14 +274,14 @@ impl Log {
             segment.entry_synced |=
                 segment.base <= up_to && segment.creating.is_none() && !segment.is_created_late;
         }
-        let before = self.data.offsets.durable_start;
+        let before = self.data.durable_log_start();
         if !matches!(self.maintenance, Maintenance::DeletingSegment) {
             self.data.confirm_first_segment();
         }
-        if self.data.offsets.durable_start > before {
+        if self.data.durable_log_start() > before {
             io.notify(LogEvent::StartMoved(
                 self.data.id(),
-                self.data.offsets.durable_start,
+                self.data.durable_log_start(),
             ));
         }
         self.schedule_sync(cx, io);

@@ -18,6 +18,7 @@ use crate::partition::cleaning::CleaningInput;
 use crate::partition::contents::{Contents, Identity};
 use crate::partition::recovery::{Evidence, Recovery, RecoveryInput};
 use crate::partition::segment::Segment;
+use crate::partition::tier::Tier;
 use crate::partition::{creation, rolling};
 use crate::types::{DELETED, LogEvent, ReadError};
 
@@ -109,6 +110,9 @@ impl Log {
         data.checkpointed = checkpointed;
         data.offsets.start = checkpointed.or_zero(CheckpointKind::StartOffsets);
         data.offsets.durable_start = data.offsets.start;
+        if data.config.may_be_tiered && !cx.mutants.has(Mutant::ForgetRemoteStart) {
+            data.tier = Some(Tier::new(data.offsets.start, data.offsets.start));
+        }
         data.offsets.high_watermark = checkpointed.or_zero(CheckpointKind::HighWatermarks);
         Log {
             maintenance: Maintenance::Recovering(Recovery::new(evidence)),
@@ -126,8 +130,14 @@ impl Log {
         }
     }
 
-    pub fn configure(&mut self, config: LogConfig) {
-        self.data.config = config;
+    pub fn configure(&mut self, io: &mut Io, config: LogConfig) {
+        let data = &mut self.data;
+        if data.config.tiering.is_some() && config.tiering.is_none() {
+            io.notify(LogEvent::StartMoved(data.id(), data.offsets.durable_start));
+        }
+        let new = Tier::new(data.offsets.start, data.offsets.durable_start);
+        data.tier = config.tiering.map(|_| data.tier.unwrap_or(new));
+        data.config = config;
         if self.cleanup == Cleanup::Unconfigured {
             self.cleanup = Cleanup::BelowStart;
         }
@@ -179,6 +189,9 @@ impl Log {
                     if lags { point } else { offsets.durable }
                 }))
             }
+            (_, CheckpointKind::StartOffsets) if data.config.may_be_tiered => {
+                Some(data.checkpointable_log_start())
+            }
             (_, CheckpointKind::StartOffsets) => {
                 // The first segment's name gives the start, once no earlier segment can come back.
                 let named =
@@ -223,6 +236,13 @@ impl Log {
             offsets.durable_start = offsets
                 .durable_start
                 .max(self.data.checkpointed.or_zero(kind));
+            if let Some(tier) = &mut self.data.tier {
+                tier.durable_start = self
+                    .data
+                    .checkpointed
+                    .or_zero(kind)
+                    .clamp(tier.durable_start, tier.start);
+            }
             self.on_start_durable(cx, io);
         }
     }

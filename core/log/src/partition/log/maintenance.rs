@@ -112,7 +112,8 @@ impl Log {
     pub fn next_truncation(&self, cx: &mut Cx<'_>, io: &Io) -> Option<Target> {
         let target = match *self.truncations.front()? {
             Target::To(offset) if offset < self.data.offsets.start => {
-                Target::All(offset.max(Offset(0)))
+                // A tiered log has no producer state for that offset. It restarts earlier, and is then restored from the object store.
+                Target::All(offset.min(self.data.log_start()).max(Offset(0)))
             }
             target => target,
         };
@@ -130,7 +131,9 @@ impl Log {
         match target {
             Target::To(end) => end < offsets.end,
             Target::All(start) => {
-                offsets.durable_start != start || offsets.end != start || self.data.size_bytes() > 0
+                self.data.durable_log_start() != start
+                    || offsets.end != start
+                    || self.data.size_bytes() > 0
             }
         }
     }
@@ -210,6 +213,8 @@ impl Log {
         match retention::decide(&self.data, expires_below, cx.now.wall.0, cx.mutants) {
             Decision::Keep => self.cleanup = Cleanup::BelowStart,
             Decision::Wait => {}
+            // If that fails, the next check tries again.
+            Decision::AdvanceStart(to) => _ = self.delete_records(cx, io, to),
             Decision::LoadTimestamp => {
                 self.start_read(cx, io, Goal::MaxTimestamp, oldest);
                 return false;
@@ -233,20 +238,15 @@ impl Log {
     }
 
     pub(super) fn on_start_durable(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let offsets = &self.data.offsets;
-        let start = cx.mutants.instead(
-            Mutant::TellStartBeforeCheckpoint,
-            offsets.durable_start,
-            || offsets.start,
-        );
+        let (durable_start, end) = (self.data.durable_log_start(), self.data.offsets.end);
+        let start = cx
+            .mutants
+            .instead(Mutant::TellStartBeforeCheckpoint, durable_start, || {
+                self.data.log_start()
+            });
         io.notify(LogEvent::StartMoved(self.data.id(), start));
         // Until now a power loss could bring the deleted records back, and they would need their epochs.
-        if self.is_serving()
-            && self
-                .data
-                .epochs
-                .truncate_start(offsets.durable_start, offsets.end)
-        {
+        if self.is_serving() && self.data.epochs.truncate_start(durable_start, end) {
             self.write_epochs(cx, io);
         }
         self.apply_retention(cx, io);
@@ -277,6 +277,7 @@ impl Log {
         if let Some(message) = obstacle {
             return Err(ReadError::Offline(message.to_owned()));
         }
+        let durable_start = self.data.durable_log_start();
         let (id, offsets) = (self.data.id(), &mut self.data.offsets);
         if to > offsets.high_watermark || to < Offset(0) {
             return Err(ReadError::OutOfRange {
@@ -284,11 +285,14 @@ impl Log {
                 end: offsets.high_watermark,
             });
         }
-        if to <= offsets.durable_start {
-            io.notify(LogEvent::StartMoved(id, offsets.durable_start));
+        if to <= durable_start {
+            io.notify(LogEvent::StartMoved(id, durable_start));
             return Ok(());
         }
         offsets.start = offsets.start.max(to);
+        if let Some(tier) = &mut self.data.tier {
+            tier.start = tier.start.max(to);
+        }
         match self.data.offsets.start_awaits_sync() {
             true => self.schedule_sync(cx, io),
             false => io.signal(Signal::WriteCheckpoint(

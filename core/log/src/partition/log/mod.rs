@@ -9,6 +9,7 @@ mod moving;
 mod reading;
 mod snapshotting;
 mod state;
+mod tiering;
 
 pub use lifecycle::Closing;
 pub use state::{Disposal, Log};

@@ -242,7 +242,9 @@ impl Log {
             dir: identity.folder.dir,
             config,
             start: offsets.start,
-            durable_start: offsets.durable_start,
+            log_start: self.data.log_start(),
+            copied_end: self.data.tier.map_or(Offset(0), |tier| tier.copied_end),
+            durable_start: self.data.durable_log_start(),
             end: offsets.end,
             written: offsets.written,
             durable: offsets.acknowledged,
@@ -308,6 +310,9 @@ impl Log {
         );
         if let [.., previous, active] = &self.data.segments[..] {
             require!(previous.base < active.base);
+        }
+        if let Some(tier) = self.data.tier {
+            require!(tier.durable_start <= tier.start, tier.start <= start);
         }
         match self.writer.in_flight_range() {
             Some((first, in_flight_end)) => require!(filled == first, in_flight_end == end),

@@ -121,6 +121,9 @@ impl Cursor {
             return Status::Waiting;
         }
         self.segment = match self.goal {
+            Goal::Records(read) if data.is_remote(read.from) => {
+                return Status::Records(Ok(Records::empty(read.from)));
+            }
             Goal::Records(read)
                 if read.from < data.offsets.start || read.from > data.offsets.end =>
             {

@@ -16,7 +16,9 @@ use super::evidence::{Evidence, Truncation};
 use super::loader::Loader;
 use super::replay::Replay;
 use super::scanner::{REMEDY, ScanStatus, Scanner};
-use crate::disk::{DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step};
+use crate::disk::{
+    DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
+};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
@@ -30,6 +32,7 @@ use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
 use crate::partition::rolling;
+use crate::partition::tier::{RestorePoint, Tier};
 
 #[derive(Clone, Debug)]
 pub struct Recovery {
@@ -113,7 +116,7 @@ impl Recovery {
         let start = data
             .checkpointed
             .get(CheckpointKind::StartOffsets)
-            .max(Some(data.offsets.checkpointable_start()));
+            .max(Some(data.checkpointable_log_start()));
         data.checkpointed.set(CheckpointKind::StartOffsets, start);
         if !cx.mutants.has(Mutant::KeepProducersOfCut) {
             data.producers = Producers::default();
@@ -422,8 +425,18 @@ impl Recovery {
             .map(|offset| file_name(offset, PRODUCER_SNAPSHOT));
         let unlink = folder.unlink_all(segments.chain(snapshots));
         data.aborted = AbortedTransactions::default();
+        let log_start = data.log_start().min(start);
         data.offsets.start = start;
         data.epochs.clear(start);
+        if let Some(point) = data.restore.take().filter(|point| point.offset == start) {
+            // The recorded target is the log start: after a crash the follower restores again, and never continues with a part of the state.
+            let record =
+                data.write_truncation_file(cx, io, Some(Target::All(log_start)), log_start);
+            let stages = [record, vec![unlink], restore(cx, io, data, *point)].concat();
+            self.scanner.found.end = Some(start);
+            return data.run(cx, io, stages, LogPlan::TailRemoved);
+        }
+        data.tier = data.tier.map(|tier| Tier::new(start, tier.durable_start));
         self.run_removal(cx, io, data, Target::All(start), vec![unlink]);
     }
 
@@ -512,6 +525,14 @@ impl Recovery {
         if evidence.truncation.is_some() {
             data.offsets.limit_start(end);
             self.stale_checkpoints = data.checkpointed.limit(data.offsets.start, end);
+            if let Some(tier) = &mut data.tier {
+                *tier = Tier::new(tier.start.min(end), tier.durable_start);
+                let kind = CheckpointKind::StartOffsets;
+                data.checkpointed.set(kind, Some(tier.start));
+                if tier.durable_start < tier.start && !self.stale_checkpoints.contains(&kind) {
+                    self.stale_checkpoints.push(kind);
+                }
+            }
         }
         // A release without a cleaner may have truncated or recreated the log. As in Kafka, all of it is then dirty.
         let cleaner = CheckpointKind::CleanerOffsets;
@@ -549,8 +570,8 @@ impl Recovery {
                 .is_some_and(|(_, start)| *start > end);
         self.phase = Phase::Syncing { lost_epochs };
         data.epochs.truncate_end(end);
-        if start > Offset(0) {
-            data.epochs.truncate_start(start, end);
+        if data.log_start() > Offset(0) {
+            data.epochs.truncate_start(data.log_start(), end);
         }
         data.producers.expire(
             cx.now.wall.0,
@@ -690,6 +711,20 @@ impl Recovery {
             recovered: !self.evidence.clean,
         });
     }
+}
+
+/// Gives an emptied log its epochs and producers. Returns the stages that write the producer snapshot.
+fn restore(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, point: RestorePoint) -> Vec<Stage> {
+    for (epoch, start) in point.epochs {
+        data.epochs.assign(epoch, start);
+    }
+    if cx.mutants.has(Mutant::RestoreWithoutProducers) {
+        return Vec::new();
+    }
+    data.producers = Producers::decode(point.producers.clone()).unwrap_or_default();
+    data.snapshots.insert(point.offset);
+    let file = file_name(point.offset, PRODUCER_SNAPSHOT);
+    files::replace(cx, io, data.folder(), file.as_str(), point.producers)
 }
 
 fn corrupt_swap(cx: &mut Cx<'_>, io: &Io, data: &Contents, defect: &str) -> String {

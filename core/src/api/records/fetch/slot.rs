@@ -170,7 +170,9 @@ impl Slot {
                         let skipped = more && self.bytes == 0;
                         self.result.more =
                             more && !(skipped && cx.mutants.has(Mutant::ForgetUnserved));
-                        self.readable = if more {
+                        // A block from the object store wakes the fetch when it arrives.
+                        let is_loading = skipped && logs.store.awaits_remote(log, position.offset);
+                        self.readable = if more && !is_loading {
                             self.bytes.max(requested_bytes)
                         } else {
                             self.bytes

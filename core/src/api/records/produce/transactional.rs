@@ -105,7 +105,7 @@ impl PendingProduce {
                 }
                 let why = "the first batch of a transaction must have sequence 0";
                 Outcome {
-                    log_start: logs.view(log).map_or(Offset(-1), |view| view.start),
+                    log_start: logs.view(log).map_or(Offset(-1), |view| view.log_start),
                     ..Outcome::because(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, why)
                 }
             }

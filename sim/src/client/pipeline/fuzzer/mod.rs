@@ -136,6 +136,7 @@ impl Fuzzer {
             partitions: 1,
             replication_factor,
             compacted: pipeline.compacted,
+            tiered: pipeline.tiered,
             members: Vec::new(),
         };
         topics.declare(can_expire, checker);

@@ -13,6 +13,7 @@ mod voters;
 
 use std::collections::VecDeque;
 
+use super::tiering::Tiering;
 use crate::check::TopicPartition;
 use crate::choice::Draws;
 use crate::client::{MILLISECOND, topic_name};
@@ -229,6 +230,11 @@ fn apply(env: &mut Env, fault: Active) {
         SlowConnect => network::slow_connect,
         DistantRestart => network::restart_far_away,
         Isolation => |env, fault| isolate(env, fault.machine, fault.duration),
+        StoreOutage | StoreErrors => |env, fault| {
+            env.with(|tiering: &mut Tiering, env| {
+                tiering.disturb(env, fault.planned.kind, fault.duration)
+            })
+        },
         SlowDisk => disk::slow_down,
         DiskError => disk::fail_operation,
         DiskFull => disk::fill,

@@ -1,0 +1,44 @@
+//! The operations of a tiered log.
+
+use trialog_wire::ids::Offset;
+
+use super::state::Log;
+use crate::format::transaction_index::AbortedTransactions;
+use crate::partition::tier::{ClosedSegment, RestorePoint};
+
+impl Log {
+    pub fn log_start(&self) -> Offset {
+        self.data.log_start()
+    }
+
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        self.data.is_remote(offset) && self.is_serving()
+    }
+
+    pub fn aborted_transactions(&self) -> &AbortedTransactions {
+        &self.data.aborted
+    }
+
+    pub fn note_copied(&mut self, end: Offset) {
+        if let Some(tier) = &mut self.data.tier {
+            tier.copied_end = end;
+        }
+    }
+
+    pub fn closed_segment(&self, offset: Offset) -> Option<ClosedSegment> {
+        let (segment, later) = self.data.segments[self.data.segment_at(offset)?..].split_first()?;
+        let end = later.first()?.base;
+        (segment.sealed && end <= self.data.offsets.synced).then(|| ClosedSegment {
+            offsets: segment.base..end,
+            newest_ms: segment
+                .largest_timestamp()
+                .unwrap_or(i64::MAX)
+                .min(segment.modified.0),
+            bytes_after: later.iter().map(|segment| u64::from(segment.size)).sum(),
+        })
+    }
+
+    pub fn prepare_restore(&mut self, point: RestorePoint) {
+        self.data.restore = Some(Box::new(point));
+    }
+}

@@ -1,0 +1,200 @@
+//! The records that were read from the object store, and the queue of requests to tiered storage.
+//!
+//! A read never waits for the object store. A miss returns nothing and requests the block, which then serves this fetch or a later one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
+
+use crate::format::transaction_index::Aborted;
+use crate::types::{Read, ReadId, Records, TimestampQuery};
+
+/// An unused block is dropped after this time.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// Work for tiered storage.
+#[derive(Clone, Copy, Debug)]
+pub enum RemoteRequest {
+    /// A reader is at this offset. Load its block and the following ones.
+    Read(Offset),
+    /// Find a record by its timestamp.
+    Lookup(ReadId, TimestampQuery),
+    /// A follower is behind its leader's local log, which starts at this offset and epoch.
+    Restore(Offset, LeaderEpoch),
+}
+
+/// Verified batches of a remote segment.
+#[derive(Clone, Debug)]
+pub struct RemoteBlock {
+    /// The block has every batch of the log in this range.
+    pub offsets: Range<Offset>,
+    /// The batches.
+    pub bytes: Bytes,
+    /// The offsets of each batch, and its range in `bytes`.
+    pub batches: Vec<(Range<Offset>, Range<usize>)>,
+    /// The aborted transactions that overlap the block.
+    pub aborted: Vec<Aborted>,
+}
+
+impl RemoteBlock {
+    /// The batches that have offsets from `from` on.
+    #[must_use]
+    pub fn batches_from(&self, from: Offset) -> &[(Range<Offset>, Range<usize>)] {
+        &self.batches[self.batches.partition_point(|batch| batch.0.end <= from)..]
+    }
+
+    fn memory(&self) -> u64 {
+        (self.bytes.len() + size_of_val(&self.batches[..]) + size_of_val(&self.aborted[..])) as u64
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Cached {
+    block: RemoteBlock,
+    used: Instant,
+    /// No reader has reached its end yet.
+    is_unread: bool,
+}
+
+/// The cache and the queue.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteCache {
+    /// By end offset. The blocks of a log do not overlap.
+    blocks: BTreeMap<(LogId, Offset), Cached>,
+    requests: VecDeque<(LogId, RemoteRequest)>,
+    /// Requests to the object store are failing.
+    pub is_store_failing: bool,
+}
+
+impl RemoteCache {
+    /// Queues a request.
+    pub fn request(&mut self, cx: &mut Cx<'_>, log: LogId, request: RemoteRequest) {
+        self.requests.push_back((log, request));
+        cx.wake(Trigger::Remote);
+    }
+
+    /// Takes the queued requests.
+    pub fn take_requests(&mut self) -> VecDeque<(LogId, RemoteRequest)> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// The block with `offset`.
+    #[must_use]
+    pub fn block(&self, log: LogId, offset: Offset) -> Option<&RemoteBlock> {
+        let ((of, _), cached) = self.blocks.range((log, offset.next())..).next()?;
+        (*of == log && cached.block.offsets.contains(&offset)).then_some(&cached.block)
+    }
+
+    /// Adds a block. To stay within `bytes_max`, evicts the blocks that were read, and then the others, oldest first.
+    pub fn insert(&mut self, now: Instant, log: LogId, block: RemoteBlock, bytes_max: u64) {
+        let Range { start, end } = block.offsets;
+        self.blocks
+            .retain(|key, old| key.0 != log || key.1 <= start || end <= old.block.offsets.start);
+        let mut bytes = block.memory()
+            + self
+                .blocks
+                .values()
+                .map(|old| old.block.memory())
+                .sum::<u64>();
+        while bytes > bytes_max
+            && let Some((&key, old)) = self
+                .blocks
+                .iter()
+                .min_by_key(|(_, old)| (old.is_unread, old.used))
+        {
+            bytes -= old.block.memory();
+            self.blocks.remove(&key);
+        }
+        self.blocks.insert(
+            (log, end),
+            Cached {
+                block,
+                used: now,
+                is_unread: true,
+            },
+        );
+    }
+
+    /// The memory of the blocks that wait for their readers.
+    #[must_use]
+    pub fn unread_bytes(&self) -> u64 {
+        self.blocks
+            .values()
+            .filter(|cached| cached.is_unread)
+            .map(|cached| cached.block.memory())
+            .sum()
+    }
+
+    /// Drops the blocks that are no longer used.
+    pub fn expire(&mut self, now: Instant) {
+        self.blocks
+            .retain(|_, cached| now.since(cached.used) < IDLE_MAX);
+    }
+
+    pub(super) fn forget(&mut self, log: LogId) {
+        self.blocks.retain(|key, _| key.0 != log);
+    }
+
+    /// Skips the offsets at the end of a block that have no batch, because the topic was once compacted.
+    pub(super) fn skip_gaps(&self, log: LogId, mut from: Offset) -> Offset {
+        while let Some(block) = self.block(log, from)
+            && block.batches_from(from).is_empty()
+        {
+            from = block.offsets.end;
+        }
+        from
+    }
+
+    pub(super) fn read(&mut self, cx: &mut Cx<'_>, log: LogId, read: Read) -> Records {
+        let mut records = Records::empty(read.from);
+        if read.from >= read.below || (read.max_bytes == 0 && !read.at_least_one) {
+            return records;
+        }
+        self.request(cx, log, RemoteRequest::Read(read.from));
+        let key = self
+            .block(log, read.from)
+            .map(|block| (log, block.offsets.end));
+        let Some(cached) = key.and_then(|key| self.blocks.get_mut(&key)) else {
+            return records;
+        };
+        let batches = cached.block.batches_from(read.from);
+        let Some((first, Range { start, .. })) = batches.first() else {
+            return records;
+        };
+        let admitted = batches.iter().take_while(|(offsets, bytes)| {
+            read.admits(bytes.start - start, Offset(offsets.end.0 - 1), bytes.len())
+        });
+        if let Some((offsets, bytes)) = admitted.last() {
+            (records.first, records.next) = (first.start, offsets.end);
+            records
+                .parts
+                .push(cached.block.bytes.slice(*start..bytes.end));
+        }
+        cached.used = cx.now.mono;
+        cached.is_unread = records.next < cached.block.offsets.end;
+        records
+    }
+
+    /// The aborted transactions with records in `from..below`, if one block has that range.
+    pub(super) fn aborted(
+        &self,
+        log: LogId,
+        from: Offset,
+        below: Offset,
+    ) -> Option<impl Iterator<Item = (ProducerId, Offset)>> {
+        let block = self
+            .block(log, self.skip_gaps(log, from))
+            .filter(|block| below <= block.offsets.end)?;
+        let overlapping = block
+            .aborted
+            .iter()
+            .filter(move |entry| entry.last >= from && entry.first < below);
+        Some(overlapping.map(|entry| (entry.producer, entry.first)))
+    }
+}

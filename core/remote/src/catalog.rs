@@ -1,0 +1,204 @@
+//! The remote segments of all partitions: the replay of `__remote_log_metadata`. Only committed records change it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
+use trialog_log::{Epochs, LogView};
+use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
+use trialog_wire::{RemoteLogRecord, Str};
+
+use crate::instrumentation::Mutant;
+use crate::segment::{Segment, State};
+
+pub type PartitionKey = (Uuid, PartitionIndex);
+
+/// The remote segments of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteLog {
+    pub topic: Str,
+    /// The partition of the metadata topic that has its records.
+    pub shard: usize,
+    /// The greatest end of a finished segment whose deletion has started.
+    pub deleted_end: Offset,
+    /// The topic is deleted.
+    pub is_deleted: bool,
+    /// By end offset.
+    segments: BTreeMap<(Offset, Uuid), Segment>,
+    ends: BTreeMap<Uuid, Offset>,
+    /// No segment has more offsets, which bounds a search.
+    extent_max: i64,
+}
+
+impl RemoteLog {
+    pub fn insert(&mut self, segment: Segment) {
+        if (Offset(0)..segment.end).contains(&segment.start) && !self.ends.contains_key(&segment.id)
+        {
+            self.extent_max = self.extent_max.max(segment.end.0 - segment.start.0);
+            self.ends.insert(segment.id, segment.end);
+            self.segments.insert((segment.end, segment.id), segment);
+        }
+    }
+
+    /// Retries and former leaders write invalid transitions. Like Kafka, this ignores them.
+    pub fn update(&mut self, id: Uuid, state: State, now: Instant, mutants: &mut Mutants) {
+        let Some(segment) = self
+            .ends
+            .get(&id)
+            .and_then(|end| self.segments.get_mut(&(*end, id)))
+        else {
+            return;
+        };
+        let revives = (segment.state, state) == (State::DeleteStarted, State::CopyFinished);
+        if !(segment.state.may_become(state)
+            || revives && mutants.has(Mutant::FinishDeletedSegment))
+        {
+            return;
+        }
+        let end = segment.end;
+        if segment.is_finished() {
+            self.deleted_end = self.deleted_end.max(end);
+        }
+        (segment.state, segment.since) = (state, now);
+        if state == State::DeleteFinished {
+            self.ends.remove(&id);
+            self.segments.remove(&(end, id));
+        }
+    }
+
+    pub fn segment(&self, id: Uuid) -> Option<&Segment> {
+        self.segments.get(&(*self.ends.get(&id)?, id))
+    }
+
+    /// The segments in every state, by end offset.
+    pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> {
+        self.segments.values()
+    }
+
+    /// The segments that end above `offset`, by end offset.
+    pub fn above(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
+        self.segments
+            .range((offset.next(), Uuid::ZERO)..)
+            .map(|(_, segment)| segment)
+    }
+
+    pub fn covering(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
+        let near = self
+            .above(offset)
+            .take_while(move |segment| segment.end.0 - self.extent_max <= offset.0);
+        near.filter(move |segment| segment.start <= offset)
+    }
+
+    /// The finished segment that has `offset` in the history `epochs`, and the offset up to which it follows that history.
+    pub fn find(&self, epochs: &Epochs, offset: Offset) -> Option<(&Segment, Offset)> {
+        let spans = self
+            .covering(offset)
+            .filter(|segment| segment.is_finished())
+            .map(|segment| (segment, segment.agrees_until(epochs, offset)));
+        spans
+            .filter(|span| span.1 > offset)
+            .max_by_key(|(segment, until)| (segment.epoch_at(offset), *until))
+    }
+
+    /// The segments that a reader of `range` passes, up to the first missing one, each with the offsets that it reads there.
+    pub fn chain(
+        &self,
+        epochs: &Epochs,
+        mut range: Range<Offset>,
+    ) -> impl Iterator<Item = (&Segment, Range<Offset>)> {
+        std::iter::from_fn(move || {
+            let (segment, until) = self
+                .find(epochs, range.start)
+                .filter(|_| !range.is_empty())?;
+            Some((
+                segment,
+                std::mem::replace(&mut range.start, until)..until.min(range.end),
+            ))
+        })
+    }
+
+    /// How far `range` is covered by finished segments that end within it, and within the history `epochs`.
+    pub fn copied_end(
+        &self,
+        epochs: &Epochs,
+        range: Range<Offset>,
+        mutants: &mut Mutants,
+    ) -> Offset {
+        let mut end = range.start;
+        loop {
+            let copies = self.covering(end).filter(|segment| {
+                segment.end <= range.end
+                    && (segment.is_finished() || mutants.has(Mutant::CountUnfinishedCopy))
+                    && (segment.agrees_until(epochs, end) == segment.end
+                        || mutants.has(Mutant::IgnoreRemoteEpochs))
+            });
+            match copies.last() {
+                Some(segment) => end = segment.end,
+                None => return end,
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Catalog {
+    pub logs: BTreeMap<PartitionKey, RemoteLog>,
+}
+
+impl Catalog {
+    /// Applies a record from partition `shard` of the metadata topic. Returns the partition that it is about.
+    pub fn apply(
+        &mut self,
+        shard: usize,
+        record: RemoteLogRecord,
+        now: Instant,
+        mutants: &mut Mutants,
+    ) -> Option<PartitionKey> {
+        let key;
+        match record {
+            RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
+                let (segment, partition) = (
+                    crate::records::segment_of(&record, now)?,
+                    record.remote_log_segment_id.topic_id_partition,
+                );
+                key = (partition.id, PartitionIndex(partition.partition));
+                let new = || RemoteLog {
+                    topic: partition.name.detached(),
+                    shard,
+                    ..RemoteLog::default()
+                };
+                self.logs.entry(key).or_insert_with(new).insert(segment);
+            }
+            RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => {
+                let (id, state) = (
+                    record.remote_log_segment_id,
+                    State::from_id(record.remote_log_segment_state)?,
+                );
+                key = (
+                    id.topic_id_partition.id,
+                    PartitionIndex(id.topic_id_partition.partition),
+                );
+                self.logs.get_mut(&key)?.update(id.id, state, now, mutants);
+            }
+            RemoteLogRecord::RemotePartitionDeleteMetadata(record) => {
+                key = (
+                    record.topic_id_partition.id,
+                    PartitionIndex(record.topic_id_partition.partition),
+                );
+                self.logs.get_mut(&key)?.is_deleted = true;
+            }
+            // Kafka never writes this one to the topic.
+            RemoteLogRecord::RemoteLogSegmentMetadataSnapshot(_) => return None,
+        }
+        if self.logs[&key].is_deleted && self.logs[&key].segments.is_empty() {
+            self.logs.remove(&key);
+        }
+        Some(key)
+    }
+
+    /// The remote part of a local log.
+    pub fn of(&self, view: &LogView) -> Option<&RemoteLog> {
+        self.logs.get(&(view.topic_id, view.partition))
+    }
+}

@@ -1,0 +1,357 @@
+//! The component that the node owns. It collects results, and runs the state machines of this package.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use trialog_base::config::Config;
+use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::io::{Component, Cx, Token, Wake};
+use trialog_base::object::ObjectResult;
+use trialog_base::peer::Peers;
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
+use trialog_base::work::JobResult;
+use trialog_log::{LogEvent, ReadError, RemoteRequest, RestorePoint};
+use trialog_metadata::Delta;
+use trialog_partition::LocalLogs;
+use trialog_producer::InternalProducer;
+use trialog_wire::ids::{LogId, Uuid};
+
+use crate::catalog::PartitionKey;
+use crate::consumer::Consumer;
+use crate::context::{Completion, Context, Io, Ticket};
+use crate::deletions::Deletions;
+use crate::health::StoreGauges;
+use crate::indexes::IndexCache;
+use crate::lookup::TimeLookup;
+use crate::reads::Reads;
+use crate::restores::Restores;
+use crate::uploads::Uploads;
+
+/// The partitions that one run of the periodic check visits.
+const CHUNK: usize = 64;
+
+/// Further lookups fail with a retriable error.
+const LOOKUPS_MAX: usize = 1000;
+
+/// What the node has to do after a run.
+#[derive(Debug, Default)]
+pub struct Actions {
+    /// Wake the fetches of these logs.
+    pub loaded: BTreeSet<LogId>,
+    /// Restart these followers.
+    pub restores: Vec<(LogId, RestorePoint)>,
+    /// Create the metadata topic.
+    pub needs_topic: bool,
+}
+
+/// The position of the periodic check.
+#[derive(Clone, Copy, Debug)]
+enum Check {
+    DueAt(Instant),
+    Local(LogId),
+    Unknown(PartitionKey),
+}
+
+/// The tiered storage of one broker.
+#[derive(Clone, Debug)]
+pub struct RemoteStorage {
+    io: Io,
+    work: Work,
+    /// Something has changed since the last run.
+    is_dirty: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Work {
+    consumer: Consumer,
+    check: Check,
+    uploads: Uploads,
+    deletions: Deletions,
+    indexes: IndexCache,
+    reads: Reads,
+    lookups: Vec<TimeLookup>,
+    restores: Restores,
+}
+
+impl RemoteStorage {
+    /// `None` unless the node is a broker with tiered storage.
+    #[must_use]
+    pub fn new(config: &Config) -> Option<Box<RemoteStorage>> {
+        (config.remote_log_storage_system_enable() && config.roles().broker).then(|| {
+            let work = Work {
+                consumer: Consumer::new(config),
+                check: Check::DueAt(Instant(0)),
+                uploads: Uploads::default(),
+                deletions: Deletions::default(),
+                indexes: IndexCache::default(),
+                reads: Reads::default(),
+                lookups: Vec::new(),
+                restores: Restores::default(),
+            };
+            Box::new(RemoteStorage {
+                io: Io::new(),
+                work,
+                is_dirty: true,
+            })
+        })
+    }
+
+    /// The connections to the leaders of the metadata topic.
+    pub fn peers(&mut self) -> &mut Peers<crate::consumer::InFlight> {
+        &mut self.work.consumer.peers
+    }
+
+    /// The values for metrics.
+    #[must_use]
+    pub fn gauges(&self) -> StoreGauges {
+        let segments = self
+            .work
+            .consumer
+            .catalog
+            .logs
+            .values()
+            .map(|log| log.segments().len())
+            .sum();
+        StoreGauges {
+            segments,
+            ..self.io.health.gauges
+        }
+    }
+
+    /// The cluster's metadata has changed.
+    pub fn on_metadata(&mut self, cx: &mut Cx, delta: &Delta) {
+        for topic in &delta.topics_removed {
+            self.work.deletions.on_topic_removed(topic.id);
+        }
+        self.wake(cx);
+    }
+
+    /// The high watermark of a local partition of `topic` has moved.
+    pub fn on_commit(&mut self, cx: &mut Cx, topic: Uuid) {
+        if topic == self.work.consumer.topic {
+            self.wake(cx);
+        }
+    }
+
+    /// A request to the object store has ended.
+    pub fn on_object(&mut self, cx: &mut Cx, token: Token, result: ObjectResult) {
+        if let Some(Some((key, summary))) = self.io.pending.complete(token, cx.mutants) {
+            self.io.health.note(cx.now.mono, summary, &result);
+            if let Err(error) = result {
+                self.io
+                    .warn(cx, format_args!("{} of {key} failed: {error}", summary.0));
+            }
+            self.complete(cx, Ticket::Driver(token), Completion::Object(result));
+        }
+    }
+
+    /// A job has ended.
+    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, result: JobResult) {
+        if self.io.pending.complete(token, cx.mutants).is_some() {
+            self.complete(cx, Ticket::Driver(token), Completion::Worked(result));
+        }
+    }
+
+    /// Returns true if the event is the result of one of this component's requests.
+    pub fn on_log_event(&mut self, cx: &mut Cx, event: &LogEvent) -> bool {
+        let reads = &mut self.io.reads;
+        let (id, result) = match event {
+            LogEvent::ReadDone(id, result) if reads.remove(id) => {
+                (id, Completion::Records(result.clone().ok()))
+            }
+            LogEvent::LookupDone(id, result) if reads.remove(id) => {
+                (id, Completion::Found(result.clone()))
+            }
+            LogEvent::FileRead(id, result) if reads.remove(id) => {
+                (id, Completion::File(result.clone().ok().flatten()))
+            }
+            LogEvent::FileReplaced(id, _) if reads.remove(id) => (id, Completion::File(None)),
+            _ => return false,
+        };
+        self.complete(cx, Ticket::Store(*id), result);
+        true
+    }
+
+    fn complete(&mut self, cx: &mut Cx, ticket: Ticket, result: Completion) {
+        self.io.results.insert(ticket, result);
+        self.wake(cx);
+    }
+
+    fn wake(&mut self, cx: &mut Cx) {
+        self.is_dirty = true;
+        cx.wake(Trigger::Remote);
+    }
+
+    /// When [`RemoteStorage::run`] is due.
+    #[must_use]
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        self.io
+            .wake_at
+            .map(|at| (at, Wake::Remote))
+            .into_iter()
+            .chain(self.work.consumer.peers.next_wakeup())
+            .min()
+    }
+
+    /// Advances everything that can. `is_connected`: the node is in contact with the metadata quorum.
+    pub fn run(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        producer: &mut InternalProducer,
+        is_connected: bool,
+    ) -> Actions {
+        while let Some((id, outcome)) = producer.next_outcome(Component::Remote) {
+            if let Err(error) = outcome {
+                self.io.warn(
+                    cx,
+                    format_args!(
+                        "a write to {} failed with {}",
+                        METADATA_TOPIC,
+                        error.name().unwrap_or("an unknown error")
+                    ),
+                );
+            }
+            self.io
+                .results
+                .insert(Ticket::Write(id), Completion::Written(outcome.is_ok()));
+            self.is_dirty = true;
+        }
+        let requests = logs.store.remote().take_requests();
+        let is_due = self.io.wake_at.is_some_and(|at| at <= cx.now.mono);
+        if !std::mem::take(&mut self.is_dirty)
+            && !is_due
+            && requests.is_empty()
+            && !self.peers().has_replies()
+        {
+            return Actions::default();
+        }
+        self.io.wake_at = None;
+        let ctx = &mut Context {
+            cx,
+            logs,
+            producer,
+            io: &mut self.io,
+            is_connected,
+        };
+        let actions = self.work.run(ctx, requests);
+        let retry_window = 2 * ctx.timeout() + ctx.after_backoff().since(ctx.now());
+        ctx.logs.store.remote().is_store_failing =
+            ctx.io.health.review(ctx.cx.now.mono, retry_window);
+        ctx.io.health.gauges.lagging_metadata_partitions = self.work.consumer.lagging(ctx);
+        self.io.results.clear();
+        actions
+    }
+}
+
+impl Work {
+    fn run(&mut self, ctx: &mut Context, requests: VecDeque<(LogId, RemoteRequest)>) -> Actions {
+        for (log, request) in requests {
+            match request {
+                RemoteRequest::Read(offset) => self.reads.request(ctx, log, offset),
+                RemoteRequest::Lookup(id, _) if self.lookups.len() >= LOOKUPS_MAX => {
+                    ctx.logs.store.finish_lookup(id, Err(ReadError::Remote))
+                }
+                RemoteRequest::Lookup(id, query) => {
+                    self.lookups.push(TimeLookup::start(ctx, id, log, query))
+                }
+                RemoteRequest::Restore(offset, epoch) => {
+                    self.restores.request(ctx, log, (offset, epoch))
+                }
+            }
+        }
+        for (topic, index) in self.consumer.poll(ctx) {
+            if let Some(log) = ctx.logs.store.find(topic, index) {
+                self.review_copies(ctx, log);
+            }
+        }
+        let needs_topic = self.resume_check(ctx) && self.consumer.topic == Uuid::ZERO;
+        let (catalog, indexes) = (&self.consumer.catalog, &mut self.indexes);
+        self.uploads.poll(ctx, &self.consumer);
+        self.deletions.poll(ctx, catalog);
+        indexes.poll(ctx);
+        let restores = self.restores.poll(ctx, catalog, indexes);
+        let loaded = self.reads.finish_loads(ctx, catalog, indexes);
+        self.lookups.retain_mut(|lookup| {
+            let outcome = lookup.poll(ctx, catalog, indexes, &mut self.reads);
+            outcome
+                .map(|outcome| ctx.logs.store.finish_lookup(lookup.id, outcome))
+                .is_none()
+        });
+        self.reads.start_loads(ctx, catalog, indexes);
+        Actions {
+            loaded,
+            restores,
+            needs_topic,
+        }
+    }
+
+    /// Lets the log delete the segments that have a copy, and the leader upload the next one. `None` unless the catalog is current.
+    fn review_copies(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
+        let view = ctx
+            .logs
+            .store
+            .view(log)
+            .filter(|_| ctx.view(log).is_some())?;
+        self.consumer
+            .current_shard(ctx, (view.topic_id, view.partition))?;
+        if view.config.tiering.is_some() {
+            let (remote, epochs) = (self.consumer.catalog.of(&view), ctx.logs.store.epochs(log)?);
+            let end = remote
+                .map(|remote| remote.copied_end(epochs, view.start..view.end, ctx.cx.mutants));
+            let end = end.filter(|end| *end > view.log_start).unwrap_or_default();
+            ctx.logs.store.note_copied(log, end);
+            self.uploads.consider(log);
+        }
+        Some(())
+    }
+
+    /// Does a chunk of the periodic check, if it is due. Returns whether the chunk had a tiered log.
+    fn resume_check(&mut self, ctx: &mut Context) -> bool {
+        let mut has_tiered = false;
+        for _ in 0..CHUNK {
+            self.check = match self.check {
+                Check::DueAt(at) if !ctx.has_reached(at) => return has_tiered,
+                Check::DueAt(_) => {
+                    ctx.logs.store.remote().expire(ctx.cx.now.mono);
+                    Check::Local(LogId(0))
+                }
+                Check::Local(log) if log >= ctx.logs.store.next_log() => {
+                    Check::Unknown(PartitionKey::default())
+                }
+                Check::Local(log) => {
+                    has_tiered |= ctx
+                        .view(log)
+                        .is_some_and(|view| view.config.tiering.is_some());
+                    if self.review_copies(ctx, log).is_some() && ctx.leader_epoch(log).is_some() {
+                        crate::retention::apply(ctx, &self.consumer.catalog, log);
+                        self.deletions.review_led(ctx, &self.consumer.catalog, log);
+                    }
+                    Check::Local(LogId(log.0 + 1))
+                }
+                Check::Unknown(last) => match self
+                    .consumer
+                    .catalog
+                    .logs
+                    .range(last..)
+                    .find(|(key, _)| **key > last)
+                {
+                    Some((&key, remote)) => {
+                        if ctx.logs.image.topics.by_id(key.0).is_none()
+                            && self.consumer.current_shard(ctx, key).is_some()
+                        {
+                            self.deletions
+                                .review_unknown(ctx, self.consumer.topic, key, remote);
+                        }
+                        Check::Unknown(key)
+                    }
+                    None => Check::DueAt(
+                        ctx.after_ms(ctx.logs.config.remote_log_manager_task_interval_ms()),
+                    ),
+                },
+            };
+        }
+        ctx.wake_at(ctx.now());
+        has_tiered
+    }
+}

@@ -1,0 +1,130 @@
+//! The rules that simulated runs rarely reach, and the formats.
+
+use bytes::Bytes;
+use trialog_base::mutant::Mutants;
+use trialog_base::time::Instant;
+use trialog_log::Epochs;
+use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+
+use crate::catalog::{Catalog, RemoteLog};
+use crate::layout::Manifest;
+use crate::retention::{expired_by_size, surviving_start};
+use crate::segment::{Segment, State};
+use crate::snapshot;
+
+fn epochs(entries: &[(i32, i64)]) -> Epochs {
+    Epochs::from_entries(
+        entries
+            .iter()
+            .map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start))),
+    )
+}
+
+/// Finished segments of 100 bytes, as (start, end, epoch). Their ids count from 0.
+fn log_of(segments: &[(i64, i64, i32)]) -> RemoteLog {
+    let mut log = RemoteLog::default();
+    for (&(start, end, epoch), id) in segments.iter().zip(0..) {
+        log.insert(Segment {
+            id: Uuid([id; 16]),
+            start: Offset(start),
+            end: Offset(end),
+            size: 100,
+            max_timestamp: end,
+            epochs: epochs(&[(epoch, start)]).entries().into(),
+            state: State::CopyFinished,
+            since: Instant(0),
+        });
+    }
+    log
+}
+
+fn change(log: &mut RemoteLog, id: u8, state: State) {
+    log.update(Uuid([id; 16]), state, Instant(0), &mut Mutants::default());
+}
+
+#[test]
+fn a_segment_of_another_history_is_read_only_up_to_the_divergence_and_is_no_copy() {
+    let (log, local) = (
+        log_of(&[(0, 10, 0), (10, 20, 0)]),
+        epochs(&[(0, 0), (1, 15)]),
+    );
+    let read = Vec::from_iter(
+        log.chain(&local, Offset(0)..Offset(30))
+            .map(|(_, offsets)| offsets.end.0),
+    );
+    assert_eq!(read, [10, 15]);
+    assert_eq!(
+        log.copied_end(&local, Offset(0)..Offset(30), &mut Mutants::default()),
+        Offset(10)
+    );
+}
+
+#[test]
+fn a_late_finish_does_not_revive_a_segment() {
+    let mut log = log_of(&[(0, 10, 0)]);
+    change(&mut log, 0, State::DeleteStarted);
+    change(&mut log, 0, State::CopyFinished);
+    assert_eq!(log.find(&epochs(&[(0, 0)]), Offset(0)), None);
+}
+
+#[test]
+fn the_start_passes_deleted_segments_but_not_unknown_ones() {
+    let mut log = log_of(&[(0, 10, 0), (10, 20, 0)]);
+    assert_eq!(surviving_start(&log, Offset(0)..Offset(50)), Offset(0));
+    for (id, start) in [(0, 10), (1, 20)] {
+        change(&mut log, id, State::DeleteStarted);
+        assert_eq!(surviving_start(&log, Offset(0)..Offset(50)), Offset(start));
+    }
+}
+
+#[test]
+fn overlapping_segments_count_once() {
+    let (log, local) = (
+        log_of(&[(0, 10, 0), (10, 20, 0), (11, 21, 0)]),
+        epochs(&[(0, 0)]),
+    );
+    let chain = Vec::from_iter(log.chain(&local, Offset(0)..Offset(21)));
+    assert_eq!(expired_by_size(&chain, (Offset(21), 50), 200), None);
+    assert_eq!(
+        expired_by_size(&chain, (Offset(21), 50), 150),
+        Some(Offset(11))
+    );
+}
+
+#[test]
+fn a_snapshot_is_used_only_if_it_is_intact_and_of_the_same_topic() {
+    let catalog = Catalog {
+        logs: [(
+            (Uuid([7; 16]), PartitionIndex(3)),
+            log_of(&[(0, 10, 0), (10, 20, 4)]),
+        )]
+        .into(),
+    };
+    let mut file = snapshot::encode(&catalog, Uuid::ZERO, 0, Offset(9)).to_vec();
+    assert_eq!(
+        snapshot::decode(&file, Uuid::ZERO, 0, Instant(0)),
+        Some((catalog, Offset(9)))
+    );
+    assert_eq!(snapshot::decode(&file, Uuid([1; 16]), 0, Instant(0)), None);
+    file[30] ^= 1;
+    assert_eq!(snapshot::decode(&file, Uuid::ZERO, 0, Instant(0)), None);
+}
+
+#[test]
+fn manifests_of_transformed_segments_are_rejected() {
+    let files = ["a", "bb", "ccc", "d", ""].map(Bytes::from);
+    let (indexes, manifest) = Manifest::encode(5, files.clone());
+    let text = String::from_utf8_lossy(&manifest.to_bytes()).into_owned();
+    assert_eq!(
+        Manifest::decode(text.as_bytes())
+            .expect("a manifest")
+            .split(&indexes.to_bytes()),
+        Some(files)
+    );
+    for transformed in ["true", r#"false,"encryption":{}"#] {
+        assert!(
+            Manifest::decode(text.replace("false", transformed).as_bytes())
+                .is_err_and(|why| why.contains("compressed or encrypted"))
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! A directory as the object store.
+//!
+//! The file store of `object_store` cannot repeat a part, and a crash leaves its temporary files for ever. So writes go to `KEY.upload`, which
+//! the deletion of the key removes too. All writes of a key have the same bytes, so attempts can share that file.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use object_store::ObjectStoreExt;
+use object_store::local::LocalFileSystem;
+use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
+use trialog_core::wire::Parts;
+
+pub struct Directory {
+    root: PathBuf,
+    files: LocalFileSystem,
+}
+
+impl Directory {
+    pub fn open(root: &str) -> Result<Directory, String> {
+        fs::create_dir_all(root).map_err(|error| error.to_string())?;
+        let files = LocalFileSystem::new_with_prefix(root).map_err(|error| error.to_string())?;
+        Ok(Directory {
+            root: root.into(),
+            files,
+        })
+    }
+
+    pub async fn run(&self, key: &object_store::path::Path, op: ObjectOp) -> ObjectResult {
+        if let ObjectOp::Get(range) = op {
+            return self
+                .files
+                .get_range(key, range)
+                .await
+                .map(ObjectDone::Read)
+                .map_err(super::classify);
+        }
+        let (root, path) = (self.root.clone(), self.root.join(key.as_ref()));
+        let result = tokio::task::spawn_blocking(move || change(&root, &path, op)).await;
+        result
+            .map_err(|_| ObjectError::Failed)?
+            .map_err(|error| match error.kind() {
+                ErrorKind::NotFound => ObjectError::NotFound,
+                ErrorKind::PermissionDenied => ObjectError::Denied,
+                _ => ObjectError::Failed,
+            })
+    }
+}
+
+fn change(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
+    // A root that is gone is an outage. It must neither be created again nor look empty.
+    fs::metadata(root)?;
+    let (staged, parent) = (
+        path.with_added_extension("upload"),
+        path.parent().unwrap_or(root),
+    );
+    let create = || {
+        fs::create_dir_all(parent)?;
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&staged)
+    };
+    let publish = || {
+        fs::rename(&staged, path)?;
+        parent
+            .ancestors()
+            .take_while(|dir| dir.starts_with(root))
+            .try_for_each(|dir| File::open(dir)?.sync_all())
+    };
+    let id = ObjectDone::Id(String::new());
+    match op {
+        ObjectOp::CreateUpload => return create().map(|_| id),
+        ObjectOp::PutPart { at, data, .. } => {
+            return write(&File::options().write(true).open(&staged)?, at, &data).map(|()| id);
+        }
+        ObjectOp::Put(data) => {
+            write(&create()?, 0, &data)?;
+            publish()?;
+        }
+        ObjectOp::CompleteUpload { .. } => publish()?,
+        // The next attempt may be using the file already.
+        ObjectOp::AbortUpload { .. } => {}
+        ObjectOp::Delete => {
+            let results = [
+                fs::remove_file(&staged),
+                fs::remove_file(path),
+                File::open(parent).and_then(|dir| dir.sync_all()),
+            ];
+            if let Some(error) = results
+                .into_iter()
+                .filter_map(Result::err)
+                .find(|error| error.kind() != ErrorKind::NotFound)
+            {
+                return Err(error);
+            }
+        }
+        ObjectOp::Get(_) => unreachable!("a read changes nothing"),
+    }
+    Ok(ObjectDone::Done)
+}
+
+fn write(file: &File, mut at: u64, data: &Parts) -> io::Result<()> {
+    for slice in data.slices() {
+        file.write_all_at(slice, at)?;
+        at += slice.len() as u64;
+    }
+    file.sync_data()
+}

@@ -1,0 +1,544 @@
+//! Compares the object store and the tiered replicas with a model of the remote metadata, which it reads from the disks.
+//!
+//! Consumers check that both tiers return the same records, and that no log start moves too far.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_core::config::tiering::METADATA_TOPIC;
+use trialog_core::ids::{LogId, Offset, PartitionIndex, Uuid};
+use trialog_core::log::LogView;
+use trialog_core::node::Node;
+use trialog_core::object::{ObjectOp, ObjectRequest};
+use trialog_core::partition::Partition;
+use trialog_core::wire::RemoteLogRecord;
+use trialog_core::wire::batch::{self, BatchHeader};
+use trialog_core::work::{self, Job, JobResult};
+
+use crate::machine::Machine;
+use crate::net::MachineId;
+use crate::objects::ObjectStore;
+
+const COPY_STARTED: i8 = 0;
+const COPY_FINISHED: i8 = 1;
+const DELETE_STARTED: i8 = 2;
+const DELETE_FINISHED: i8 = 3;
+
+const SUFFIXES: [&str; 3] = ["log", "indexes", "rsm-manifest"];
+
+type Key = (Uuid, i32);
+
+#[derive(Clone, Debug)]
+struct Segment {
+    partition: Key,
+    offsets: Range<i64>,
+    size: usize,
+    state: i8,
+    /// Read from the object when the copy finishes.
+    batches: Vec<BatchHeader>,
+    /// The offsets of its abort markers.
+    aborts: BTreeSet<Offset>,
+}
+
+/// What any replica of a partition has shown so far.
+#[derive(Clone, Debug, Default)]
+struct Observed {
+    log_start: i64,
+    stable: i64,
+    /// The deletion of its topic is in the remote metadata.
+    is_deleted: bool,
+    /// The processes that have had a replica.
+    hosts: BTreeSet<(MachineId, u64)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct TieredModel {
+    /// By the name of their objects, without the suffix.
+    segments: BTreeMap<String, Segment>,
+    names: BTreeMap<Uuid, String>,
+    /// The next offset in each partition of the metadata topic.
+    next: BTreeMap<i32, i64>,
+    partitions: BTreeMap<Key, Observed>,
+    /// The local offsets of each replica after its last step.
+    replicas: BTreeMap<(MachineId, u64, LogId), Range<Offset>>,
+}
+
+impl TieredModel {
+    pub fn check_request(&self, request: &ObjectRequest) -> Result<(), String> {
+        let key = &request.key;
+        match (&request.op, self.state_of(key)) {
+            (op, None) => Err(format!(
+                "{} of {key} was sent before COPY_SEGMENT_STARTED was committed",
+                op.summary().0
+            )),
+            (ObjectOp::Delete, Some(COPY_STARTED | COPY_FINISHED)) => Err(format!(
+                "{key} is deleted before DELETE_SEGMENT_STARTED is committed"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// A request for `key` has taken effect.
+    pub fn check_object(
+        &self,
+        key: &str,
+        before: Option<Bytes>,
+        store: &ObjectStore,
+    ) -> Result<(), String> {
+        match store.objects.get(key) {
+            Some(after) if before.is_some_and(|before| before != after) => {
+                Err(format!("the object {key} has changed"))
+            }
+            Some(_) if self.state_of(key) == Some(DELETE_FINISHED) => Err(format!(
+                "the object {key} was written after its deletion, and has no metadata"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn state_of(&self, key: &str) -> Option<i8> {
+        Some(self.segments.get(key.rsplit_once('.')?.0)?.state)
+    }
+
+    pub fn check_step(
+        &mut self,
+        machines: &[Machine],
+        at: MachineId,
+        now: u64,
+        store: &ObjectStore,
+    ) -> Result<(), String> {
+        let machine = &machines[at];
+        for (_, replica, view) in
+            replicas(machine).filter(|(.., view)| view.topic == METADATA_TOPIC)
+        {
+            for record in self.read_committed(machine, &view, replica.high_watermark().0) {
+                self.apply(record, machines, store)?;
+            }
+        }
+        for (node, replica, view) in
+            replicas(machine).filter(|(.., view)| view.config.tiering.is_some())
+        {
+            let key = (view.topic_id, view.partition.0);
+            let observed = self.partitions.entry(key).or_default();
+            observed.log_start = observed.log_start.max(view.log_start.0);
+            observed.stable = observed.stable.max(
+                node.store()
+                    .last_stable_offset(replica.log, replica.high_watermark())
+                    .0,
+            );
+            let before = self
+                .replicas
+                .insert((at, machine.incarnation, replica.log), view.start..view.end);
+            if before
+                .as_ref()
+                .is_some_and(|before| before.start == view.start)
+            {
+                continue;
+            }
+            observed.hosts.insert((at, machine.incarnation));
+            let (name, remote) = (
+                format!("{}-{} on node {}", view.topic, view.partition, at + 1),
+                observed.log_start..view.start.0,
+            );
+            let has_epoch = |header: &BatchHeader| {
+                [-1, header.leader_epoch.0]
+                    .contains(&node.store().epoch_at(replica.log, header.base_offset).0)
+            };
+            if let Some(offset) = self
+                .first_missing(key, remote.clone(), has_epoch)
+                .filter(|_| exists(machines, key.0))
+            {
+                return Err(format!(
+                    "{name} starts locally at {}, but offset {offset} has no committed copy",
+                    view.start
+                ));
+            }
+            if before.is_some_and(|before| before.end < view.start) && !remote.is_empty() {
+                let expired =
+                    machine.clock.now(now).wall.0 - node.config().producer_id_expiration_ms() / 2;
+                let last = self.finished(key).filter(|segment| {
+                    segment.offsets.end == view.start.0 && segment.batches.iter().all(has_epoch)
+                });
+                let batches = last
+                    .min_by_key(|segment| segment.size)
+                    .into_iter()
+                    .flat_map(|segment| &segment.batches);
+                let mut active = batches
+                    .filter(|header| header.producer_id.0 >= 0 && header.max_timestamp > expired);
+                if let Some(header) = active.find(|header| {
+                    node.store()
+                        .producer(replica.log, header.producer_id)
+                        .is_none()
+                }) {
+                    return Err(format!(
+                        "{name} was restored at {} without the state of producer {}",
+                        view.start, header.producer_id
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A cached remote batch must be listed as aborted exactly if the next marker of its producer aborts.
+    pub fn check_cache(&self, machine: &Machine) -> Result<(), String> {
+        for (node, replica, view) in
+            replicas(machine).filter(|(.., view)| view.log_start < view.start)
+        {
+            let (store, log) = (node.store(), replica.log);
+            let mut batches = BTreeMap::new();
+            for segment in self.finished((view.topic_id, view.partition.0)) {
+                let transactional = segment.batches.iter().filter(|header| {
+                    header.is_transactional()
+                        && store.epoch_at(log, header.base_offset) == header.leader_epoch
+                });
+                batches.extend(transactional.map(|header| {
+                    (
+                        header.base_offset,
+                        (header, segment.aborts.contains(&header.base_offset)),
+                    )
+                }));
+            }
+            let mut next_aborts = BTreeMap::new();
+            for (offset, (header, aborts)) in batches.into_iter().rev() {
+                if header.is_control() {
+                    next_aborts.insert(header.producer_id, aborts);
+                } else if let Some(&is_aborted) = next_aborts.get(&header.producer_id)
+                    && store.is_remote(log, offset)
+                    && !store.awaits_remote(log, offset)
+                    && is_aborted
+                        != store
+                            .aborted(log, offset, offset.next())
+                            .any(|(producer, _)| producer == header.producer_id)
+                {
+                    return Err(format!(
+                        "a remote read of {}-{} at offset {offset} reports the wrong outcome of its transaction",
+                        view.topic, view.partition
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The records below `committed` that the model lacks.
+    fn read_committed(
+        &mut self,
+        machine: &Machine,
+        view: &LogView<'_>,
+        committed: i64,
+    ) -> Vec<RemoteLogRecord> {
+        let (next, mut records) = (self.next.entry(view.partition.0).or_default(), Vec::new());
+        if *next >= committed {
+            return records;
+        }
+        let dir = format!("{}-{}", view.topic, view.partition);
+        for name in machine
+            .disk
+            .list(view.dir, &[&dir])
+            .unwrap_or_default()
+            .iter()
+            .filter(|name| name.ends_with(".log"))
+        {
+            let mut content = machine
+                .disk
+                .content(view.dir, &[&dir], name)
+                .unwrap_or_default();
+            while let Ok(header) = BatchHeader::decode(content)
+                && let Some(bytes) = content.split_off(..header.size())
+            {
+                if header.base_offset.0 == *next
+                    && *next < committed
+                    && let JobResult::Unpacked(Ok(batches)) = work::run(Job::Unpack {
+                        block: Bytes::copy_from_slice(bytes),
+                    })
+                {
+                    *next = header.next_offset().0;
+                    let values = batches
+                        .into_iter()
+                        .flat_map(|batch| batch.records)
+                        .filter_map(|record| record.value);
+                    records
+                        .extend(values.filter_map(|value| {
+                            Some(RemoteLogRecord::decode_value(value).ok()?.0)
+                        }));
+                }
+            }
+        }
+        records
+    }
+
+    fn apply(
+        &mut self,
+        record: RemoteLogRecord,
+        machines: &[Machine],
+        store: &ObjectStore,
+    ) -> Result<(), String> {
+        match record {
+            RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
+                let (id, of) = (
+                    record.remote_log_segment_id.id,
+                    record.remote_log_segment_id.topic_id_partition,
+                );
+                let name = format!(
+                    "{}-{}/{}/{:020}-{id}",
+                    of.name, of.id, of.partition, record.start_offset
+                );
+                let (partition, offsets) = (
+                    (of.id, of.partition),
+                    record.start_offset..record.end_offset + 1,
+                );
+                let stable = self.partitions.entry(partition).or_default().stable;
+                if offsets.end > stable {
+                    return Err(format!(
+                        "{name} is uploaded up to offset {}, above the last stable offset {stable}",
+                        offsets.end
+                    ));
+                }
+                self.names.insert(id, name.clone());
+                self.segments.entry(name).or_insert(Segment {
+                    partition,
+                    offsets,
+                    size: record.segment_size_in_bytes as usize,
+                    state: COPY_STARTED,
+                    batches: Vec::new(),
+                    aborts: BTreeSet::new(),
+                });
+                Ok(())
+            }
+            RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => {
+                let name = self
+                    .names
+                    .get(&record.remote_log_segment_id.id)
+                    .ok_or("the state of an unknown remote segment has changed")?;
+                self.change_state(
+                    &name.clone(),
+                    record.remote_log_segment_state,
+                    machines,
+                    store,
+                )
+            }
+            RemoteLogRecord::RemotePartitionDeleteMetadata(record) => {
+                let of = record.topic_id_partition;
+                self.partitions
+                    .entry((of.id, of.partition))
+                    .or_default()
+                    .is_deleted = true;
+                Ok(())
+            }
+            RemoteLogRecord::RemoteLogSegmentMetadataSnapshot(_) => Ok(()),
+        }
+    }
+
+    fn change_state(
+        &mut self,
+        name: &str,
+        state: i8,
+        machines: &[Machine],
+        store: &ObjectStore,
+    ) -> Result<(), String> {
+        let segment = self
+            .segments
+            .get_mut(name)
+            .expect("each name has a segment");
+        let objects = SUFFIXES.map(|suffix| store.objects.get(&format!("{name}.{suffix}")));
+        let before = segment.state;
+        segment.state = before.max(state);
+        match (before, state) {
+            (COPY_STARTED, COPY_FINISHED) => {
+                let [Some(log), Some(_), Some(_)] = objects else {
+                    return Err(format!(
+                        "the copy of {name} is finished, but one of its objects is missing"
+                    ));
+                };
+                segment.batches = batch::batches(log)
+                    .map_while(Result::ok)
+                    .filter(|batch| batch.crc_holds())
+                    .map(|batch| batch.header)
+                    .collect();
+                if let JobResult::Scanned(scanned) = work::run(Job::Scan { block: log.clone() }) {
+                    let aborts = scanned
+                        .batches
+                        .iter()
+                        .filter(|batch| batch.marker.is_some_and(|marker| !marker.commit));
+                    segment.aborts = aborts.map(|batch| batch.header.base_offset).collect();
+                }
+                let end = segment
+                    .batches
+                    .iter()
+                    .try_fold(segment.offsets.start, |next, header| {
+                        (header.base_offset.0 == next).then(|| header.next_offset().0)
+                    });
+                if end != Some(segment.offsets.end) || log.len() != segment.size {
+                    return Err(format!(
+                        "{name}.log is corrupt, or does not have the offsets {:?}",
+                        segment.offsets
+                    ));
+                }
+            }
+            (COPY_FINISHED, DELETE_STARTED) if exists(machines, segment.partition.0) => {
+                let (key, Range { start, end }) = (segment.partition, segment.offsets.clone());
+                if let Some(offset) =
+                    self.first_missing(key, start.max(self.partitions[&key].log_start)..end, |_| {
+                        true
+                    })
+                {
+                    return Err(format!(
+                        "{name} is deleted, but offset {offset} is retained and has no other copy"
+                    ));
+                }
+            }
+            (_, DELETE_FINISHED) if objects.iter().any(Option::is_some) => {
+                return Err(format!(
+                    "the deletion of {name} is finished, but an object remains"
+                ));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finished(&self, key: Key) -> impl Iterator<Item = &Segment> {
+        self.segments
+            .values()
+            .filter(move |segment| segment.partition == key && segment.state == COPY_FINISHED)
+    }
+
+    /// The first offset of `range` that no finished object has. The names order the segments by their start.
+    fn first_missing(
+        &self,
+        key: Key,
+        mut range: Range<i64>,
+        accepts: impl Fn(&BatchHeader) -> bool,
+    ) -> Option<i64> {
+        for header in self.finished(key).flat_map(|segment| &segment.batches) {
+            if (header.base_offset.0..header.next_offset().0).contains(&range.start)
+                && accepts(header)
+            {
+                range.start = header.next_offset().0;
+            }
+        }
+        range.next()
+    }
+
+    /// An upload or a deletion that is due.
+    pub fn unfinished(&self, machines: &[Machine], now: u64) -> Option<String> {
+        for machine in machines {
+            for (node, replica, view) in replicas(machine)
+                .filter(|(_, replica, _)| replica.leads() && replica.has_enough_replicas())
+            {
+                let Some(tiering) = view
+                    .config
+                    .tiering
+                    .filter(|tiering| !tiering.is_copy_disabled)
+                else {
+                    continue;
+                };
+                let (key, dir) = (
+                    (view.topic_id, view.partition.0),
+                    format!("{}-{}", view.topic, view.partition),
+                );
+                let files = machine.disk.durable_files(view.dir, &dir);
+                let later: usize = super::medium::segments(&files)
+                    .values()
+                    .skip(1)
+                    .map(|segment| segment.len())
+                    .sum();
+                let is_stable = node
+                    .store()
+                    .last_stable_offset(replica.log, replica.high_watermark())
+                    == view.end;
+                if is_stable && (0..later as i64).contains(&tiering.local_retention_bytes) {
+                    return Some(format!("the local retention of {dir}"));
+                }
+                if let Some(offset) =
+                    self.first_missing(key, view.log_start.0..view.start.0, |_| true)
+                {
+                    return Some(format!(
+                        "the move of the start of {dir} past the deleted offset {offset}"
+                    ));
+                }
+                // Records keep expiring while this is checked, so only long delays count.
+                let oldest = machine
+                    .clock
+                    .now(now)
+                    .wall
+                    .0
+                    .saturating_sub(view.config.retention_ms)
+                    - 10_000;
+                let has_expired = |segment: &Segment| {
+                    view.config.delete
+                        && view.config.retention_ms >= 0
+                        && segment
+                            .batches
+                            .iter()
+                            .all(|header| (0..oldest).contains(&header.max_timestamp))
+                };
+                let mut first = self
+                    .finished(key)
+                    .filter(|segment| segment.offsets.contains(&view.log_start.0));
+                if (view.log_start < view.start && first.all(has_expired))
+                    || self
+                        .finished(key)
+                        .any(|segment| segment.offsets.end <= view.log_start.0)
+                {
+                    return Some(format!("the remote retention of {dir}"));
+                }
+            }
+        }
+        let is_due = |segment: &Segment| match exists(machines, segment.partition.0) {
+            true => segment.state == DELETE_STARTED && is_led(machines, segment.partition),
+            false if self.partitions[&segment.partition].is_deleted => {
+                segment.state != DELETE_FINISHED
+            }
+            // Only a broker that has seen the deletion of a topic deletes its objects.
+            false => {
+                segment.state != DELETE_FINISHED
+                    && self.partitions[&segment.partition]
+                        .hosts
+                        .iter()
+                        .any(|(at, incarnation)| machines[*at].incarnation == *incarnation)
+            }
+        };
+        self.segments
+            .iter()
+            .find(|(_, segment)| is_due(segment))
+            .map(|(name, _)| format!("the deletion of {name}"))
+    }
+}
+
+fn replicas(machine: &Machine) -> impl Iterator<Item = (&Node, &Partition, LogView<'_>)> {
+    machine.node().into_iter().flat_map(|node| {
+        let open = node
+            .partitions()
+            .iter()
+            .filter(|replica| replica.is_open() && !replica.is_truncating());
+        open.filter_map(move |replica| {
+            Some((
+                node,
+                replica,
+                node.store().view(replica.log).filter(|view| view.online)?,
+            ))
+        })
+    })
+}
+
+fn exists(machines: &[Machine], topic: Uuid) -> bool {
+    let newest = machines
+        .iter()
+        .filter_map(Machine::node)
+        .map(Node::image)
+        .max_by_key(|image| image.offset);
+    newest.is_some_and(|image| image.topics.by_id(topic).is_some())
+}
+
+fn is_led(machines: &[Machine], (topic, index): Key) -> bool {
+    let mut replicas = machines.iter().filter_map(|machine| {
+        machine
+            .node()?
+            .partitions()
+            .find(topic, PartitionIndex(index))
+    });
+    replicas.any(|replica| replica.usable(None).is_ok())
+}

@@ -1,0 +1,38 @@
+//! Bugs of tiered storage.
+
+bank! {
+    /// After a restart, a tiered log starts at its first local segment.
+    ForgetRemoteStart: on 1 [Lost],
+    /// A follower continues from a remote segment without its producer state.
+    RestoreWithoutProducers: on 3 [Tiered],
+    /// Uploaded segments stay on the local disk.
+    KeepUploadedSegments: on 1 [Progress],
+    /// A fetch of a remote offset gets OFFSET_OUT_OF_RANGE.
+    RemoteOffsetOutOfRange: on 1 [Lost],
+    /// A follower retries OFFSET_MOVED_TO_TIERED_STORAGE for ever.
+    RetryMovedOffset: on 3 [Progress],
+    /// A local segment is deleted although its copy is not finished.
+    CountUnfinishedCopy: on 1 [Tiered],
+    /// A segment is uploaded above the last stable offset.
+    UploadUnstableRecords: on 1 [Tiered],
+    /// An object is written before COPY_SEGMENT_STARTED is committed.
+    PutBeforeIntent: on 1 [Tiered],
+    /// Objects are deleted while a write that has timed out may still land.
+    DeleteBeforeLateWrites: on 1 [Tiered],
+    /// A remote read lists only the transactions that were aborted in its own segment.
+    SearchOneTransactionIndex: on 1 [Tiered, Atomicity],
+    /// A lookup by timestamp ignores the remote records.
+    LookUpLocalTierOnly: on 1 [TimestampLookup],
+    /// The objects of a deleted topic stay.
+    KeepObjectsOfDeletedTopic: on 1 [Progress],
+    /// A write that has timed out counts as done.
+    TrustUnknownPut: on 1 [Tiered],
+    /// `retention.bytes` counts a local segment and its copy.
+    CountBothTiersTwice: on 1 [Lost] missed "the checker knows only an upper bound of the retained bytes, and few local segments have a copy",
+    /// A leader keeps a log start whose objects a former leader has deleted.
+    KeepStartOfDeletedObjects: on 3 [Progress] missed "the new leader must have missed the start for as long as the deletion waits; a unit test covers the rule",
+    /// A copy from another leader's history permits the deletion of a local segment.
+    IgnoreRemoteEpochs: on 3 [Tiered] missed "it needs an unclean election of a replica that lacks uploaded records; a unit test covers the rule",
+    /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
+    FinishDeletedSegment: on 3 [Tiered] missed "only redundant segments are deleted, so the revived one must also be chosen for a read; a unit test covers the rule",
+}

@@ -1,0 +1,178 @@
+//! Serves the nodes' requests to the object store, with latency and faults, and shows the store and the nodes to their checker.
+
+use std::collections::VecDeque;
+
+use trialog_core::event::Event as NodeEvent;
+use trialog_core::io::{Effect, Input, Token};
+use trialog_core::object::{ObjectError, ObjectRequest, ObjectResult};
+use trialog_core::remote::Mark;
+
+use crate::check::Invariant;
+use crate::check::tiered::TieredModel;
+use crate::choice::Draws;
+use crate::client::MILLISECOND;
+use crate::faults::Fault;
+use crate::net::MachineId;
+use crate::objects::ObjectStore;
+use crate::plan::Plan;
+use crate::world::env::{Actor, Env, Event, Hook, Signal, Stage};
+
+/// The process that waits for a result.
+#[derive(Clone, Copy, Debug)]
+struct Caller {
+    machine: MachineId,
+    incarnation: u64,
+    token: Token,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Tiering {
+    is_enabled: bool,
+    store: ObjectStore,
+    model: TieredModel,
+    /// By the time at which they take effect. A request outlives its process. One without a caller has been reported as failed.
+    in_flight: VecDeque<(u64, ObjectRequest, Option<Caller>)>,
+    requests: u64,
+    down_until: u64,
+    unreliable_until: u64,
+}
+
+impl Actor for Tiering {
+    fn start(&mut self, env: &mut Env, _: &Plan) {
+        self.is_enabled = env.machines[0].config().remote_log_storage_system_enable();
+    }
+
+    fn hooks(&self) -> &'static [Hook] {
+        if self.is_enabled {
+            &[Hook::Handled, Hook::Event, Hook::Effect]
+        } else {
+            &[]
+        }
+    }
+
+    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+        let loaded = NodeEvent::Mark(Mark::RemoteBlockLoaded.into());
+        let checked = match *signal {
+            Signal::Handled => self
+                .model
+                .check_step(&env.machines, machine, env.now, &self.store),
+            Signal::Event(event) if *event == loaded => {
+                self.model.check_cache(&env.machines[machine])
+            }
+            Signal::Effect(effect) => {
+                let Effect::Object { token, request } = effect else {
+                    return;
+                };
+                let incarnation = env.machines[machine].incarnation;
+                self.submit(
+                    env,
+                    Caller {
+                        machine,
+                        incarnation,
+                        token: *token,
+                    },
+                    request,
+                );
+                self.model.check_request(request)
+            }
+            _ => Ok(()),
+        };
+        report(env, checked);
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        let (_, request, caller) = self
+            .in_flight
+            .pop_front()
+            .expect("each timer has a request");
+        let before = self.store.objects.get(&request.key).cloned();
+        let result = self.store.apply(&request.key, &request.op);
+        report(
+            env,
+            self.model.check_object(&request.key, before, &self.store),
+        );
+        if let Some(caller) = caller {
+            respond(env, caller, MILLISECOND, result);
+        }
+    }
+}
+
+impl Tiering {
+    pub fn disturb(&mut self, env: &mut Env, kind: Fault, duration: u64) {
+        if self.is_enabled {
+            let until = if kind == Fault::StoreOutage {
+                &mut self.down_until
+            } else {
+                &mut self.unreliable_until
+            };
+            *until = (*until).max(env.now + duration);
+            env.count(kind.name());
+        }
+    }
+
+    /// Work that must end once the faults have.
+    pub fn unfinished(&self, env: &Env) -> Option<String> {
+        self.is_enabled
+            .then(|| self.model.unfinished(&env.machines, env.now))?
+    }
+
+    fn submit(&mut self, env: &mut Env, caller: Caller, request: &ObjectRequest) {
+        self.requests += 1;
+        let mut draws = Draws::new(env.seed, "object request", self.requests);
+        let (latency, timeout) = (draws.millis(1, 20), request.timeout.as_nanos() as u64);
+        let is_active = |until| env.now < until && env.stage == Stage::Safety;
+        let failure = draws.pick(&[
+            (latency, ObjectError::Failed),
+            (timeout, ObjectError::TimedOut),
+        ]);
+        let (effect_after, failure) = match draws.below(10) {
+            _ if is_active(self.down_until) => (None, Some(failure)),
+            _ if !is_active(self.unreliable_until) => (Some(latency), None),
+            0 => (None, Some(failure)),
+            1 => (Some(latency), Some(failure)),
+            2 => (
+                Some(draws.between(timeout, timeout * 29 / 10)),
+                Some(failure),
+            ),
+            3 => (Some(draws.below(timeout * 9 / 10)), None),
+            _ => (Some(latency), None),
+        };
+        if let Some((delay, error)) = failure {
+            respond(env, caller, delay, Err(error));
+        }
+        if let Some(at) = effect_after.map(|delay| env.now + delay) {
+            let index = self.in_flight.partition_point(|other| other.0 <= at);
+            self.in_flight.insert(
+                index,
+                (at, request.clone(), failure.is_none().then_some(caller)),
+            );
+            env.set_timer::<Self>(at);
+        }
+    }
+}
+
+fn respond(
+    env: &mut Env,
+    Caller {
+        machine,
+        incarnation,
+        token,
+    }: Caller,
+    delay: u64,
+    result: ObjectResult,
+) {
+    env.schedule(
+        env.now + delay,
+        Event::Completed {
+            machine,
+            incarnation,
+            input: Box::new(Input::Object { token, result }),
+        },
+    );
+}
+
+fn report(env: &mut Env, checked: Result<(), String>) {
+    if let Err(message) = checked {
+        env.checker.violate(Invariant::Tiered, message);
+    }
+}
