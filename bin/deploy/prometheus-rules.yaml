@@ -145,6 +145,14 @@ groups:
           summary: "{{ $labels.instance }} rejects new clients at {{ $labels.property }}."
           description: "The broker logs limit_reached with the rejected id or partition. Raise the property with `trialog cluster config`."
 
+      - alert: TrialogTieredStorageFailing
+        expr: trialog_remote_store_failing + trialog_remote_metadata_lagging_partitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store, or cannot read __remote_log_metadata."
+          description: "Tiered topics grow on its disks, and reads of remote records wait. The broker's log has the error."
+
       - alert: TrialogUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
         for: 15m

@@ -6,6 +6,7 @@ mod cluster;
 mod mixed;
 mod show;
 mod stalled;
+mod tiered;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         servers.iter().find_map(through).ok_or(failure)
     })?;
     let probes = probe_brokers(&responses);
-    let cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
+    let mut cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
+    cluster
+        .problems
+        .extend(tiered::problems(&responses, &probes));
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,

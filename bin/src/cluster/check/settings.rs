@@ -46,7 +46,7 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
             let finding = match name.as_str() {
                 TIERED => Finding::new(
                     Kind::TopicConfig,
-                    format!("Topic {} uses tiered storage, which Trialog lacks.", topic.name),
+                    format!("Topic {} uses tiered storage, which is untested in a cluster of both kinds of broker.", topic.name),
                     "Copy the records that you need to another topic. This command DELETES those that are only in remote storage:",
                 )
                 .with_command(alter(&format!("-X {TIERED}=false -X remote.log.delete.on.disable=true"))),
