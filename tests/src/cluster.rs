@@ -63,6 +63,25 @@ impl Cluster {
         Cluster::linked(setups.collect(), home)
     }
 
+    /// Three Trialog nodes whose log directories are in `disk`.
+    pub fn start_on(
+        disk: &Path,
+        properties: &[(&str, &str)],
+        adjust: impl Fn(Setup) -> Setup,
+    ) -> Cluster {
+        let home = tempfile::tempdir().expect("a home");
+        let setups = setups(Kind::Trialog, home.path(), disk, properties);
+        Cluster::linked(setups.into_iter().map(adjust).collect(), home)
+    }
+
+    /// Kills a node, and restarts it with an empty log directory.
+    pub fn replace_disk(&mut self, at: usize) {
+        self.kill(at);
+        fs::remove_dir_all(self.data(at)).expect("a log directory");
+        self.setups[at].format();
+        self.restart(at);
+    }
+
     /// Nodes that reach each other where they listen.
     fn linked(setups: Vec<Setup>, home: tempfile::TempDir) -> Cluster {
         let voters: Vec<String> = setups.iter().map(Setup::controllers).collect();

@@ -32,4 +32,5 @@ mod stalled_directory;
 mod stalled_disk;
 mod state_limits;
 mod streams;
+mod tiered;
 mod transactions;
