@@ -151,7 +151,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use the object store, or cannot read __remote_log_metadata."
-          description: "Tiered topics grow on its disks, and reads of remote records wait. The broker's log has the error."
+          description: "Tiered topics grow on its disks, and reads of remote records may fail. The broker's log has the cause."
+
+      - alert: TrialogUploadsFallBehind
+        expr: deriv(trialog_remote_upload_lag_bytes[30m]) > 1000
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The upload backlog of {{ $labels.instance }} keeps growing."
+          description: "Check the speed of the object store, remote.log.manager.copy.max.bytes.per.second, and open transactions."
 
       - alert: TrialogUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0

@@ -23,8 +23,8 @@ pub fn problems(responses: &Responses, probes: &Probes) -> Vec<Problem> {
             && is_failing(responses, broker.broker_id, &address(broker)) == Some(true)
     });
     Vec::from_iter(failing.map(|broker| Problem {
-        what: format!("Requests of node {} to the object store fail.", broker.broker_id),
-        to_do: "Check the store and the credentials; the node's log has the error. Meanwhile tiered topics grow on the local disks, and reads of their remote records wait.".to_owned(),
+        what: format!("Node {} cannot use the object store, or the store is slow.", broker.broker_id),
+        to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
     }))
 }
 

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::config::log::{self, describe_topic};
+use trialog_base::config::tiering;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_metadata::{Partition, Resource, features};
 use trialog_quota::MutationBudget;
@@ -140,6 +141,12 @@ impl Controller {
             let topic = self.image.topics.by_id(id);
             let allowed = match records.len() {
                 REQUEST_RECORDS_MAX => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
+                _ if name == tiering::METADATA_TOPIC && self.has_tiered_topic() => {
+                    Err(ApiError::new(
+                        ErrorCode::POLICY_VIOLATION,
+                        "This topic lists the remote records of the tiered topics, which would be lost with it.",
+                    ))
+                }
                 _ => quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len())),
             };
             if let Err(error) = allowed {
@@ -168,6 +175,15 @@ impl Controller {
             ..Default::default()
         };
         Outcome { records, response }
+    }
+
+    fn has_tiered_topic(&self) -> bool {
+        self.image.topics.iter().any(|topic| {
+            tiering::is_enabled(
+                &self.config,
+                self.image.config(&Resource::topic(topic.name.clone())),
+            )
+        })
     }
 
     /// Validates and places a new topic. `extra` counts the replicas that the request has already placed in each directory.

@@ -1,6 +1,6 @@
 //! The parsed and resolved properties that the log uses.
 
-use trialog_base::config::tiering::Tiering;
+use trialog_base::config::tiering::{METADATA_TOPIC, Tiering};
 use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
 use trialog_wire::ids::NodeId;
@@ -59,6 +59,28 @@ pub struct LogConfig {
     pub may_be_tiered: bool,
     /// The properties of a tiered topic.
     pub tiering: Option<Tiering>,
+}
+
+impl LogConfig {
+    /// Enforces the rules of tiered storage. A topic's properties are validated only when they change, not when a default of the brokers does.
+    pub fn restrict_for_tiering(&mut self, topic: &str) {
+        if self.may_be_tiered && topic == METADATA_TOPIC {
+            (self.delete, self.compact) = (false, false);
+        }
+        let Some(tiering) = &mut self.tiering else {
+            return;
+        };
+        // The cleaner would drop tombstones and markers whose records are remote.
+        self.compact = false;
+        for (local, total) in [
+            (&mut tiering.local_retention_ms, self.retention_ms),
+            (&mut tiering.local_retention_bytes, self.retention_bytes),
+        ] {
+            if total >= 0 && !(0..=total).contains(local) {
+                *local = total;
+            }
+        }
+    }
 }
 
 impl Default for LogConfig {

@@ -989,7 +989,7 @@ fn next_offset(
 ) -> Offset {
     let start = mid_batch_starts
         .get(&log)
-        .filter(|_| view.start == view.end);
+        .filter(|_| view.log_start == view.end);
     start.map_or(view.end, |start| view.end.max(*start))
 }
 

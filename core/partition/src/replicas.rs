@@ -512,12 +512,13 @@ impl<'a> Properties<'a> {
         }
         let resource = Resource::topic(topic.clone());
         let resolved = LogConfig::resolve(self.config, self.image.config(&resource));
-        let properties = trialog_log::LogConfig {
+        let mut properties = trialog_log::LogConfig {
             may_be_tiered: self.config.remote_log_storage_system_enable(),
             tiering: Tiering::of(self.config, self.image.config(&resource))
                 .filter(|_| !tiering::is_always_local(topic)),
             ..trialog_log::LogConfig::from(&resolved)
         };
+        properties.restrict_for_tiering(topic);
         let min_isr = resolved.min_insync_replicas;
         self.last = Some((topic.clone(), properties.clone(), min_isr));
         (properties, min_isr)

@@ -62,6 +62,10 @@ impl Consumer {
         is_current(ctx, self.feeds.get(shard)?).then_some(shard)
     }
 
+    pub fn offsets(&self) -> impl Iterator<Item = Offset> {
+        self.feeds.iter().map(|feed| feed.next)
+    }
+
     pub fn lagging(&self, ctx: &Context) -> usize {
         self.feeds
             .iter()

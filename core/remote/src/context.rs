@@ -23,7 +23,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_wire::{RemoteLogRecord, Str};
 
 use crate::catalog::PartitionKey;
-use crate::health::Health;
+use crate::health::{Health, SentRequest};
 use crate::records::Author;
 
 /// Retries would otherwise flood the log.
@@ -52,8 +52,8 @@ pub enum Completion {
 
 #[derive(Clone, Debug)]
 pub struct Io {
-    /// For a request to the object store, its key and summary.
-    pub pending: Pending<Option<(String, (&'static str, u64))>>,
+    /// `None` for a job.
+    pub pending: Pending<Option<SentRequest>>,
     /// The requests in flight to the log store.
     pub reads: BTreeSet<ReadId>,
     pub results: BTreeMap<Ticket, Completion>,
@@ -94,7 +94,7 @@ impl Io {
 }
 
 /// The time and size of the last transfer. The rate applies afterwards, so a new limit takes effect at once.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace(Instant, u64);
 
 impl Pace {
@@ -183,7 +183,8 @@ impl Context<'_, '_, '_> {
         self.io.results.remove(&ticket)
     }
 
-    pub fn warn(&mut self, problem: std::fmt::Arguments) {
+    pub fn report_damage(&mut self, problem: std::fmt::Arguments) {
+        self.io.health.set("damage", self.cx.now.mono, true);
         self.io.warn(self.cx, problem);
     }
 
@@ -192,7 +193,12 @@ impl Context<'_, '_, '_> {
         if matches!(op, ObjectOp::Put(_) | ObjectOp::PutPart { .. }) {
             self.io.upload_pace = Pace(self.now(), summary.1);
         }
-        let token = self.io.pending.wait(Some((key.clone(), summary)));
+        let token = self.io.pending.wait(Some(SentRequest {
+            key: key.clone(),
+            operation: summary.0,
+            bytes: summary.1,
+            slow_at: self.now() + self.timeout() / 3,
+        }));
         let request = Box::new(ObjectRequest {
             key,
             op,

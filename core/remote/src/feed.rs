@@ -115,7 +115,7 @@ impl Feed {
                         for value in batch.records.into_iter().filter_map(|record| record.value) {
                             match RemoteLogRecord::decode_value(value) {
                                 Ok((record, _)) => changed.extend(catalog.apply(shard, record, ctx.now(), ctx.cx.mutants)),
-                                Err(_) => ctx.warn(format_args!("skipped an unreadable record of {}-{shard} at or before offset {}", METADATA_TOPIC, batch.last)),
+                                Err(_) => ctx.report_damage(format_args!("skipped an unreadable record of {}-{shard} at or before offset {}", METADATA_TOPIC, batch.last)),
                             }
                         }
                     }

@@ -9,7 +9,7 @@ use trialog_base::time::Instant;
 /// The state of tiered storage on one broker, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoreGauges {
-    /// The last write, read or deletion has failed, and is being retried.
+    /// A step has failed or was slow, and has not succeeded since.
     pub is_failing: bool,
     /// Requests that have ended.
     pub requests: u64,
@@ -25,6 +25,16 @@ pub struct StoreGauges {
     pub segments: usize,
 }
 
+/// A request to the object store that is in flight.
+#[derive(Clone, Debug)]
+pub struct SentRequest {
+    pub key: String,
+    pub operation: &'static str,
+    pub bytes: u64,
+    /// A later result shows that the store is slow.
+    pub slow_at: Instant,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     pub gauges: StoreGauges,
@@ -36,11 +46,16 @@ impl Health {
     pub fn note(
         &mut self,
         now: Instant,
-        (operation, bytes): (&'static str, u64),
+        &SentRequest {
+            operation,
+            bytes,
+            slow_at,
+            ..
+        }: &SentRequest,
         result: &ObjectResult,
     ) {
         self.gauges.requests += 1;
-        self.failed.remove(operation);
+        self.set(operation, now, result.is_ok() && now > slow_at);
         match result {
             Ok(ObjectDone::Read(read)) => self.gauges.downloaded_bytes += read.len() as u64,
             Ok(ObjectDone::Done | ObjectDone::Id(_)) => self.gauges.uploaded_bytes += bytes,
@@ -51,6 +66,13 @@ impl Health {
                 self.failed.insert(operation, now);
             }
         }
+    }
+
+    pub fn set(&mut self, operation: &'static str, now: Instant, has_failed: bool) {
+        match has_failed {
+            true => self.failed.insert(operation, now),
+            false => self.failed.remove(operation),
+        };
     }
 
     /// Forgets the failures that were not retried within `window`. Returns whether others remain.

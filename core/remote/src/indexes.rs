@@ -146,6 +146,10 @@ impl IndexCache {
         None
     }
 
+    pub fn has_failed(&self, segment: Uuid) -> bool {
+        matches!(self.loading.get(&segment), Some((.., Stage::Backoff(_))))
+    }
+
     pub fn poll(&mut self, ctx: &mut Context) {
         self.loading.retain(|id, (segment, names, stage)| {
             if let Stage::ReadingManifest(ticket) | Stage::ReadingIndexes(ticket, _) = *stage
@@ -162,7 +166,7 @@ impl IndexCache {
                         self.loaded.insert(*id, indexes);
                         return false;
                     }
-                    ctx.warn(format_args!("{} is damaged", names.indexes()));
+                    ctx.report_damage(format_args!("{} is damaged", names.indexes()));
                 } else {
                     match Manifest::decode(&bytes) {
                         Ok(manifest) => {
@@ -174,7 +178,9 @@ impl IndexCache {
                                 manifest,
                             )
                         }
-                        Err(problem) => ctx.warn(format_args!("{} {problem}", names.manifest())),
+                        Err(problem) => {
+                            ctx.report_damage(format_args!("{} {problem}", names.manifest()))
+                        }
                     }
                 }
             }

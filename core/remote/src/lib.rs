@@ -16,6 +16,7 @@ mod instrumentation;
 mod layout;
 mod load;
 mod lookup;
+mod probes;
 mod reads;
 mod records;
 mod restores;

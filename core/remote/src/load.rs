@@ -169,7 +169,7 @@ impl BlockLoad {
         let view = ctx.view(self.log)?;
         if !self.is_intact(bytes, scanned) {
             let name = ObjectNames::of(&view, &self.segment).log();
-            ctx.warn(format_args!(
+            ctx.report_damage(format_args!(
                 "{name} is damaged in the bytes {:?}",
                 self.chunk.bytes
             ));

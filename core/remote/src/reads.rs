@@ -35,8 +35,9 @@ impl Reads {
                 .iter()
                 .any(|known| (known.0, known.1) == (log, offset))
         {
+            // It outlasts a request that times out, so that its reader gets the error.
             self.positions
-                .push((log, offset, ctx.now() + ctx.timeout()));
+                .push((log, offset, ctx.now() + 2 * ctx.timeout()));
         }
     }
 
@@ -85,7 +86,32 @@ impl Reads {
                 && ctx.logs.store.is_remote(log, offset)
                 && ctx.logs.store.remote().block(log, offset).is_none()
         });
+        let before = std::mem::take(&mut ctx.logs.store.remote().unavailable);
+        let unavailable = positions
+            .iter()
+            .map(|&(log, offset, _)| (log, offset))
+            .filter(|position| {
+                before.contains(position)
+                    || self.is_pending(ctx, catalog, indexes, *position) != Some(true)
+            })
+            .collect();
+        ctx.logs.store.remote().unavailable = unavailable;
         self.positions = positions;
+    }
+
+    /// False during the backoff of a failed load, and `None` without metadata for the offset.
+    fn is_pending(
+        &self,
+        ctx: &Context,
+        catalog: &Catalog,
+        indexes: &IndexCache,
+        (log, offset): (LogId, Offset),
+    ) -> Option<bool> {
+        let (segment, _) = catalog
+            .of(&ctx.view(log)?)?
+            .find(ctx.logs.store.epochs(log)?, offset)?;
+        let mut loads = self.loads.range((segment.id, 0)..=(segment.id, usize::MAX));
+        Some(!indexes.has_failed(segment.id) && !loads.any(|(_, load)| load.has_failed()))
     }
 
     /// If the block of `offset` is cached or can be loaded now, returns an offset of the next block.

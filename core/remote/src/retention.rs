@@ -30,7 +30,10 @@ pub fn surviving_start(log: &RemoteLog, range: Range<Offset>) -> Offset {
             .map(|segment| segment.start)
             .min();
         match later.unwrap_or(log.deleted_end) {
-            next if next > covered => (start, covered) = (next, next),
+            // A hole behind intact segments is damage, unless a deletion explains it.
+            next if next > covered && (covered == start || covered < log.deleted_end) => {
+                (start, covered) = (next, next)
+            }
             _ => break,
         }
     }
@@ -102,6 +105,20 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
     };
     if start > view.log_start {
         ctx.logs.store.delete_records(ctx.cx, log, start).ok()?;
+    }
+    Some(())
+}
+
+/// Reports offsets between two remote segments that the leader has in neither tier.
+pub fn report_hole(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
+    let view = ctx.view(log)?;
+    let remote = catalog.of(&view)?;
+    let (_, last) = remote
+        .chain(ctx.logs.store.epochs(log)?, view.log_start..view.start)
+        .last()?;
+    if last.end < view.start && remote.above(last.end).any(Segment::is_finished) {
+        let name = format!("{}-{}", view.topic, view.partition);
+        ctx.report_damage(format_args!("offset {} of {name} is neither on this broker nor in the object store. Let another replica lead, so that it uploads its records", last.end));
     }
     Some(())
 }

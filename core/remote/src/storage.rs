@@ -14,7 +14,7 @@ use trialog_log::{LogEvent, ReadError, RemoteRequest, RestorePoint};
 use trialog_metadata::Delta;
 use trialog_partition::LocalLogs;
 use trialog_producer::InternalProducer;
-use trialog_wire::ids::{LogId, Uuid};
+use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::catalog::PartitionKey;
 use crate::consumer::Consumer;
@@ -22,7 +22,9 @@ use crate::context::{Completion, Context, Io, Ticket};
 use crate::deletions::Deletions;
 use crate::health::StoreGauges;
 use crate::indexes::IndexCache;
+use crate::layout::ObjectNames;
 use crate::lookup::TimeLookup;
+use crate::probes::Probes;
 use crate::reads::Reads;
 use crate::restores::Restores;
 use crate::uploads::Uploads;
@@ -31,7 +33,7 @@ use crate::uploads::Uploads;
 const CHUNK: usize = 64;
 
 /// Further lookups fail with a retriable error.
-const LOOKUPS_MAX: usize = 1000;
+const LOOKUPS_MAX: usize = 20_000;
 
 /// What the node has to do after a run.
 #[derive(Debug, Default)]
@@ -66,6 +68,7 @@ struct Work {
     consumer: Consumer,
     check: Check,
     uploads: Uploads,
+    probes: Probes,
     deletions: Deletions,
     indexes: IndexCache,
     reads: Reads,
@@ -82,6 +85,7 @@ impl RemoteStorage {
                 consumer: Consumer::new(config),
                 check: Check::DueAt(Instant(0)),
                 uploads: Uploads::default(),
+                probes: Probes::default(),
                 deletions: Deletions::default(),
                 indexes: IndexCache::default(),
                 reads: Reads::default(),
@@ -118,6 +122,22 @@ impl RemoteStorage {
         }
     }
 
+    /// The next offset to replay in each partition of the metadata topic.
+    pub fn replayed(&self) -> impl Iterator<Item = Offset> {
+        self.work.consumer.offsets()
+    }
+
+    /// The id of each remote segment, with Kafka's number for its state.
+    pub fn segment_states(&self) -> impl Iterator<Item = (Uuid, i8)> {
+        self.work
+            .consumer
+            .catalog
+            .logs
+            .values()
+            .flat_map(|log| log.segments())
+            .map(|segment| (segment.id, segment.state as i8))
+    }
+
     /// The cluster's metadata has changed.
     pub fn on_metadata(&mut self, cx: &mut Cx, delta: &Delta) {
         for topic in &delta.topics_removed {
@@ -135,11 +155,21 @@ impl RemoteStorage {
 
     /// A request to the object store has ended.
     pub fn on_object(&mut self, cx: &mut Cx, token: Token, result: ObjectResult) {
-        if let Some(Some((key, summary))) = self.io.pending.complete(token, cx.mutants) {
-            self.io.health.note(cx.now.mono, summary, &result);
+        if let Some(Some(request)) = self.io.pending.complete(token, cx.mutants) {
+            self.io.health.note(cx.now.mono, &request, &result);
             if let Err(error) = result {
-                self.io
-                    .warn(cx, format_args!("{} of {key} failed: {error}", summary.0));
+                self.io.warn(
+                    cx,
+                    format_args!("{} of {} failed: {error}", request.operation, request.key),
+                );
+            } else if cx.now.mono > request.slow_at {
+                self.io.warn(
+                    cx,
+                    format_args!(
+                        "{} of {} took over a third of its timeout",
+                        request.operation, request.key
+                    ),
+                );
             }
             self.complete(cx, Ticket::Driver(token), Completion::Object(result));
         }
@@ -202,6 +232,12 @@ impl RemoteStorage {
         is_connected: bool,
     ) -> Actions {
         while let Some((id, outcome)) = producer.next_outcome(Component::Remote) {
+            // A change of the leader is routine.
+            self.io.health.set(
+                "metadata-write",
+                cx.now.mono,
+                outcome.is_err_and(|error| !error.is_retriable()),
+            );
             if let Err(error) = outcome {
                 self.io.warn(
                     cx,
@@ -262,12 +298,21 @@ impl Work {
         }
         for (topic, index) in self.consumer.poll(ctx) {
             if let Some(log) = ctx.logs.store.find(topic, index) {
-                self.review_copies(ctx, log);
+                self.review_copies(ctx, log, Offset(0));
             }
         }
         let needs_topic = self.resume_check(ctx) && self.consumer.topic == Uuid::ZERO;
+        if needs_topic || self.consumer.topic != Uuid::ZERO {
+            ctx.io
+                .health
+                .set("metadata-topic", ctx.cx.now.mono, needs_topic);
+        }
+        for (log, visible) in self.probes.poll(ctx) {
+            self.review_copies(ctx, log, visible);
+        }
         let (catalog, indexes) = (&self.consumer.catalog, &mut self.indexes);
         self.uploads.poll(ctx, &self.consumer);
+        self.probes.start(ctx);
         self.deletions.poll(ctx, catalog);
         indexes.poll(ctx);
         let restores = self.restores.poll(ctx, catalog, indexes);
@@ -287,7 +332,8 @@ impl Work {
     }
 
     /// Lets the log delete the segments that have a copy, and the leader upload the next one. `None` unless the catalog is current.
-    fn review_copies(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
+    /// A probe has just found the copy that ends at `visible`.
+    fn review_copies(&mut self, ctx: &mut Context, log: LogId, visible: Offset) -> Option<()> {
         let view = ctx
             .logs
             .store
@@ -299,7 +345,17 @@ impl Work {
             let (remote, epochs) = (self.consumer.catalog.of(&view), ctx.logs.store.epochs(log)?);
             let end = remote
                 .map(|remote| remote.copied_end(epochs, view.start..view.end, ctx.cx.mutants));
-            let end = end.filter(|end| *end > view.log_start).unwrap_or_default();
+            let mut end = end.filter(|end| *end > view.log_start).unwrap_or_default();
+            let visible = visible.max(view.copied_end);
+            if end > visible.max(view.start)
+                && ctx.leader_epoch(log).is_none()
+                && let Some((segment, _)) =
+                    remote.and_then(|remote| remote.find(epochs, Offset(end.0 - 1)))
+            {
+                self.probes
+                    .request(log, end, ObjectNames::of(&view, segment));
+                end = visible;
+            }
             ctx.logs.store.note_copied(log, end);
             self.uploads.consider(log);
         }
@@ -323,8 +379,11 @@ impl Work {
                     has_tiered |= ctx
                         .view(log)
                         .is_some_and(|view| view.config.tiering.is_some());
-                    if self.review_copies(ctx, log).is_some() && ctx.leader_epoch(log).is_some() {
+                    if self.review_copies(ctx, log, Offset(0)).is_some()
+                        && ctx.leader_epoch(log).is_some()
+                    {
                         crate::retention::apply(ctx, &self.consumer.catalog, log);
+                        crate::retention::report_hole(ctx, &self.consumer.catalog, log);
                         self.deletions.review_led(ctx, &self.consumer.catalog, log);
                     }
                     Check::Local(LogId(log.0 + 1))

@@ -78,6 +78,13 @@ fn the_start_passes_deleted_segments_but_not_unknown_ones() {
 }
 
 #[test]
+fn a_hole_does_not_cost_the_segments_before_it() {
+    let log = log_of(&[(0, 10, 0), (20, 30, 0)]);
+    assert_eq!(surviving_start(&log, Offset(0)..Offset(30)), Offset(0));
+    assert_eq!(surviving_start(&log, Offset(10)..Offset(30)), Offset(20));
+}
+
+#[test]
 fn overlapping_segments_count_once() {
     let (log, local) = (
         log_of(&[(0, 10, 0), (10, 20, 0), (11, 21, 0)]),

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::ops::Range;
 
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{LeaderEpoch, LogId, Uuid};
@@ -27,6 +26,8 @@ pub struct Uploads {
     candidates: BTreeSet<LogId>,
     cursor: LogId,
     attempts: u64,
+    /// The upload that the rate limit serves first.
+    next_grant: LogId,
 }
 
 impl Uploads {
@@ -35,14 +36,22 @@ impl Uploads {
     }
 
     pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) {
-        self.running.retain(|log, (epoch, pass)| {
+        let mut first = self.running.split_off(&self.next_grant);
+        let mut poll = |log: &LogId, (epoch, pass): &mut (LeaderEpoch, Pass)| {
+            let pace = ctx.io.upload_pace;
             let continues = uploading_epoch(ctx, *log) == Some(*epoch)
                 && advance(ctx, consumer, *log, pass).is_some();
             if let (false, Pass::Second(transfer)) = (continues, pass) {
                 transfer.abort(ctx);
             }
+            if ctx.io.upload_pace != pace {
+                self.next_grant = LogId(log.0 + 1);
+            }
             continues
-        });
+        };
+        first.retain(&mut poll);
+        self.running.retain(poll);
+        self.running.append(&mut first);
         while self.running.len()
             < ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize
             && let Some(&log) = self
@@ -68,14 +77,14 @@ impl Uploads {
         let age_ms = ctx.cx.now.wall.0.saturating_sub(segment.newest_ms).max(0);
         let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
             || (0..=segment.bytes_after.cast_signed()).contains(&tiering.copy_lag_bytes);
-        let Range { start: base, end } = segment.offsets;
+        let end = segment.offsets.end;
         if is_due
             && (end <= ctx.last_stable_offset(log)
                 || ctx.cx.mutants.has(Mutant::UploadUnstableRecords))
         {
             self.attempts += 1;
             let id = Uuid(ctx.cx.rng.bits(Purpose::RemoteSegmentId, 0, self.attempts));
-            let verification = Verification::start(ctx, log, id, base, base.max(start)..end);
+            let verification = Verification::start(ctx, log, id, segment, start);
             self.running
                 .insert(log, (epoch, Pass::First(Box::new(verification))));
         }

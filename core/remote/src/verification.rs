@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trialog_base::work::{Job, JobResult, ScanRest};
 use trialog_log::format::checkpoint::encode_epochs;
 use trialog_log::format::names::{PRODUCER_SNAPSHOT, file_name};
-use trialog_log::{Epochs, SegmentSummary, decode_producer_snapshot};
+use trialog_log::{ClosedSegment, Epochs, SegmentSummary, decode_producer_snapshot};
 use trialog_wire::Parts;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
@@ -32,13 +32,14 @@ pub struct Verified {
 pub struct Verification {
     log: LogId,
     id: Uuid,
-    base: Offset,
+    closed: ClosedSegment,
+    /// The part of the segment from the log start on.
     offsets: Range<Offset>,
+    /// The offset after the verified batches.
+    next: Offset,
     waiting: Ticket,
-    /// The producer snapshot at the segment's end.
-    producers: Option<Bytes>,
-    /// That snapshot is unusable, and is rebuilt from the one at `base`.
-    rebuilds_producers: bool,
+    /// The producer snapshots at the segment's end and at its base, in that order; `None` for an unusable one.
+    snapshots: Vec<Option<Bytes>>,
     summary: Option<SegmentSummary>,
 }
 
@@ -47,18 +48,19 @@ impl Verification {
         ctx: &mut Context,
         log: LogId,
         id: Uuid,
-        base: Offset,
-        offsets: Range<Offset>,
+        closed: ClosedSegment,
+        log_start: Offset,
     ) -> Verification {
+        let offsets = closed.offsets.start.max(log_start)..closed.offsets.end;
         let waiting = ctx.read_file(log, file_name(offsets.end, PRODUCER_SNAPSHOT));
         Verification {
             log,
             id,
-            base,
+            closed,
+            next: offsets.start,
             offsets,
             waiting,
-            producers: None,
-            rebuilds_producers: false,
+            snapshots: Vec::new(),
             summary: None,
         }
     }
@@ -79,17 +81,14 @@ impl Verification {
 
     fn advance(&mut self, ctx: &mut Context, result: Completion) -> Option<Ticket> {
         match result {
-            Completion::File(mut file) => {
-                if !self.rebuilds_producers {
-                    self.producers = file
-                        .take()
-                        .filter(|file| decode_producer_snapshot(file.clone()).is_some());
-                    self.rebuilds_producers = self.producers.is_none();
-                    if self.rebuilds_producers {
-                        return Some(
-                            ctx.read_file(self.log, file_name(self.base, PRODUCER_SNAPSHOT)),
-                        );
-                    }
+            Completion::File(file) => {
+                let file = file.filter(|file| decode_producer_snapshot(file.clone()).is_some());
+                self.snapshots.push(file.clone());
+                if self.snapshots.len() == 1 {
+                    return Some(ctx.read_file(
+                        self.log,
+                        file_name(self.closed.offsets.start, PRODUCER_SNAPSHOT),
+                    ));
                 }
                 // Readers split the segment at index entries, so those must not be too far apart.
                 let interval = ctx
@@ -109,6 +108,8 @@ impl Verification {
                     .last()
                     .filter(|last| last.crc_holds && scanned.rest == ScanRest::Nothing)?;
                 for batch in &scanned.batches {
+                    self.check_no_gap(ctx, batch.header.base_offset)?;
+                    self.next = batch.header.next_offset();
                     self.summary.as_mut()?.add(batch, ctx.cx.mutants);
                 }
                 Some(ctx.read(
@@ -121,10 +122,23 @@ impl Verification {
         }
     }
 
+    /// No CRC shows a file that is short or missing. The other replicas would delete their intact records after such an upload.
+    fn check_no_gap(&self, ctx: &mut Context, offset: Offset) -> Option<()> {
+        if offset <= self.next.max(self.closed.compacted_end) {
+            return Some(());
+        }
+        let name = ctx
+            .view(self.log)
+            .map(|view| format!("{}-{}", view.topic, view.partition))?;
+        ctx.report_damage(format_args!("{name} lacks the offsets {} to {} on this broker, and is not uploaded. Let another replica lead", self.next, offset.0 - 1));
+        None
+    }
+
     fn finish(&mut self, ctx: &mut Context) -> Option<Verified> {
         // The segment may have been deleted meanwhile, and its aborted transactions with it.
         ctx.view(self.log)
             .filter(|view| view.start <= self.offsets.start)?;
+        self.check_no_gap(ctx, self.offsets.end)?;
         let (summary, end) = (self.summary.take()?, self.offsets.end);
         // The batches supply the epochs that the log does not know. Old message formats have none, but Kafka needs one.
         let known = ctx.logs.store.epochs(self.log)?.entries();
@@ -155,17 +169,22 @@ impl Verification {
             state: State::CopyStarted,
             since: ctx.now(),
         };
-        let aborted = ctx
-            .logs
-            .store
-            .local_aborted(self.log)?
-            .encode(segment.start, end);
+        // The transaction index has no checksum, so it is used only if the batches do not suffice.
+        let base = self.closed.offsets.start;
+        let is_complete = segment.start == base
+            && self.closed.compacted_end <= base
+            && (base == Offset(0) || self.snapshots[1].is_some());
+        let aborted = match is_complete {
+            true => summary.aborted(),
+            false => ctx.logs.store.local_aborted(self.log)?,
+        };
+        let aborted = aborted.encode(segment.start, end);
         let has_aborted = aborted.is_some();
         let [offsets, times, rebuilt] = summary.into_files(ctx.cx.mutants);
         let files = [
             offsets,
             times,
-            self.producers.take().unwrap_or(rebuilt),
+            self.snapshots[0].take().unwrap_or(rebuilt),
             history,
             aborted.unwrap_or_default(),
         ];

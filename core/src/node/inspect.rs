@@ -30,6 +30,12 @@ impl Node {
         self.followers.is_held(log)
     }
 
+    /// Tiered storage, if the node has it.
+    #[must_use]
+    pub fn remote(&self) -> Option<&trialog_remote::RemoteStorage> {
+        self.remote.as_deref()
+    }
+
     /// The controller, active or not.
     #[must_use]
     pub fn controller(&self) -> &Controller {

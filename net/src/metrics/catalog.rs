@@ -464,7 +464,7 @@ impl Snapshot {
         let remote = &self.gauges.remote;
         out.gauge(
             "trialog_remote_store_failing",
-            "1 while requests to the object store fail or time out.",
+            "1 while the object store fails or is slow, a segment is damaged, or the remote metadata cannot be written.",
             i64::from(remote.is_failing),
         )?;
         out.gauge(

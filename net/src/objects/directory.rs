@@ -3,10 +3,12 @@
 //! The file store of `object_store` cannot repeat a part, and a crash leaves its temporary files for ever. So writes go to `KEY.upload`, which
 //! the deletion of the key removes too. All writes of a key have the same bytes, so attempts can share that file.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
@@ -16,6 +18,8 @@ use trialog_core::wire::Parts;
 pub struct Directory {
     root: PathBuf,
     files: LocalFileSystem,
+    /// The keys that a thread is changing. It outlasts its timeout on a mount that hangs, and must not overlap the retry.
+    busy: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
 impl Directory {
@@ -24,6 +28,7 @@ impl Directory {
         let files = LocalFileSystem::new_with_prefix(root).map_err(|error| error.to_string())?;
         Ok(Directory {
             root: root.into(),
+            busy: Arc::default(),
             files,
         })
     }
@@ -38,7 +43,22 @@ impl Directory {
                 .map_err(super::classify);
         }
         let (root, path) = (self.root.clone(), self.root.join(key.as_ref()));
-        let result = tokio::task::spawn_blocking(move || change(&root, &path, op)).await;
+        let busy = self.busy.clone();
+        if !busy
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(path.clone())
+        {
+            return Err(ObjectError::Failed);
+        }
+        let result = tokio::task::spawn_blocking(move || {
+            let result = change(&root, &path, op);
+            busy.lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .remove(&path);
+            result
+        })
+        .await;
         result
             .map_err(|_| ObjectError::Failed)?
             .map_err(|error| match error.kind() {

@@ -611,6 +611,13 @@ impl Config {
                 format!("{key}={class}: this release has {what}; remove the property")
             });
         }
+        if let Some(name) = tiering::unsupported_plugin_setting(self) {
+            require(false, name, &|| {
+                format!(
+                    "{name}: this release has no plugins for tiered storage; remove the property"
+                )
+            });
+        }
         let problem = tiering::url_problem(self);
         require(problem.is_none(), "trialog.remote.url", &|| {
             problem.unwrap_or_default().to_owned()

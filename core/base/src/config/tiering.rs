@@ -85,7 +85,8 @@ pub fn check_change(
     after: &Overrides,
 ) -> Result<(), ConfigError> {
     let consents = config.topic_value(topic_key::REMOTE_LOG_DELETE_ON_DISABLE, after);
-    if Tiering::of(config, before).is_some() && !is_enabled(config, after) && !consents {
+    // This controller may lack the brokers' property, so only the topic's counts.
+    if is_enabled(config, before) && !is_enabled(config, after) && !consents {
         return Err(ConfigError::new(
             "remote.storage.enable",
             "Disabling remote storage deletes the remote records. To confirm that, also set remote.log.delete.on.disable=true. To keep them and only stop uploads, set remote.log.copy.disable=true instead.",
@@ -163,4 +164,26 @@ pub(super) fn url_problem(config: &Config) -> Option<&'static str> {
         );
     }
     (!is_enabled).then_some("trialog.remote.url needs remote.log.storage.system.enable=true")
+}
+
+/// A setting of Kafka's plugins that would lose records, or leave them unencrypted, if it were ignored.
+pub(super) fn unsupported_plugin_setting(config: &Config) -> Option<&'static str> {
+    let supported = [
+        (
+            "remote.log.metadata.manager.class.name",
+            "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
+        ),
+        ("rsm.config.encryption.enabled", "false"),
+    ];
+    let differs = |(name, value): &(&str, &str)| {
+        config
+            .set()
+            .get(*name)
+            .is_some_and(|set| !set.trim().eq_ignore_ascii_case(value))
+    };
+    supported
+        .into_iter()
+        .find(differs)
+        .filter(|_| config.remote_log_storage_system_enable())
+        .map(|(name, _)| name)
 }

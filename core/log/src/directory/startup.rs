@@ -287,7 +287,7 @@ fn warn_of_corruption(cx: &mut Cx<'_>, io: &Io, dir: usize, kind: CheckpointKind
     let effect = match kind {
         CheckpointKind::RecoveryPoints => "the logs are recovered from their first segment",
         CheckpointKind::StartOffsets => {
-            "each log starts at its first segment, so deleted records in that segment can be read again"
+            "each log starts at its first segment, local or remote, so deleted records in that segment can be read again"
         }
         CheckpointKind::HighWatermarks => "the broker recomputes the high watermarks",
         CheckpointKind::CleanerOffsets => "compacted logs are cleaned again from their start",

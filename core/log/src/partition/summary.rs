@@ -9,6 +9,7 @@ use trialog_wire::ids::{FileId, Offset};
 use super::epochs::Epochs;
 use super::producers::Producers;
 use super::segment::Segment;
+use crate::format::transaction_index::AbortedTransactions;
 use crate::types::has_producer;
 
 /// The state that the batches of one segment add up to.
@@ -18,6 +19,7 @@ pub struct SegmentSummary {
     index_interval_bytes: u32,
     epochs: Epochs,
     producers: Producers,
+    aborted: AbortedTransactions,
 }
 
 impl SegmentSummary {
@@ -28,6 +30,7 @@ impl SegmentSummary {
             segment: Segment::new(from, FileId(0), WallMs(0)),
             index_interval_bytes,
             epochs: Epochs::default(),
+            aborted: AbortedTransactions::default(),
             producers: snapshot.and_then(Producers::decode).unwrap_or_default(),
         }
     }
@@ -40,8 +43,12 @@ impl SegmentSummary {
             .push(header, self.index_interval_bytes, WallMs(0), mutants);
         self.epochs.assign(header.leader_epoch, header.base_offset);
         if has_producer(header) {
-            self.producers
-                .apply(header, header.base_offset, batch.marker);
+            if let (_, Some(aborted)) =
+                self.producers
+                    .apply(header, header.base_offset, batch.marker)
+            {
+                self.aborted.insert(aborted);
+            }
             self.producers.note_high_watermark(header.next_offset());
         }
     }
@@ -68,6 +75,12 @@ impl SegmentSummary {
     #[must_use]
     pub fn epochs(&self) -> &Epochs {
         &self.epochs
+    }
+
+    /// The transactions that its markers abort. They are complete only if the snapshot was.
+    #[must_use]
+    pub fn aborted(&self) -> &AbortedTransactions {
+        &self.aborted
     }
 
     /// The offset index, the time index, and the producer snapshot at the end.

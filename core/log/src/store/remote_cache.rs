@@ -2,7 +2,7 @@
 //!
 //! A read never waits for the object store. A miss returns nothing and requests the block, which then serves this fetch or a later one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -68,6 +68,8 @@ pub struct RemoteCache {
     /// By end offset. The blocks of a log do not overlap.
     blocks: BTreeMap<(LogId, Offset), Cached>,
     requests: VecDeque<(LogId, RemoteRequest)>,
+    /// The positions of readers whose block has failed to load, or has no metadata yet.
+    pub unavailable: BTreeSet<(LogId, Offset)>,
     /// Requests to the object store are failing.
     pub is_store_failing: bool,
 }

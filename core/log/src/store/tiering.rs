@@ -25,6 +25,17 @@ impl LogStore {
         }
     }
 
+    /// Whether a read from `offset` waits for a block whose last load has failed.
+    #[must_use]
+    pub fn is_remote_unavailable(&self, id: LogId, offset: Offset) -> bool {
+        !self.remote.unavailable.is_empty()
+            && self.awaits_remote(id, offset)
+            && self
+                .remote
+                .unavailable
+                .contains(&(id, self.remote.skip_gaps(id, offset)))
+    }
+
     /// The cached remote records, and the requests for more.
     pub fn remote(&mut self) -> &mut RemoteCache {
         &mut self.remote

@@ -24,7 +24,7 @@ pub(super) struct Check {
 pub(super) fn begins_within(store: &LogStore, log: LogId, scanned: &Scanned) -> Option<Offset> {
     let (view, first) = (store.view(log)?, scanned.batches.first()?.header);
     let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
-    (view.start == view.end && is_within).then_some(first.base_offset)
+    (view.log_start == view.end && is_within).then_some(first.base_offset)
 }
 
 /// Whether the batch follows a gap that the log must first record. The replica fetches it again after that.

@@ -60,7 +60,7 @@ impl TruncationGuard {
         let (log, committed) = (partition.log, partition.high_watermark());
         let Some(view) = store
             .view(log)
-            .filter(|view| to < committed && view.start < view.end)
+            .filter(|view| to < committed && view.log_start < view.end)
         else {
             return true;
         };
@@ -69,7 +69,7 @@ impl TruncationGuard {
         let unclean = unclean.and_then(|epochs| epochs.get(&partition.index.0));
         let overrides = image.config(&Resource::topic(partition.topic.clone()));
         let is_permitted = unclean
-            .is_some_and(|epoch| *epoch > store.epoch_at(log, last.max(view.start)))
+            .is_some_and(|epoch| *epoch > store.epoch_at(log, last.max(view.log_start)))
             || view.config.flush_ms.is_some()
             || view.config.flush_messages.is_some()
             || LogConfig::resolve(config, overrides).unclean_leader_election_enable;

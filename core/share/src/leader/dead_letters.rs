@@ -212,6 +212,11 @@ impl SharePartition {
         })
     }
 
+    /// The originals are on their way from the object store.
+    pub(super) fn postpone_dead_letters(&mut self, cx: &Cx) {
+        self.dead_letters = Stage::Backoff(cx.now.mono + BUSY_BACKOFF);
+    }
+
     pub(super) fn on_originals_read(
         &mut self,
         cx: &mut Cx,

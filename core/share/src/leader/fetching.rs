@@ -3,7 +3,7 @@
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_partition::LocalLogs;
-use trialog_wire::ids::RequestId;
+use trialog_wire::ids::{Offset, RequestId};
 use trialog_wire::share_fetch_response::AcquiredRecords;
 use trialog_wire::{ErrorCode, Parts, Str};
 
@@ -108,6 +108,12 @@ impl Leaders {
             .zip(partition.buffer(&self.resources))
             .filter(|(next, buffer)| buffer.offsets().contains(next));
         let Some((next, buffer)) = buffered else {
+            if next.is_some_and(|next| {
+                logs.store
+                    .is_remote_unavailable(partition.log, Offset(next))
+            }) {
+                return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
+            }
             return Ok(Default::default());
         };
         let sent = buffer.within(next, demand.bytes, demand.at_least_one);
@@ -257,6 +263,9 @@ impl SharePartition {
             }
             _ => true,
         };
+        if needs_read && self.awaits_remote(logs, next, fetch.received_at) {
+            return Ok(Availability::default());
+        }
         if needs_read {
             available.busy_since = Some(self.request_read(cx, resources, fetch.received_at)?);
         }

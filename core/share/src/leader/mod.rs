@@ -192,9 +192,14 @@ impl Leaders {
     /// Takes the result of a disk read.
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {
         if let Some((id, purpose)) = self.resources.reads.remove(&read) {
-            let outcome = outcome.map_err(|error| ErrorCode(error.code()));
-            self.update(cx, Some(id), |partition, cx, resources| {
-                partition.on_read(cx, resources, purpose, outcome)
+            self.update(cx, Some(id), |partition, cx, resources| match outcome {
+                Err(ReadError::Remote) => partition.on_moved_to_remote(cx, purpose),
+                _ => partition.on_read(
+                    cx,
+                    resources,
+                    purpose,
+                    outcome.map_err(|error| ErrorCode(error.code())),
+                ),
             });
         }
     }

@@ -30,6 +30,8 @@ enum Stage {
     Requested(Instant),
     Reading(Source),
     Listing(Source, Records),
+    /// A read at this time has requested the offset from the object store. The block wakes the fetches, like a commit.
+    Remote(i64, Instant),
     Failed(ErrorCode, Instant),
 }
 
@@ -60,6 +62,17 @@ impl SharePartition {
         }
     }
 
+    /// Whether `offset` was requested from the object store since `received_at`, and has not arrived.
+    pub(super) fn awaits_remote(
+        &self,
+        logs: &LocalLogs,
+        offset: i64,
+        received_at: Instant,
+    ) -> bool {
+        matches!(self.reading.stage, Stage::Remote(from, at) if from == offset && at >= received_at)
+            && logs.store.awaits_remote(self.log, Offset(offset))
+    }
+
     /// Requests a read unless one is in progress, and returns since when it is. Fails if a read has failed since `received_at`.
     pub(super) fn request_read(
         &mut self,
@@ -71,7 +84,7 @@ impl SharePartition {
             Stage::Failed(error, at) if at >= received_at => Err(error),
             Stage::Requested(at) => Ok(at),
             Stage::Reading(source) | Stage::Listing(source, _) => Ok(source.requested_at),
-            Stage::Idle | Stage::Failed(..) => {
+            Stage::Idle | Stage::Remote(..) | Stage::Failed(..) => {
                 self.reading.stage = Stage::Requested(cx.now.mono);
                 resources.mark_changed(cx, self.id);
                 Ok(cx.now.mono)
@@ -143,12 +156,27 @@ impl SharePartition {
         match read(cx, logs.store, logs.partitions, self.log, request).map(|result| result.outcome)
         {
             Ok(ReadOutcome::Later(read)) => _ = resources.reads.insert(read, (self.id, purpose)),
-            // The block is being loaded from the object store, and serves a retry.
             Ok(ReadOutcome::Ready(_)) if logs.store.awaits_remote(self.log, Offset(from)) => {
-                self.on_read(cx, resources, purpose, Err(ErrorCode::OFFSET_NOT_AVAILABLE))
+                match purpose {
+                    Purpose::Delivery => self.reading.stage = Stage::Remote(from, cx.now.mono),
+                    Purpose::DeadLetters
+                        if logs.store.is_remote_unavailable(self.log, Offset(from)) =>
+                    {
+                        self.on_originals_read(cx, resources, Err(ErrorCode::REPLICA_NOT_AVAILABLE))
+                    }
+                    Purpose::DeadLetters => self.postpone_dead_letters(cx),
+                }
             }
             Ok(ReadOutcome::Ready(records)) => self.on_read(cx, resources, purpose, Ok(records)),
             Err(error) => self.on_read(cx, resources, purpose, Err(error)),
+        }
+    }
+
+    /// The segment has left the disk during the read. The next read finds its copy.
+    pub(super) fn on_moved_to_remote(&mut self, cx: &Cx, purpose: Purpose) {
+        match purpose {
+            Purpose::Delivery => self.reading.stage = Stage::Idle,
+            Purpose::DeadLetters => self.postpone_dead_letters(cx),
         }
     }
 
@@ -192,13 +220,11 @@ impl SharePartition {
         let Stage::Listing(source, records) = std::mem::take(&mut self.reading.stage) else {
             return;
         };
-        // The records have left the disk or the cache since the read, and their aborted transactions with them.
-        if source.is_read_committed
-            && spans
-                .iter()
-                .any(|span| logs.store.awaits_remote(self.log, span.last))
-        {
-            self.reading.stage = Stage::Failed(ErrorCode::OFFSET_NOT_AVAILABLE, cx.now.mono);
+        // The aborted transactions are unknown if the records have left the disk or the cache meanwhile. The fetch reads them again.
+        let is_unknown = |span: &BatchSpan| {
+            span.producer.is_some() && logs.store.awaits_remote(self.log, span.last)
+        };
+        if source.is_read_committed && spans.iter().any(is_unknown) {
             return;
         }
         let (mut batches, mut next, mut position) =

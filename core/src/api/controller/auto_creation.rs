@@ -73,7 +73,7 @@ impl AutoCreation {
                 && self.unmet_factors.insert(factor)
             {
                 let message = format!(
-                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups), transaction.state.log.replication.factor (for transactions), share.coordinator.state.topic.replication.factor (for share groups) or default.replication.factor"
+                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups), transaction.state.log.replication.factor (for transactions), share.coordinator.state.topic.replication.factor (for share groups), rlmm.config.remote.log.metadata.topic.replication.factor (for tiered storage) or default.replication.factor"
                 );
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::io::Cx;
 use trialog_controller::is_internal_topic;
 use trialog_partition::{LocalLogs, Watch};
@@ -165,7 +166,7 @@ fn advance_start(
     log: LogId,
     offset: i64,
 ) -> Result<Deletion, ErrorCode> {
-    if is_internal_topic(topic) {
+    if is_internal_topic(topic) || *topic == METADATA_TOPIC {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let config = logs.view(log)?.config;

@@ -18,7 +18,7 @@ use super::READ_COMMITTED;
 use super::sync_wait::{AfterSync, Deferred};
 use crate::api::connection::Response;
 use crate::api::context::RequestContext;
-use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
+use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress, millis};
 use crate::api::env::Env;
 use crate::instrumentation::Mutant;
 
@@ -143,6 +143,7 @@ impl AfterSync for ListOffsetsRequest {
             response: ListOffsetsResponse::default(),
             lookups: BTreeMap::new(),
         };
+        let mut is_tiered = false;
         let mut positions: BTreeMap<Str, usize> = BTreeMap::new();
         for topic in request.topics {
             let mut results = Vec::with_capacity(topic.partitions.len());
@@ -174,7 +175,11 @@ impl AfterSync for ListOffsetsRequest {
                             fallback,
                         };
                         wait.lookups.insert(read, lookup);
-                        results.push(nothing_found(index, ErrorCode::NONE));
+                        results.push(nothing_found(index, ErrorCode::REQUEST_TIMED_OUT));
+                        is_tiered |= logs
+                            .log_of(&topic.name, index)
+                            .and_then(|log| logs.view(log))
+                            .is_ok_and(|view| view.config.tiering.is_some());
                     }
                     Err(error) => results.push(nothing_found(index, error)),
                 }
@@ -191,7 +196,10 @@ impl AfterSync for ListOffsetsRequest {
         if wait.lookups.is_empty() {
             return env.conns.respond(cx, &wait.ctx, &wait.response);
         }
-        delayed.insert(cx, logs.partitions, id, Box::new(wait), None);
+        // KIP-1075.
+        let deadline =
+            (is_tiered && request.timeout_ms > 0).then(|| cx.now.mono + millis(request.timeout_ms));
+        delayed.insert(cx, logs.partitions, id, Box::new(wait), deadline);
     }
 }
 

@@ -3,6 +3,7 @@
 use trialog_wire::ids::Offset;
 
 use super::state::Log;
+use crate::format::checkpoint::CheckpointKind;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::partition::tier::{ClosedSegment, RestorePoint};
 
@@ -30,6 +31,11 @@ impl Log {
         let end = later.first()?.base;
         (segment.sealed && end <= self.data.offsets.synced).then(|| ClosedSegment {
             offsets: segment.base..end,
+            compacted_end: self
+                .data
+                .checkpointed
+                .or_zero(CheckpointKind::CleanerOffsets)
+                .max(self.data.gaps.limit),
             newest_ms: segment
                 .largest_timestamp()
                 .unwrap_or(i64::MAX)

@@ -122,7 +122,7 @@ impl Cursor {
         }
         self.segment = match self.goal {
             Goal::Records(read) if data.is_remote(read.from) => {
-                return Status::Records(Ok(Records::empty(read.from)));
+                return Status::Failed(ReadError::Remote);
             }
             Goal::Records(read)
                 if read.from < data.offsets.start || read.from > data.offsets.end =>

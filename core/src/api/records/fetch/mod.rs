@@ -193,6 +193,9 @@ impl Fetches {
             .map_or((0, 0), |id| self.sessions.partitions_of(id));
         fetch.may_wait &= (has_partitions || all > fetch.slots.len()) && due == 0;
         self.read_all(cx, conns, logs, &mut fetch, false);
+        if due == 0 {
+            fetch.allow_remote_wait(cx.now.mono, logs);
+        }
         Some(fetch)
     }
 
@@ -307,6 +310,10 @@ impl Fetches {
         if !fetch.reads.is_empty() {
             return delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), None);
         }
+        fetch
+            .slots
+            .iter_mut()
+            .for_each(|slot| slot.report_remote_failure(logs));
         self.throttling.settle(cx, logs, &mut fetch);
         self.throttling.forget_request(&fetch);
         let ctx = fetch.ctx;

@@ -2,6 +2,7 @@
 
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
+use trialog_log::ReadError;
 use trialog_partition::Watch;
 use trialog_wire::ErrorCode;
 
@@ -36,6 +37,8 @@ impl DelayedOperation for PendingFetch {
                 slot.reading = None;
                 match outcome {
                     Ok(records) => slot.set_records(&env.logs, self.reader, records),
+                    // The segment has left the disk meanwhile. The next fetch reads its copy.
+                    Err(ReadError::Remote) => {}
                     Err(error) => slot.fail(ErrorCode(error.code())),
                 }
                 self.reads.is_empty()

@@ -127,6 +127,19 @@ impl PendingFetch {
         None
     }
 
+    /// As in Kafka, a read from the object store may take `remote.fetch.max.wait.ms` even if the fetch's own wait is shorter (KIP-1018).
+    /// Local records never wait for it.
+    pub(super) fn allow_remote_wait(&mut self, now: Instant, logs: &LocalLogs) {
+        if self.slots.iter().all(|slot| slot.bytes == 0)
+            && self.slots.iter().any(|slot| slot.awaits_remote(logs))
+        {
+            (self.may_wait, self.min_bytes) = (true, 1);
+            self.deadline = self
+                .deadline
+                .max(now + millis(logs.config.remote_fetch_max_wait_ms() as i32));
+        }
+    }
+
     pub(super) fn fetcher(&self) -> Fetcher {
         let session = self.session.session();
         session.map_or(Fetcher::Request(self.ctx.id), Fetcher::Session)

@@ -65,6 +65,26 @@ impl Slot {
         (self.bytes, self.readable) = (0, 0);
     }
 
+    pub fn awaits_remote(&self, logs: &LocalLogs) -> bool {
+        self.result.more
+            && self
+                .log
+                .is_some_and(|log| logs.store.awaits_remote(log, self.result.position.offset))
+    }
+
+    /// Fails with a retriable error if the object store has failed to deliver. Clients retry at once, so this comes after the long poll.
+    pub fn report_remote_failure(&mut self, logs: &LocalLogs) {
+        if self.result.more
+            && self.bytes == 0
+            && self.log.is_some_and(|log| {
+                logs.store
+                    .is_remote_unavailable(log, self.result.position.offset)
+            })
+        {
+            self.fail(ErrorCode::REPLICA_NOT_AVAILABLE);
+        }
+    }
+
     /// Stores the records, and for `read_committed` the aborted transactions among them.
     pub fn set_records(&mut self, logs: &LocalLogs, reader: Reader, records: Records) {
         let filters = reader.reads_committed_only() && !records.parts.is_empty();
