@@ -243,6 +243,8 @@ catalogue! {
     StoreOutage "store-outage": Network, on Any, nodes 1, seeds 60 every 20, lasts 500 to 12000;
     /// Requests to the object store are slow, fail before or after they take effect, or take effect after their timeout.
     StoreErrors "store-errors": Network, on Any, nodes 1, seeds 85 every 8, lasts 1000 to 8000;
+    /// In a tiered topic without clients, a replica misses uploads and a deletion, and then wins an unclean election.
+    DivergedUploads "diverged-uploads": Targeted, on Any, nodes 3, seeds 75 every 4, involves [LinkClog, CleanRestart];
 }
 
 impl Fault {
@@ -283,7 +285,10 @@ impl Fault {
 
     /// Does it need tiered storage?
     pub(crate) fn affects_store(self) -> bool {
-        matches!(self, Fault::StoreOutage | Fault::StoreErrors)
+        matches!(
+            self,
+            Fault::StoreOutage | Fault::StoreErrors | Fault::DivergedUploads
+        )
     }
 
     /// Does it need `cluster.dynamic_quorum`?

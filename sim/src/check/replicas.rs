@@ -275,7 +275,7 @@ impl Replicas {
         let mut fail =
             |invariant, what: String| violate(model, replica, high_watermark, invariant, &what);
         // An empty replica steps back to the start of the batch in which its leader's log begins.
-        if let Some(before) = before.filter(|_| view.start < view.end)
+        if let Some(before) = before.filter(|_| view.log_start < view.end)
             && before.high_watermark > high_watermark
         {
             let before = before.high_watermark;

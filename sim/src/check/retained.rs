@@ -84,18 +84,13 @@ impl Retention {
         let topic = node_view.image.topics.id(name)?;
         let properties = model.admin.properties(topic)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
-        let (age, size) = (value("retention.ms"), value("retention.bytes"));
+        let (mut age, mut size) = (value("retention.ms"), value("retention.bytes"));
 
         let deletes = (properties.get("cleanup.policy"))
             .or(model.topic_default("cleanup.policy"))
             .is_none_or(|policy| policy.contains("delete"));
-        // As in Kafka, a tiered segment waits for the object store. `tiered` checks its limits once the faults have ended.
-        if properties
-            .get("remote.storage.enable")
-            .is_some_and(|value| value == "true")
-            || !deletes
-            || (age.is_none() && size.is_none())
-        {
+        let is_tiered = model.rules_with(properties).tiered;
+        if !deletes || (age.is_none() && size.is_none() && !is_tiered) {
             return None;
         }
         let files = node_view.disk.durable_files(root, dir);
@@ -108,6 +103,23 @@ impl Retention {
         });
         if replica.is_some_and(|replica| replica.high_watermark().0 < *end) {
             return None;
+        }
+        if is_tiered {
+            let view = node_view.node()?.store().view(replica?.log)?;
+            let local = |name: &str| {
+                value(name)
+                    .or_else(|| model.topic_default(name)?.parse().ok())
+                    .filter(|limit| *limit != -2)
+            };
+            if *end <= view.copied_end.0 {
+                (age, size) = (
+                    local("local.retention.ms").or(age),
+                    local("local.retention.bytes").or(size),
+                );
+            } else if view.log_start < view.start {
+                // The log's first segment is remote, and `tiered/retention` checks that one.
+                return None;
+            }
         }
         let all: usize = segments.values().map(|segment| segment.len()).sum();
         let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);

@@ -6,7 +6,7 @@ bank! {
     /// A follower continues from a remote segment without its producer state.
     RestoreWithoutProducers: on 3 [Tiered],
     /// Uploaded segments stay on the local disk.
-    KeepUploadedSegments: on 1 [Progress],
+    KeepUploadedSegments: on 1 [Retained, Progress],
     /// A fetch of a remote offset gets OFFSET_OUT_OF_RANGE.
     RemoteOffsetOutOfRange: on 1 [Lost],
     /// A follower retries OFFSET_MOVED_TO_TIERED_STORAGE for ever.
@@ -28,11 +28,11 @@ bank! {
     /// A write that has timed out counts as done.
     TrustUnknownPut: on 1 [Tiered],
     /// `retention.bytes` counts a local segment and its copy.
-    CountBothTiersTwice: on 1 [Lost] missed "the checker knows only an upper bound of the retained bytes, and few local segments have a copy",
+    CountBothTiersTwice: on 1 [Tiered, Lost],
     /// A leader keeps a log start whose objects a former leader has deleted.
-    KeepStartOfDeletedObjects: on 3 [Progress] missed "the new leader must have missed the start for as long as the deletion waits; a unit test covers the rule",
+    KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
     /// A copy from another leader's history permits the deletion of a local segment.
-    IgnoreRemoteEpochs: on 3 [Tiered] missed "it needs an unclean election of a replica that lacks uploaded records; a unit test covers the rule",
+    IgnoreRemoteEpochs: on 3 [Tiered],
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
-    FinishDeletedSegment: on 3 [Tiered] missed "only redundant segments are deleted, so the revived one must also be chosen for a read; a unit test covers the rule",
+    FinishDeletedSegment: on 3 [Tiered],
 }

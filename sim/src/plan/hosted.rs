@@ -111,6 +111,16 @@ fn add_defaults(properties: &mut Properties, brokers: usize, is_complete: bool) 
             1000,
         ),
     ];
+    if super::draw::is_tiered(properties) {
+        defaults.extend([
+            ("rlmm.config.remote.log.metadata.topic.num.partitions", 3),
+            (
+                "rlmm.config.remote.log.metadata.topic.replication.factor",
+                replicas,
+            ),
+            ("rlmm.config.remote.log.metadata.topic.min.isr", min_isr),
+        ]);
+    }
     if !is_complete {
         defaults.extend([
             ("num.partitions", 3),

@@ -110,7 +110,7 @@ fn log_state(node: &Node, log: LogId, leads: bool, leader: Option<NodeId>) -> Op
         epoch: view.last_epoch.0,
         isr: Vec::new(),
         proposed_isr: None,
-        start: view.start.0,
+        start: view.log_start.0,
         end: view.end.0,
         synced: view.synced.0,
         high_watermark: view.high_watermark.0,

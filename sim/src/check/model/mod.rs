@@ -12,6 +12,7 @@ pub(super) mod history;
 mod leaders;
 pub(super) mod partition;
 pub(super) mod rollback;
+mod tiers;
 pub(super) mod topics;
 mod violations;
 
@@ -56,6 +57,7 @@ pub struct Model {
     pub(super) compacted: BTreeMap<TopicPartition, compacted::History>,
     pub(super) producers: Vec<history::ProducerModel>,
     producer_ids: BTreeSet<i64>,
+    pub(super) tiers: tiers::Tiers,
     /// The unread records of replicated topics that a leader acknowledged with `acks=1`, by leader epoch and offset.
     pub(super) leader_acks: BTreeMap<(TopicPartition, i32, i64), RecordId>,
     /// The leaders' log end offsets at the start of the final read; empty until then.

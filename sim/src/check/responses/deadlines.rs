@@ -38,7 +38,7 @@ pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
     ms.try_into().unwrap_or(0).saturating_mul(MILLISECOND)
 }
 
-fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wait {
+fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model: &Model) -> Wait {
     let commit = || nanos(node_view.property(broker_key::OFFSETS_COMMIT_TIMEOUT_MS));
     // The transaction coordinator first waits for the markers of the previous transaction.
     let decision = || {
@@ -46,16 +46,17 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
     };
     let verification = || VERIFICATIONS * (decision() + SECOND);
     match (&request.kind, request.api) {
-        (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
-        (_, ApiKey::ListOffsets)
-            if node_view
-                .node()
-                .is_some_and(|node| node.config().remote_log_storage_system_enable()) =>
-        {
+        (RequestKind::Fetch(fetch), _) if fetch.may_read_remote(node_view, model) => {
+            Wait::Timeout(fetch.max_wait().max(nanos(
+                node_view.property(broker_key::REMOTE_FETCH_MAX_WAIT_MS),
+            )))
+        }
+        (RequestKind::Offsets(body), _) if super::offsets::may_search_remote(body, model) => {
             Wait::Timeout(nanos(
                 node_view.property(broker_key::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
             ))
         }
+        (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
         (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
         (_, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) => Wait::Timeout(SHARE_COMMIT),
         (
@@ -133,13 +134,18 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wa
 
 /// Until when a request of a single node may wait for a write, because not even the reserve has space. Its timeout applies as in a cluster.
 /// Kafka sends no response at all: `LogManager.handleLogDirFailure` halts a broker whose only directory has failed a write.
-fn awaits_space_until(request: &InFlight, since: u64, node_view: &NodeView<'_>) -> Option<u64> {
+fn awaits_space_until(
+    request: &InFlight,
+    since: u64,
+    node_view: &NodeView<'_>,
+    model: &Model,
+) -> Option<u64> {
     let [machine] = node_view.machines else {
         return None;
     };
     let retried_at =
         (machine.contended_until > 0).then_some(machine.contended_until + FULL_DISK_RETRY)?;
-    let timeout = match (&request.kind, wait_of(request, true, node_view)) {
+    let timeout = match (&request.kind, wait_of(request, true, node_view, model)) {
         (RequestKind::Produce(produce), Wait::Timeout(timeout)) => timeout.max(produce.timeout),
         (_, Wait::Timeout(timeout)) => timeout,
         (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,
@@ -190,7 +196,7 @@ impl Responses {
                 .saturating_add(timeout)
                 .saturating_add(node_view.local_slack())
         };
-        let deadline = match wait_of(request, model.is_cluster(), node_view) {
+        let deadline = match wait_of(request, model.is_cluster(), node_view, model) {
             Wait::Rebalance => return,
             Wait::Timeout(timeout) => after(timeout),
             Wait::Controller(timeout) => {
@@ -208,9 +214,10 @@ impl Responses {
                 }
             }
         };
-        let deadline = awaits_space_until(request, since, node_view).map_or(deadline, |until| {
-            deadline.max(until + node_view.local_slack())
-        });
+        let deadline = awaits_space_until(request, since, node_view, model)
+            .map_or(deadline, |until| {
+                deadline.max(until + node_view.local_slack())
+            });
         if model.now > deadline {
             let (api, conn) = (request.api.name(), request.conn);
             let (waited, allowed) = (

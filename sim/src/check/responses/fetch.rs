@@ -94,6 +94,21 @@ impl FetchParams {
         u64::try_from(self.max_wait).unwrap_or(0) * MILLISECOND
     }
 
+    /// Whether a consumer names an offset that has a copy, or may have one in its session or in a deleted topic.
+    pub(super) fn may_read_remote(&self, node_view: &NodeView<'_>, model: &Model) -> bool {
+        let is_copied = |((name, id), index, partition): &(TopicRef, i32, PartitionParams)| {
+            let name = node_view
+                .image
+                .topics
+                .by_id(*id)
+                .map_or(name, |topic| &topic.name);
+            name.is_empty() || partition.offset < model.tiers.copied_end(&format!("{name}-{index}"))
+        };
+        self.follower.is_none()
+            && !model.tiers.copied_ends.is_empty()
+            && (self.epoch > 0 || self.partitions.iter().any(is_copied))
+    }
+
     /// All requested partitions, including those that only the session has.
     fn all(
         &self,
@@ -330,7 +345,7 @@ impl Responses {
         model: &mut Model,
     ) {
         let Some(since) = self
-            .readable_since(request, params, log, partition, node_view)
+            .available_since(request, params, log, partition, node_view, model)
             .filter(|_| params.min_bytes <= 1)
         else {
             return;
@@ -362,7 +377,7 @@ impl Responses {
         node_view: &NodeView<'_>,
         model: &mut Model,
     ) {
-        let since = self.readable_since(request, params, log, partition, node_view);
+        let since = self.available_since(request, params, log, partition, node_view, model);
         if since.is_some_and(|since| since < request.arrived) {
             let (name, from) = (node_view.name(log), partition.offset);
             model.violate_of(
@@ -370,6 +385,30 @@ impl Responses {
                 Invariant::Late,
                 format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
             );
+        }
+    }
+
+    /// A remote record must also be in the cache. Kafka's `DelayedRemoteFetch.onComplete` returns nothing for a read that has not ended.
+    fn available_since(
+        &self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+        model: &Model,
+    ) -> Option<u64> {
+        let (since, offset) = (
+            self.readable_since(request, params, log, partition, node_view)?,
+            trialog_core::ids::Offset(partition.offset),
+        );
+        match node_view.node().zip(node_view.replica(log)) {
+            Some((node, replica)) if node.store().is_remote(replica.log, offset) => {
+                let loaded_at = model.tiers.loaded_at.get(&node_view.machine)?;
+                (params.follower.is_none() && !node.store().awaits_remote(replica.log, offset))
+                    .then_some(since.max(*loaded_at))
+            }
+            _ => Some(since),
         }
     }
 
@@ -382,17 +421,6 @@ impl Responses {
         partition: PartitionParams,
         node_view: &NodeView<'_>,
     ) -> Option<u64> {
-        // As in Kafka, a fetch returns nothing while the object store has not delivered.
-        if node_view
-            .node()
-            .zip(node_view.replica(log))
-            .is_some_and(|(node, replica)| {
-                node.store()
-                    .is_remote(replica.log, trialog_core::ids::Offset(partition.offset))
-            })
-        {
-            return None;
-        }
         if let Some(term) = self.term(request, log, node_view) {
             return match params.follower {
                 Some(_) if self.may_be_held(request, log, partition.offset, node_view) => None,

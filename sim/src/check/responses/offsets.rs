@@ -18,6 +18,19 @@ const MAX_TIMESTAMP: i64 = -3;
 /// `replica_id` of a consumer. Other readers see uncommitted records.
 const CONSUMER: i32 = -1;
 
+/// Whether a request looks for a timestamp in a partition that has remote records.
+pub(super) fn may_search_remote(body: &ListOffsetsRequest, model: &Model) -> bool {
+    body.topics.iter().any(|topic| {
+        topic.partitions.iter().any(|partition| {
+            matches!(partition.timestamp, MAX_TIMESTAMP | 0..)
+                && model
+                    .tiers
+                    .copied_end(&format!("{}-{}", topic.name, partition.partition_index))
+                    > 0
+        })
+    })
+}
+
 impl Responses {
     pub(super) fn check_list_offsets(
         &mut self,
@@ -152,7 +165,12 @@ impl Responses {
         let Some((root, dir)) = node_view.location(log) else {
             return;
         };
-        let durable = medium::start(node_view.disk, (root, &dir));
+        // The files of a tiered log do not give its start.
+        let durable = match model.rules_in(node_view.image, log.topic).tiered {
+            true => medium::checkpoint(node_view.disk, (root, &dir), "log-start-offset-checkpoint")
+                .unwrap_or(0),
+            false => medium::start(node_view.disk, (root, &dir)),
+        };
         if durable < start && !model.is_dir_corrupt(&dir) {
             let message = format!(
                 "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"

@@ -193,7 +193,12 @@ fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
         .metadata()
         .config(&Resource::topic(resource_name.clone()))
         .contains_key("remote.storage.enable");
-    let probe = if target.below(2) == 0 && !is_tiered {
+    let probe = if target.below(2) == 0 {
+        let code = if is_tiered {
+            ErrorCode::INVALID_CONFIG
+        } else {
+            code
+        };
         let configs = vec![message!(alter_configs_request::AlterableConfig {
             name,
             value

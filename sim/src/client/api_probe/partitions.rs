@@ -1,6 +1,7 @@
 //! Reads and writes that a broker must reject (KIP-227, KIP-320, KIP-903).
 
 use bytes::Bytes;
+use trialog_core::config::tiering;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::partition::Partition;
@@ -178,7 +179,9 @@ fn misdirected_write(target: &mut Target<'_>) -> Option<Probe> {
         case,
         code,
         ..
-    } = misdirected(target, false).filter(|wrong| !is_internal(&wrong.topic.name))?;
+    } = misdirected(target, false).filter(|wrong| {
+        !is_internal(&wrong.topic.name) && wrong.topic.name != tiering::METADATA_TOPIC
+    })?;
     let name = topic.name.clone();
     if index == UNKNOWN_PARTITION && target.below(2) == 0 {
         let topics = vec![message!(

@@ -13,6 +13,9 @@ use crate::client::records;
 use crate::client::session::Session;
 use crate::client::{Cx, MILLISECOND, SECOND, idle_pause, topic_named};
 
+/// A ListOffsets timestamp. KIP-1023.
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
 impl Consumer {
     pub(super) fn on_response(&mut self, cx: &mut Cx<'_>, tag: Tag, version: i16, frame: Bytes) {
         match tag {
@@ -116,18 +119,22 @@ impl Consumer {
                 else {
                     continue;
                 };
-                // As in Kafka, a lookup fails if the object store does not respond in time.
-                if result.error_code == ErrorCode::REQUEST_TIMED_OUT
-                    && cx.checker.rules(tp.topic).tiered
-                {
-                    continue;
-                }
                 if result.error_code != ErrorCode::NONE {
                     self.on_error(cx, tp, result.error_code);
                     continue;
                 }
+                let copied_end = cx.checker.copied_end(tp);
+                // Without a copy, the local log and its pending uploads begin at the log start.
+                let query = match query {
+                    OffsetQuery::Tiered(EARLIEST_PENDING_UPLOAD)
+                        if cx.checker.rules(tp.topic).tiered =>
+                    {
+                        &OffsetQuery::EarliestLocal
+                    }
+                    query => query,
+                };
                 match query {
-                    OffsetQuery::EarliestLocal if cx.checker.rules(tp.topic).tiered => {}
+                    OffsetQuery::EarliestLocal if (1..=copied_end).contains(&result.offset) => {}
                     OffsetQuery::Reset | OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
                         cx.checker
                             .check_log_start(&self.name(), tp, result.offset, *bounds);
@@ -156,11 +163,11 @@ impl Consumer {
                         cx.checker.acknowledged();
                     }
                     OffsetQuery::Tiered(which) => {
-                        if result.offset != -1 && !cx.checker.rules(tp.topic).tiered {
+                        if !(-1..copied_end).contains(&result.offset) {
                             cx.checker.violate(
                                 Invariant::Protocol,
                                 format!(
-                                    "{which} of {tp} is {}, and nothing is tiered",
+                                    "{which} of {tp} is {}, but only {copied_end} offsets are tiered",
                                     result.offset
                                 ),
                             );
@@ -277,12 +284,11 @@ impl Consumer {
             let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             // A new leader of a replicated partition first has to learn the high watermark from its followers.
             let is_known = !cx.checker.is_replicated(*tp);
-            *from < bounds.committed
+            // `check/responses` covers the remote records, because it sees the cache.
+            (cx.checker.copied_end(*tp)..bounds.committed).contains(from)
                 && !cx.checker.is_rolled_back(*tp)
                 && exists
                 && is_known
-// The object store may be slower than the fetch's wait. `check/responses` covers the local records.
-&& !cx.checker.rules(tp.topic).tiered
                 && !cx.checker.is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {

@@ -26,6 +26,8 @@ pub struct Queue {
     pub partitions: i32,
     /// The replication factor of both topics.
     pub replication_factor: i16,
+    /// Both topics are tiered.
+    pub tiered: bool,
     /// The group also consumes the input of this pipeline, which has markers, aborted records and compacted gaps.
     pub pipeline: Option<u32>,
     /// Whether `share.auto.offset.reset` is `earliest` instead of `latest`.

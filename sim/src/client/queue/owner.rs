@@ -192,7 +192,7 @@ impl Owner {
             }
             Stage::Reading => {
                 let (topic, (_, index)) = self.unread.front()?.clone();
-                if append(cx, self.logs.get_mut(&(topic, index))?, reply)? {
+                if append(cx, queue, self.logs.get_mut(&(topic, index))?, reply)? {
                     self.unread.pop_front();
                 }
                 if self.unread.is_empty() {
@@ -209,7 +209,7 @@ impl Owner {
                 };
             }
             Stage::ReadingLetters => {
-                if append(cx, &mut self.letters, reply)? {
+                if append(cx, queue, &mut self.letters, reply)? {
                     self.letter_reads += 1;
                     if let Err(message) =
                         cx.checker
@@ -314,7 +314,10 @@ fn creation(queue: &Queue, name: Str, num_partitions: i32) -> CreateTopicsReques
         ("retention.bytes", "-1"),
         ("retention.ms", "-1"),
         ("max.message.bytes", "3000"),
-        ("internal.segment.bytes", "8000"),
+        (
+            "internal.segment.bytes",
+            if queue.tiered { "3000" } else { "8000" },
+        ),
         ("message.timestamp.after.max.ms", "9223372036854775807"),
         ("message.timestamp.before.max.ms", "9223372036854775807"),
         (
@@ -326,7 +329,13 @@ fn creation(queue: &Queue, name: Str, num_partitions: i32) -> CreateTopicsReques
             },
         ),
     ];
-    let configs = properties.map(|(name, value)| {
+    let tiering = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "1000"),
+    ]
+    .into_iter()
+    .filter(|_| queue.tiered);
+    let configs = properties.into_iter().chain(tiering).map(|(name, value)| {
         message!(create_topics_request::CreatableTopicConfig {
             name: name.into(),
             value: Some(value.into())
@@ -336,7 +345,7 @@ fn creation(queue: &Queue, name: Str, num_partitions: i32) -> CreateTopicsReques
         name,
         num_partitions,
         replication_factor: queue.replication_factor,
-        configs: configs.into()
+        configs: configs.collect()
     });
     message!(CreateTopicsRequest {
         topics: vec![topic],
@@ -364,7 +373,7 @@ fn read(cx: &mut Cx<'_>, link: &mut Link, topic: Str, partition: Partition, fetc
 }
 
 /// Adds the records of a response to `log`. True at the last stable offset.
-fn append(cx: &mut Cx<'_>, log: &mut LogContents, reply: &Reply) -> Option<bool> {
+fn append(cx: &mut Cx<'_>, queue: &Queue, log: &mut LogContents, reply: &Reply) -> Option<bool> {
     let partition = reply
         .decode::<FetchRequest>(cx)?
         .responses
@@ -374,5 +383,6 @@ fn append(cx: &mut Cx<'_>, log: &mut LogContents, reply: &Reply) -> Option<bool>
     ok(partition.error_code)?;
     let before = log.end();
     log.append(&partition);
-    Some(log.end() == before || log.end() >= partition.last_stable_offset)
+    // Compaction may leave a gap at the end. In a tiered log, an empty response shows only that the store is slow.
+    Some((log.end() == before && !queue.tiered) || log.end() >= partition.last_stable_offset)
 }

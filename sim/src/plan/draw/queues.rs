@@ -40,6 +40,7 @@ pub(super) fn queue(
         replication_factor: config.share_coordinator_state_topic_replication_factor() as i16,
         // Without that pipeline, the group subscribes to a topic that never exists.
         pipeline: Some(0),
+        tiered: config.remote_log_storage_system_enable() && !item.is_written(),
         from_earliest: !draws.one_in(3),
         read_committed: !draws.one_in(3),
         dead_letters: !draws.one_in(4),

@@ -80,10 +80,9 @@ fn audit_disk(env: &mut Env, machine: MachineId) {
         if checker.is_corrupt_on(machine, tp) {
             return None;
         }
-        // The checker of tiered storage covers the offsets below the first segment.
-        let deletable = match checker.has_retention(tp) || checker.rules(tp.topic).tiered {
+        let deletable = match checker.has_retention(tp) {
             true => i64::MAX,
-            false => checker.kept_from(tp),
+            false => checker.kept_from(tp).max(checker.copied_end(tp)),
         };
         let required_end = match checker.is_replicated(tp) && !is_in_sync(env, machine, tp) {
             true => 0,

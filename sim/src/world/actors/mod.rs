@@ -14,7 +14,7 @@ mod login_probes;
 pub mod operator;
 mod pacing;
 mod storage;
-mod tiering;
+pub mod tiering;
 mod transactions;
 
 use super::env::Actor;

@@ -1,6 +1,6 @@
 //! Serves the nodes' requests to the object store, with latency and faults, and shows the store and the nodes to their checker.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::io::{Effect, Input, Token};
@@ -15,7 +15,9 @@ use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::objects::ObjectStore;
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Event, Hook, Signal, Stage};
+use crate::world::env::{Actor, Env, Event, Hook, Signal, Stage, node_view};
+
+const AUDIT_INTERVAL: u64 = 200 * MILLISECOND;
 
 /// The process that waits for a result.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +29,10 @@ struct Caller {
 
 #[derive(Clone, Debug, Default)]
 pub struct Tiering {
-    is_enabled: bool,
+    /// The run has a plan with tiered storage. Scenarios and hosted clusters get the store without its checker.
+    is_checked: bool,
+    /// When the log starts of each node are audited next.
+    audits: BTreeMap<MachineId, u64>,
     store: ObjectStore,
     model: TieredModel,
     /// By the time at which they take effect. A request outlives its process. One without a caller has been reported as failed.
@@ -39,24 +44,23 @@ pub struct Tiering {
 
 impl Actor for Tiering {
     fn start(&mut self, env: &mut Env, _: &Plan) {
-        self.is_enabled = env.machines[0].config().remote_log_storage_system_enable();
+        self.is_checked = env.machines[0].config().remote_log_storage_system_enable();
     }
 
     fn hooks(&self) -> &'static [Hook] {
-        if self.is_enabled {
+        if self.is_checked {
             &[Hook::Handled, Hook::Event, Hook::Effect]
         } else {
-            &[]
+            &[Hook::Effect]
         }
     }
 
     fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
         let loaded = NodeEvent::Mark(Mark::RemoteBlockLoaded.into());
         let checked = match *signal {
-            Signal::Handled => self
-                .model
-                .check_step(&env.machines, machine, env.now, &self.store),
+            Signal::Handled => self.check_step(env, machine),
             Signal::Event(event) if *event == loaded => {
+                env.checker.remote_block_loaded(machine);
                 self.model.check_cache(&env.machines[machine])
             }
             Signal::Effect(effect) => {
@@ -77,7 +81,7 @@ impl Actor for Tiering {
             }
             _ => Ok(()),
         };
-        report(env, checked);
+        self.report(env, checked);
     }
 
     fn on_timer(&mut self, env: &mut Env) {
@@ -87,7 +91,7 @@ impl Actor for Tiering {
             .expect("each timer has a request");
         let before = self.store.objects.get(&request.key).cloned();
         let result = self.store.apply(&request.key, &request.op);
-        report(
+        self.report(
             env,
             self.model.check_object(&request.key, before, &self.store),
         );
@@ -99,7 +103,7 @@ impl Actor for Tiering {
 
 impl Tiering {
     pub fn disturb(&mut self, env: &mut Env, kind: Fault, duration: u64) {
-        if self.is_enabled {
+        if env.machines[0].config().remote_log_storage_system_enable() {
             let until = if kind == Fault::StoreOutage {
                 &mut self.down_until
             } else {
@@ -112,8 +116,31 @@ impl Tiering {
 
     /// Work that must end once the faults have.
     pub fn unfinished(&self, env: &Env) -> Option<String> {
-        self.is_enabled
-            .then(|| self.model.unfinished(&env.machines, env.now))?
+        self.is_checked
+            .then(|| self.model.unfinished(&env.machines))?
+    }
+
+    fn check_step(&mut self, env: &mut Env, at: MachineId) -> Result<(), String> {
+        self.model
+            .check_step(&env.machines, at, &self.store, &mut env.checker)?;
+        if matches!(env.stage, Stage::Drain { .. }) {
+            self.model.mark_obsolete(&env.machines);
+        }
+        let next_audit = self.audits.entry(at).or_default();
+        let Some(node) = env.machines[at].node().filter(|_| *next_audit <= env.now) else {
+            return Ok(());
+        };
+        *next_audit = env.now + AUDIT_INTERVAL;
+        self.model
+            .audit_starts(&node_view(&env.machines, at, node), env.now)
+    }
+
+    fn report(&self, env: &mut Env, checked: Result<(), String>) {
+        if self.is_checked
+            && let Err(message) = checked
+        {
+            env.checker.violate(Invariant::Tiered, message);
+        }
     }
 
     fn submit(&mut self, env: &mut Env, caller: Caller, request: &ObjectRequest) {
@@ -169,10 +196,4 @@ fn respond(
             input: Box::new(Input::Object { token, result }),
         },
     );
-}
-
-fn report(env: &mut Env, checked: Result<(), String>) {
-    if let Err(message) = checked {
-        env.checker.violate(Invariant::Tiered, message);
-    }
 }

@@ -4,6 +4,8 @@
 
 mod connections;
 mod startup;
+#[cfg(test)]
+mod tests;
 mod view;
 
 use std::task::Poll;

@@ -14,6 +14,7 @@ use crate::plan::Properties;
 use crate::plan::hosted::Layout;
 use crate::trace::{Rank, Tracer};
 use crate::world::actors::inject::Injector;
+use crate::world::actors::tiering::Tiering;
 use crate::world::env::Env;
 
 const LINK: Link = Link {
@@ -86,7 +87,7 @@ impl Hosted {
             setup.seed,
             machines,
             net,
-            vec![Box::new(Injector::default())],
+            vec![Box::new(Injector::default()), Box::new(Tiering::default())],
         );
         env.clients.external = Some(Vec::new());
         if setup.is_observed {

@@ -286,7 +286,10 @@ impl Watch<'_> {
                 else {
                     continue;
                 };
-                let committed = self.committed.get(&key).filter(|_| view.start < view.end);
+                let committed = self
+                    .committed
+                    .get(&key)
+                    .filter(|_| view.log_start < view.end);
                 let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
                 if let Some(before) = self.high_watermarks.insert((at, key), kept)
                     && now < before

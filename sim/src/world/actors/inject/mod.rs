@@ -262,6 +262,7 @@ fn apply(env: &mut Env, fault: Active) {
         LostIsrResponse => targeted::lost_isr_response::arm,
         BlankVoter => targeted::blank_voter::arm,
         UnsafeCancellation => targeted::unsafe_cancellation::arm,
+        DivergedUploads => targeted::diverged_uploads::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,

@@ -17,7 +17,8 @@ use crate::world::env::{Env, Signal};
 /// For each API: one in how many of its requests is delayed, and the longest delay in milliseconds.
 ///
 /// Requests that are sent for an admin, such as Envelope, are missing. They have no epoch, so a late one takes effect again in Kafka too.
-const APIS: [(ApiKey, u64, u64); 12] = [
+const APIS: [(ApiKey, u64, u64); 13] = [
+    (ApiKey::Produce, 4, 8000),
     (ApiKey::Fetch, 150, 4000),
     (ApiKey::FetchSnapshot, 3, 4000),
     (ApiKey::Vote, 3, 8000),
@@ -86,6 +87,12 @@ impl LateRequests {
         let mut reader = Reader::new(request.to_bytes().slice(size_of::<u32>()..));
         let header = RequestHeader::decode(&mut reader).ok()?;
         let (api, rarity, delay_ms_max) = APIS.into_iter().find(|(api, ..)| *api == header.api)?;
+        // The records of the remote metadata are the ones whose order matters.
+        (api != ApiKey::Produce
+            || env.machines[machine]
+                .config()
+                .remote_log_storage_system_enable())
+        .then_some(())?;
         fault.draws.one_in(rarity).then_some(())?;
         let markers = match api {
             ApiKey::WriteTxnMarkers => Some(fenced_markers(&mut reader, header.version)?),

@@ -1,21 +1,25 @@
 //! Compares the object store and the tiered replicas with a model of the remote metadata, which it reads from the disks.
 //!
-//! Consumers check that both tiers return the same records, and that no log start moves too far.
+//! Consumers check that both tiers return the same records.
+
+mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::ids::{LogId, Offset, PartitionIndex, Uuid};
+use trialog_core::ids::{LogId, Offset, Uuid};
 use trialog_core::log::LogView;
 use trialog_core::node::Node;
 use trialog_core::object::{ObjectOp, ObjectRequest};
 use trialog_core::partition::Partition;
+use trialog_core::remote::RemoteStorage;
 use trialog_core::wire::RemoteLogRecord;
 use trialog_core::wire::batch::{self, BatchHeader};
 use trialog_core::work::{self, Job, JobResult};
 
+use super::model::Model;
 use crate::machine::Machine;
 use crate::net::MachineId;
 use crate::objects::ObjectStore;
@@ -34,11 +38,14 @@ struct Segment {
     partition: Key,
     offsets: Range<i64>,
     size: usize,
+    epochs: Vec<i32>,
     state: i8,
     /// Read from the object when the copy finishes.
     batches: Vec<BatchHeader>,
     /// The offsets of its abort markers.
     aborts: BTreeSet<Offset>,
+    /// It was obsolete when the clients began to finish.
+    was_obsolete: bool,
 }
 
 /// What any replica of a partition has shown so far.
@@ -62,6 +69,9 @@ pub struct TieredModel {
     partitions: BTreeMap<Key, Observed>,
     /// The local offsets of each replica after its last step.
     replicas: BTreeMap<(MachineId, u64, LogId), Range<Offset>>,
+    /// For each process: how many records the metadata topic had when its remote segments were last compared.
+    compared: BTreeMap<(MachineId, u64), i64>,
+    deadlines: retention::Deadlines,
 }
 
 impl TieredModel {
@@ -105,21 +115,29 @@ impl TieredModel {
         &mut self,
         machines: &[Machine],
         at: MachineId,
-        now: u64,
         store: &ObjectStore,
+        model: &mut Model,
     ) -> Result<(), String> {
-        let machine = &machines[at];
+        let (machine, now) = (&machines[at], model.now);
         for (_, replica, view) in
             replicas(machine).filter(|(.., view)| view.topic == METADATA_TOPIC)
         {
             for record in self.read_committed(machine, &view, replica.high_watermark().0) {
-                self.apply(record, machines, store)?;
+                self.apply(record, machines, store, model)?;
             }
         }
+        self.check_catalog(machine, at)?;
         for (node, replica, view) in
             replicas(machine).filter(|(.., view)| view.config.tiering.is_some())
         {
             let key = (view.topic_id, view.partition.0);
+            if self
+                .replicas
+                .contains_key(&(at, machine.incarnation, replica.log))
+                && replica.leads()
+            {
+                self.check_new_start(&view, model)?;
+            }
             let observed = self.partitions.entry(key).or_default();
             observed.log_start = observed.log_start.max(view.log_start.0);
             observed.stable = observed.stable.max(
@@ -176,6 +194,43 @@ impl TieredModel {
                         view.start, header.producer_id
                     ));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a node has replayed exactly the records that the model has.
+    fn is_current(&self, remote: &RemoteStorage) -> bool {
+        remote
+            .replayed()
+            .map(|offset| offset.0)
+            .eq(self.next.values().copied())
+    }
+
+    /// A node's remote segments must equal the replay of the metadata topic.
+    fn check_catalog(&mut self, machine: &Machine, at: MachineId) -> Result<(), String> {
+        let Some(remote) = machine
+            .node()
+            .and_then(Node::remote)
+            .filter(|remote| self.is_current(remote))
+        else {
+            return Ok(());
+        };
+        let records = self.next.values().sum();
+        if self.compared.insert((at, machine.incarnation), records) == Some(records) {
+            return Ok(());
+        }
+        let states = BTreeMap::from_iter(remote.segment_states());
+        for (id, name) in &self.names {
+            let (actual, expected) = (
+                states.get(id).copied().unwrap_or(DELETE_FINISHED),
+                self.segments[name].state,
+            );
+            if actual != expected {
+                return Err(format!(
+                    "node {} has {name} in state {actual}, but the remote metadata gives {expected}",
+                    at + 1
+                ));
             }
         }
         Ok(())
@@ -274,6 +329,7 @@ impl TieredModel {
         record: RemoteLogRecord,
         machines: &[Machine],
         store: &ObjectStore,
+        model: &mut Model,
     ) -> Result<(), String> {
         match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
@@ -301,9 +357,15 @@ impl TieredModel {
                     partition,
                     offsets,
                     size: record.segment_size_in_bytes as usize,
+                    epochs: record
+                        .segment_leader_epochs
+                        .iter()
+                        .map(|entry| entry.leader_epoch)
+                        .collect(),
                     state: COPY_STARTED,
                     batches: Vec::new(),
                     aborts: BTreeSet::new(),
+                    was_obsolete: false,
                 });
                 Ok(())
             }
@@ -312,6 +374,15 @@ impl TieredModel {
                     .names
                     .get(&record.remote_log_segment_id.id)
                     .ok_or("the state of an unknown remote segment has changed")?;
+                if record.remote_log_segment_state == COPY_FINISHED {
+                    let of = record.remote_log_segment_id.topic_id_partition;
+                    let end = model
+                        .tiers
+                        .copied_ends
+                        .entry(format!("{}-{}", of.name, of.partition))
+                        .or_default();
+                    *end = self.segments[name].offsets.end.max(*end);
+                }
                 self.change_state(
                     &name.clone(),
                     record.remote_log_segment_state,
@@ -421,91 +492,6 @@ impl TieredModel {
         }
         range.next()
     }
-
-    /// An upload or a deletion that is due.
-    pub fn unfinished(&self, machines: &[Machine], now: u64) -> Option<String> {
-        for machine in machines {
-            for (node, replica, view) in replicas(machine)
-                .filter(|(_, replica, _)| replica.leads() && replica.has_enough_replicas())
-            {
-                let Some(tiering) = view
-                    .config
-                    .tiering
-                    .filter(|tiering| !tiering.is_copy_disabled)
-                else {
-                    continue;
-                };
-                let (key, dir) = (
-                    (view.topic_id, view.partition.0),
-                    format!("{}-{}", view.topic, view.partition),
-                );
-                let files = machine.disk.durable_files(view.dir, &dir);
-                let later: usize = super::medium::segments(&files)
-                    .values()
-                    .skip(1)
-                    .map(|segment| segment.len())
-                    .sum();
-                let is_stable = node
-                    .store()
-                    .last_stable_offset(replica.log, replica.high_watermark())
-                    == view.end;
-                if is_stable && (0..later as i64).contains(&tiering.local_retention_bytes) {
-                    return Some(format!("the local retention of {dir}"));
-                }
-                if let Some(offset) =
-                    self.first_missing(key, view.log_start.0..view.start.0, |_| true)
-                {
-                    return Some(format!(
-                        "the move of the start of {dir} past the deleted offset {offset}"
-                    ));
-                }
-                // Records keep expiring while this is checked, so only long delays count.
-                let oldest = machine
-                    .clock
-                    .now(now)
-                    .wall
-                    .0
-                    .saturating_sub(view.config.retention_ms)
-                    - 10_000;
-                let has_expired = |segment: &Segment| {
-                    view.config.delete
-                        && view.config.retention_ms >= 0
-                        && segment
-                            .batches
-                            .iter()
-                            .all(|header| (0..oldest).contains(&header.max_timestamp))
-                };
-                let mut first = self
-                    .finished(key)
-                    .filter(|segment| segment.offsets.contains(&view.log_start.0));
-                if (view.log_start < view.start && first.all(has_expired))
-                    || self
-                        .finished(key)
-                        .any(|segment| segment.offsets.end <= view.log_start.0)
-                {
-                    return Some(format!("the remote retention of {dir}"));
-                }
-            }
-        }
-        let is_due = |segment: &Segment| match exists(machines, segment.partition.0) {
-            true => segment.state == DELETE_STARTED && is_led(machines, segment.partition),
-            false if self.partitions[&segment.partition].is_deleted => {
-                segment.state != DELETE_FINISHED
-            }
-            // Only a broker that has seen the deletion of a topic deletes its objects.
-            false => {
-                segment.state != DELETE_FINISHED
-                    && self.partitions[&segment.partition]
-                        .hosts
-                        .iter()
-                        .any(|(at, incarnation)| machines[*at].incarnation == *incarnation)
-            }
-        };
-        self.segments
-            .iter()
-            .find(|(_, segment)| is_due(segment))
-            .map(|(name, _)| format!("the deletion of {name}"))
-    }
 }
 
 fn replicas(machine: &Machine) -> impl Iterator<Item = (&Node, &Partition, LogView<'_>)> {
@@ -531,14 +517,4 @@ fn exists(machines: &[Machine], topic: Uuid) -> bool {
         .map(Node::image)
         .max_by_key(|image| image.offset);
     newest.is_some_and(|image| image.topics.by_id(topic).is_some())
-}
-
-fn is_led(machines: &[Machine], (topic, index): Key) -> bool {
-    let mut replicas = machines.iter().filter_map(|machine| {
-        machine
-            .node()?
-            .partitions()
-            .find(topic, PartitionIndex(index))
-    });
-    replicas.any(|replica| replica.usable(None).is_ok())
 }
