@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use trialog_tests::broker::{binary, free_port, root};
+use trialog_tests::broker::{Kind, Setup, binary, free_port, root};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::until;
 use trialog_tests::metrics::get;
@@ -178,4 +178,33 @@ fn every_query_returns_data_and_a_killed_node_fires_alerts() {
     assert_eq!(dev("restart 2").wait(), 0);
     prometheus.expect("kafka_server_replicamanager_isrexpands_total > 0");
     prometheus.expect(all_clear);
+}
+
+#[test]
+fn an_outage_of_the_object_store_fires_an_alert() {
+    let home = tempfile::tempdir().unwrap();
+    let (store, metrics) = (
+        home.path().join("store"),
+        format!("127.0.0.1:{}", free_port()),
+    );
+    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+        .with("remote.log.storage.system.enable", "true")
+        .with("remote.log.manager.task.interval.ms", "200")
+        .with("trialog.remote.url", &format!("file://{}", store.display()))
+        .with_arguments(&["--metrics", &metrics]);
+    setup.format();
+    let (broker, prometheus) = (setup.start(), Prometheus::start(home.path(), &[&metrics]));
+    let cli = Cli(broker.bootstrap());
+    fs::remove_dir(&store).unwrap();
+    cli.text("topic create t -p 1 -X remote.storage.enable=true -X segment.ms=1");
+    cli.pipe("produce t", "a\n");
+    cli.pipe("produce t", "b\n");
+    let alert = r#"ALERTS{alertname="TrialogTieredStorageFailing",alertstate="firing"}"#;
+    prometheus.expect(&format!(
+        "{alert} and on () trialog_remote_upload_lag_bytes > 0"
+    ));
+    fs::create_dir(&store).unwrap();
+    prometheus.expect(&format!(
+        "absent({alert}) and on () trialog_remote_upload_lag_bytes == 0"
+    ));
 }

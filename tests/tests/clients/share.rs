@@ -5,13 +5,13 @@ use std::io;
 
 use trialog_core::ids::Uuid;
 use trialog_core::wire::ErrorCode;
-use trialog_tests::broker::{Setup, java, run, target};
+use trialog_tests::broker::{Kind, Setup, java, run, target};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::client::Client;
 use trialog_tests::cluster::{Cluster, TIMEOUT, until};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
-use trialog_tests::share::{ACCEPT, REJECT, RELEASE, Session};
+use trialog_tests::share::{ACCEPT, REJECT, RELEASE, Session, start_at};
 
 const ONE_PARTITION: (&str, &str) = ("offsets.topic.num.partitions", "1");
 
@@ -112,6 +112,53 @@ fn the_commands_consume_reset_and_delete_after_a_feature_upgrade() {
     assert_eq!(cli.text(consume), lines(4..7));
     cli.text("group delete workers");
     assert!(!cli.text("group list").contains("workers"));
+}
+
+#[test]
+fn a_group_consumes_and_copies_records_that_are_only_remote() {
+    const EARLIEST_LOCAL: i64 = -4;
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let properties = [
+        ONE_PARTITION,
+        ("remote.log.storage.system.enable", "true"),
+        ("trialog.remote.url", &url),
+        (
+            "rlmm.config.remote.log.metadata.topic.replication.factor",
+            "1",
+        ),
+        ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("remote.log.manager.task.interval.ms", "100"),
+        ("log.retention.check.interval.ms", "100"),
+        ("log.initial.task.delay.ms", "0"),
+    ];
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &properties);
+    let (cli, client) = (Cli(broker.bootstrap()), &mut broker.client());
+    cli.text("topic create jobs -p 1 -X remote.storage.enable=true -X local.retention.ms=1 -X segment.ms=1");
+    cli.text("topic create dlq.jobs -X errors.deadletterqueue.group.enable=true");
+    for first in [0, 5, 10] {
+        cli.pipe("produce jobs", lines(first..first + 5));
+    }
+    until("two segments are only remote", || {
+        client.offset_of("jobs", 0, EARLIEST_LOCAL).unwrap().1 >= 10
+    });
+    for (group, reset) in [("a", "earliest"), ("b", "by_duration:PT1H")] {
+        cli.text(&format!(
+            "group config {group} -X share.auto.offset.reset={reset}"
+        ));
+        assert_eq!(
+            cli.text(&format!("consume jobs --share {group} --count 15")),
+            lines(0..15)
+        );
+    }
+    cli.text("group config c -X errors.deadletterqueue.topic.name=dlq.jobs -X errors.deadletterqueue.copy.record.enable=true");
+    let mut session = Session::new(broker.client(), "c", 0, start_at(client, "c", "jobs", 1));
+    until("a record is acquired", || {
+        !session.fetch(1, true).unwrap().1.is_empty()
+    });
+    session.acknowledge(&[(1, REJECT)]).unwrap();
+    assert_eq!(cli.text("consume dlq.jobs --offset start --count 1"), "1\n");
 }
 
 /// Consumes from whichever node leads. It rejects one record in ten, and always releases another.

@@ -133,6 +133,10 @@ fn a_topic_is_tiered_and_becomes_local_again() {
     assert!(untiered.is_err_and(|log| log.contains("has records in tiered storage")));
     let broker = setup.start();
     topic.check();
+    assert_ne!(
+        topic.cli.spawn("topic delete __remote_log_metadata").wait(),
+        0
+    );
     for (change, message) in [
         ("cleanup.policy=compact", "compacted"),
         (
@@ -164,6 +168,50 @@ fn a_topic_is_tiered_and_becomes_local_again() {
         .text("topic alter t -X remote.storage.enable=true");
     await_remote(setup.data(), topic.fill_segment());
     topic.check();
+}
+
+#[test]
+fn a_segment_that_has_lost_records_is_not_uploaded() {
+    let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
+    let setup = single_node(home.path(), &store);
+    let mut broker = setup.start();
+    let cli = Cli(broker.bootstrap());
+    cli.text("topic create t -p 1 -X segment.ms=1");
+    for _ in 0..4 {
+        cli.pipe("produce t", "a\n");
+    }
+    broker.stop();
+    fs::remove_file(setup.data().join(format!("t-0/{:020}.log", 1))).expect("a segment");
+    let broker = setup.start();
+    cli.text("topic alter t -X remote.storage.enable=true");
+    until("the gap is reported", || {
+        broker.log_tail().contains("lacks the offsets 1 to 1")
+    });
+    assert!(!status(&broker.bootstrap()).0);
+    assert_eq!(store.objects(), 0);
+}
+
+#[test]
+fn followers_keep_their_segments_if_they_cannot_see_the_copy() {
+    let home = tempfile::tempdir().expect("a home");
+    let cluster = Cluster::start_on(home.path(), &PROPERTIES, |setup| {
+        let unshared = format!("file://{}-objects", setup.data().display());
+        setup.with("trialog.remote.url", &unshared)
+    });
+    let bootstrap = cluster.bootstraps().join(",");
+    let mut topic = Topic::create(bootstrap, NODES, 1 << 20);
+    for _ in 0..2 {
+        let first = topic.fill_segment();
+        until("the leader has deleted its segment", || {
+            (0..NODES).any(|at| local_start(cluster.data(at)) > Some(first))
+        });
+    }
+    assert_eq!(
+        (0..NODES)
+            .filter(|at| local_start(cluster.data(*at)) == Some(0))
+            .count(),
+        NODES - 1
+    );
 }
 
 #[test]
