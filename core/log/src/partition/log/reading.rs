@@ -31,6 +31,10 @@ impl Log {
         let requested = read.from;
         let nothing = || Ok(ReadOutcome::Ready(Records::empty(requested)));
         if !self.is_recovering() {
+            // The store serves remote offsets, unless the log is closing. OFFSET_OUT_OF_RANGE would make a consumer skip them.
+            if data.is_remote(read.from) {
+                return Err(ReadError::Stopping);
+            }
             let start = cx
                 .mutants
                 .instead(Mutant::ServeDeletedRecords, data.offsets.start, || {
