@@ -2,7 +2,7 @@
 
 bank! {
     /// After a restart, a tiered log starts at its first local segment.
-    ForgetRemoteStart: on 1 [Lost],
+    ForgetRemoteStart: on 1 [Lost, ShareDelivery],
     /// A follower continues from a remote segment without its producer state.
     RestoreWithoutProducers: on 3 [Tiered],
     /// Uploaded segments stay on the local disk.

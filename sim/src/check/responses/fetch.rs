@@ -405,6 +405,12 @@ impl Responses {
         match node_view.node().zip(node_view.replica(log)) {
             Some((node, replica)) if node.store().is_remote(replica.log, offset) => {
                 let loaded_at = model.tiers.loaded_at.get(&node_view.machine)?;
+                // That load may be of another block, while the fetch waits for the disk. A lost wake-up lasts until the timeout.
+                if *loaded_at > request.arrived
+                    && model.now - request.arrived < params.max_wait() / 10 * 9
+                {
+                    return None;
+                }
                 (params.follower.is_none() && !node.store().awaits_remote(replica.log, offset))
                     .then_some(since.max(*loaded_at))
             }
