@@ -54,6 +54,7 @@ impl Controller {
             let records_left = REQUEST_RECORDS_MAX.saturating_sub(records);
             let outcome = self.added_partitions(topic, records_left, rng, &mut extra);
             let outcome = outcome.and_then(|addition| {
+                self.protect_remote_metadata(&topic.name)?;
                 quotas::spend(budget, addition.placed.len()).map(|()| added.push(addition))
             });
             results.push(result(&topic.name, outcome));

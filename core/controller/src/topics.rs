@@ -141,13 +141,9 @@ impl Controller {
             let topic = self.image.topics.by_id(id);
             let allowed = match records.len() {
                 REQUEST_RECORDS_MAX => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
-                _ if name == tiering::METADATA_TOPIC && self.has_tiered_topic() => {
-                    Err(ApiError::new(
-                        ErrorCode::POLICY_VIOLATION,
-                        "This topic lists the remote records of the tiered topics, which would be lost with it.",
-                    ))
-                }
-                _ => quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len())),
+                _ => self.protect_remote_metadata(&name).and_then(|()| {
+                    quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len()))
+                }),
             };
             if let Err(error) = allowed {
                 results.push(DeletableTopicResult {
@@ -175,6 +171,17 @@ impl Controller {
             ..Default::default()
         };
         Outcome { records, response }
+    }
+
+    /// Rejects the deletion or extension of the topic that lists remote segments. Its records are partitioned by a hash.
+    pub(super) fn protect_remote_metadata(&self, topic: &str) -> Result<(), ApiError> {
+        if topic == tiering::METADATA_TOPIC && self.has_tiered_topic() {
+            return Err(ApiError::new(
+                ErrorCode::POLICY_VIOLATION,
+                "This topic lists the remote records of the tiered topics, which this change would lose.",
+            ));
+        }
+        Ok(())
     }
 
     fn has_tiered_topic(&self) -> bool {

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
+use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_core::wire::Parts;
 
@@ -23,26 +24,44 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub fn open(root: &str) -> Result<Directory, String> {
-        fs::create_dir_all(root).map_err(|error| error.to_string())?;
-        let files = LocalFileSystem::new_with_prefix(root).map_err(|error| error.to_string())?;
+    /// Creates `root` only for a node that has never used tiered storage. Later, a missing one may be a mount that is down, and that
+    /// would hide the objects written meanwhile.
+    pub fn open(root: &str, log_dirs: &[String]) -> Result<Directory, String> {
+        let mut entries = log_dirs.iter().flat_map(fs::read_dir).flatten().flatten();
+        if !entries.any(|entry| {
+            entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(METADATA_TOPIC)
+        }) {
+            fs::create_dir_all(root).map_err(|error| error.to_string())?;
+        }
+        let root = fs::canonicalize(root).unwrap_or_else(|error| {
+            tracing::warn!(
+                "The object store {root} counts as down until it is mounted or created: {error}."
+            );
+            root.into()
+        });
         Ok(Directory {
-            root: root.into(),
+            root,
             busy: Arc::default(),
-            files,
+            files: LocalFileSystem::new(),
         })
     }
 
     pub async fn run(&self, key: &object_store::path::Path, op: ObjectOp) -> ObjectResult {
+        let (root, path) = (self.root.clone(), self.root.join(key.as_ref()));
         if let ObjectOp::Get(range) = op {
+            let location = object_store::path::Path::from_absolute_path(path)
+                .map_err(|_| ObjectError::Failed)?;
             return self
                 .files
-                .get_range(key, range)
+                .get_range(&location, range)
                 .await
                 .map(ObjectDone::Read)
                 .map_err(super::classify);
         }
-        let (root, path) = (self.root.clone(), self.root.join(key.as_ref()));
+
         let busy = self.busy.clone();
         if !busy
             .lock()

@@ -51,7 +51,7 @@ impl Objects {
             return Ok(Objects(None));
         };
         let store = match url.strip_prefix("file://") {
-            Some(path) => Directory::open(path).map(Store::Directory),
+            Some(path) => Directory::open(path, config.log_dirs()).map(Store::Directory),
             None => open_s3(config, url.trim_start_matches("s3://")).map(Store::S3),
         };
         let store = Arc::new(

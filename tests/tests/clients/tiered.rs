@@ -6,6 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_core::wire::{CreatePartitionsRequest, ErrorCode};
 use trialog_tests::broker::{self, Kind, Setup, binary, finish, kafka_jars, root, run};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
@@ -131,8 +133,23 @@ fn a_topic_is_tiered_and_becomes_local_again() {
 
     let untiered = Setup::new(Kind::Trialog, home.path(), setup.data()).try_start(TIMEOUT);
     assert!(untiered.is_err_and(|log| log.contains("has records in tiered storage")));
+    store.set_available(false);
     let broker = setup.start();
+    assert!(!store.root().exists(), "a missing mount was replaced");
+    store.set_available(true);
     topic.check();
+    let extension = CreatePartitionsRequest {
+        topics: vec![CreatePartitionsTopic {
+            name: "__remote_log_metadata".into(),
+            count: 8,
+            assignments: None,
+            ..Default::default()
+        }],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    let response = broker.client().call(3, &extension).expect("a response");
+    assert_eq!(response.results[0].error_code, ErrorCode::POLICY_VIOLATION);
     assert_ne!(
         topic.cli.spawn("topic delete __remote_log_metadata").wait(),
         0
