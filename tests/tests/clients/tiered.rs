@@ -6,8 +6,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
-use trialog_core::wire::{CreatePartitionsRequest, ErrorCode};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::{CreatePartitionsRequest, TopicName};
+use trialog_core::wire::ErrorCode;
 use trialog_tests::broker::{self, Kind, Setup, binary, finish, kafka_jars, root, run};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
@@ -138,18 +139,18 @@ fn a_topic_is_tiered_and_becomes_local_again() {
     assert!(!store.root().exists(), "a missing mount was replaced");
     store.set_available(true);
     topic.check();
-    let extension = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic {
-            name: "__remote_log_metadata".into(),
-            count: 8,
-            assignments: None,
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
+    let metadata = CreatePartitionsTopic::default()
+        .with_name(TopicName("__remote_log_metadata".into()))
+        .with_count(8)
+        .with_assignments(None);
+    let extension = CreatePartitionsRequest::default()
+        .with_topics(vec![metadata])
+        .with_timeout_ms(30_000);
     let response = broker.client().call(3, &extension).expect("a response");
-    assert_eq!(response.results[0].error_code, ErrorCode::POLICY_VIOLATION);
+    assert_eq!(
+        response.results[0].error_code,
+        ErrorCode::POLICY_VIOLATION.0
+    );
     assert_ne!(
         topic.cli.spawn("topic delete __remote_log_metadata").wait(),
         0
