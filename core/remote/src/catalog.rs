@@ -90,6 +90,15 @@ impl RemoteLog {
         near.filter(move |segment| segment.start <= offset)
     }
 
+    /// Whether a finished segment has the same records as `segment`. That also holds in a history that an unclean election has lost.
+    pub fn has_finished_duplicate(&self, segment: &Segment) -> bool {
+        self.covering(segment.start).any(|other| {
+            other.is_finished()
+                && (other.start, other.end, &other.epochs)
+                    == (segment.start, segment.end, &segment.epochs)
+        })
+    }
+
     /// The finished segment that has `offset` in the history `epochs`, and the offset up to which it follows that history.
     pub fn find(&self, epochs: &Epochs, offset: Offset) -> Option<(&Segment, Offset)> {
         let spans = self

@@ -50,8 +50,9 @@ impl Deletions {
             // Its COPY_SEGMENT_FINISHED may be in flight, and replicas may rely on that. So an abandoned copy stays until it is redundant.
             let from = segment.start.max(view.durable_start);
             let mut is_redundant = || {
-                segment.agrees_until(epochs, from) == segment.end
-                    && remote.copied_end(epochs, from..view.end, ctx.cx.mutants) >= segment.end
+                remote.has_finished_duplicate(segment)
+                    || segment.agrees_until(epochs, from) == segment.end
+                        && remote.copied_end(epochs, from..view.end, ctx.cx.mutants) >= segment.end
             };
             segment.last_epoch() <= epoch
                 && (segment.end <= view.durable_start || (!segment.is_finished() && is_redundant()))

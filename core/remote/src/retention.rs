@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::catalog::{Catalog, RemoteLog};
@@ -13,7 +14,7 @@ use crate::segment::Segment;
 ///
 /// The catalog may be outdated, so a missing segment alone proves nothing. It takes a recorded deletion, or a later segment: leaders upload
 /// in order, from their log start on.
-pub fn surviving_start(log: &RemoteLog, range: Range<Offset>) -> Offset {
+pub fn surviving_start(log: &RemoteLog, epochs: &Epochs, range: Range<Offset>) -> Offset {
     let (mut start, mut covered) = (range.start, range.start);
     while covered < range.end {
         if let Some(segment) = log
@@ -37,7 +38,19 @@ pub fn surviving_start(log: &RemoteLog, range: Range<Offset>) -> Offset {
             _ => break,
         }
     }
-    start.min(range.end)
+    match log.above(start).any(Segment::is_finished) {
+        true => start.min(range.end),
+        false => start_without_copies(epochs, start..range.end),
+    }
+}
+
+/// Retention may delete records that were never uploaded. If the start's checkpoint is outdated or damaged, the trimmed leader epochs show that.
+fn start_without_copies(epochs: &Epochs, range: Range<Offset>) -> Offset {
+    let first = epochs
+        .entries()
+        .first()
+        .map_or(range.start, |entry| entry.1);
+    first.max(range.start).min(range.end)
 }
 
 /// The end of the leading segments that have no record from `oldest_ms` on.
@@ -73,10 +86,9 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         store.epochs(log)?,
     );
     let start = match catalog.of(&view) {
-        // Nothing was ever uploaded. Retention deleted these records before the topic was tiered, and the checkpoint is older than that.
-        None => epochs.entries().first()?.1.min(view.start),
+        None => start_without_copies(epochs, view.log_start..view.start),
         Some(remote) => {
-            let start = surviving_start(remote, view.log_start..view.start);
+            let start = surviving_start(remote, epochs, view.log_start..view.start);
             let start =
                 mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
             let chain = Vec::from_iter(

@@ -70,18 +70,49 @@ fn a_late_finish_does_not_revive_a_segment() {
 #[test]
 fn the_start_passes_deleted_segments_but_not_unknown_ones() {
     let mut log = log_of(&[(0, 10, 0), (10, 20, 0)]);
-    assert_eq!(surviving_start(&log, Offset(0)..Offset(50)), Offset(0));
+    assert_eq!(
+        surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(50)),
+        Offset(0)
+    );
     for (id, start) in [(0, 10), (1, 20)] {
         change(&mut log, id, State::DeleteStarted);
-        assert_eq!(surviving_start(&log, Offset(0)..Offset(50)), Offset(start));
+        assert_eq!(
+            surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(50)),
+            Offset(start)
+        );
     }
+}
+
+#[test]
+fn trimmed_epochs_move_the_start_only_if_no_copy_remains() {
+    let (mut log, trimmed) = (log_of(&[(0, 10, 0)]), epochs(&[(0, 15)]));
+    let start = |log: &RemoteLog| surviving_start(log, &trimmed, Offset(0)..Offset(15));
+    assert_eq!(start(&log), Offset(0));
+    change(&mut log, 0, State::DeleteStarted);
+    assert_eq!(start(&log), Offset(15));
+}
+
+#[test]
+fn a_duplicate_has_the_same_offsets_and_epochs() {
+    let log = log_of(&[(0, 10, 0)]);
+    let others = log_of(&[(0, 10, 0), (0, 10, 1), (0, 11, 0)]);
+    let found = others
+        .segments()
+        .map(|other| log.has_finished_duplicate(other));
+    assert_eq!(Vec::from_iter(found), [true, false, false]);
 }
 
 #[test]
 fn a_hole_does_not_cost_the_segments_before_it() {
     let log = log_of(&[(0, 10, 0), (20, 30, 0)]);
-    assert_eq!(surviving_start(&log, Offset(0)..Offset(30)), Offset(0));
-    assert_eq!(surviving_start(&log, Offset(10)..Offset(30)), Offset(20));
+    assert_eq!(
+        surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(30)),
+        Offset(0)
+    );
+    assert_eq!(
+        surviving_start(&log, &epochs(&[(0, 0)]), Offset(10)..Offset(30)),
+        Offset(20)
+    );
 }
 
 #[test]
