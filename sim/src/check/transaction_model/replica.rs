@@ -176,6 +176,21 @@ impl ReplicaLog {
         }
         // A producer snapshot does not record which markers are uncommitted (Kafka's `ProducerStateManager.unreplicatedTxns`).
         let max = first_open(committed.0.max(self.recovered_end), start);
+        // So the cleaner, which stops at the last stable offset (`LogCleanerManager.cleanableOffsets`), may remove the first batches of such
+        // a transaction. A later recovery from an older snapshot knows its first offset again.
+        let next = self.replay.batches_from(actual).next();
+        let has_uncommitted_marker = |span: &Span| {
+            span.first < committed.0
+                && span
+                    .end
+                    .is_some_and(|(marker, _)| (committed.0..self.recovered_end).contains(&marker))
+        };
+        if actual < min
+            && next.is_some_and(|batch| batch.offset() > actual)
+            && self.replay.spans().iter().any(has_uncommitted_marker)
+        {
+            return None;
+        }
         (!(min..=max).contains(&actual)).then(|| {
             format!("has the last stable offset {actual} at high watermark {committed}, but its batches give {min}")
         })
