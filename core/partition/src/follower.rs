@@ -6,7 +6,9 @@
 
 mod append;
 mod catch_up;
+mod fetcher;
 mod fetcher_id;
+mod requests;
 mod throttling;
 mod truncation_guard;
 
@@ -16,7 +18,6 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Flow, Level};
 use trialog_base::io::{Component, Cx, Effect, Token, Wake};
-use trialog_base::mutant::Mutants;
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
@@ -24,15 +25,15 @@ use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult};
 use trialog_log::{LogStore, LogView, RemoteRequest, RestorePoint};
 use trialog_metadata::Image;
-use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
+use trialog_wire::fetch_request::ReplicaState;
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
-use trialog_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
 use append::{Check, append, awaits_gap, begins_within};
+use fetcher::{Fetcher, SessionPartition};
 use fetcher_id::FetcherId;
 use throttling::{FollowerThrottle, SyncState};
 
@@ -40,17 +41,11 @@ use super::{Partition, Partitions};
 use crate::instrumentation::{Mark, Mutant};
 
 pub use catch_up::CatchUp;
+pub use requests::Bound;
 pub use truncation_guard::TruncationGuard;
 
-/// How long a fetcher waits for the syncs of its last response. Slower replicas join a later fetch.
-const LINGER: Duration = Duration::from_millis(10);
 /// The `max_wait_ms` of a fetch that omits replicas which are still syncing or truncating.
 const SHORT_WAIT_MS: i32 = 10;
-/// The ListOffsets timestamps for the log end offset and the log start offset.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-/// The ListOffsets timestamp for the first offset on the leader's disk. KIP-405.
-const EARLIEST_LOCAL: i64 = -4;
 /// The backoff after an error that a metadata update is expected to resolve.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -61,15 +56,6 @@ pub enum InFlight {
     Fetch,
     /// A ListOffsets for the start or end of the leader's log.
     ListOffsets(LogId, LeaderEpoch, Bound),
-}
-
-/// One end of a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Bound {
-    Start,
-    LocalStart,
-    End,
 }
 
 /// The follower replicas of this broker, and their fetchers.
@@ -102,49 +88,6 @@ pub struct Followers {
     /// must fetch from the log start offset, because the leader serves nothing below it.
     mid_batch_starts: BTreeMap<LogId, Offset>,
     throttling: FollowerThrottle,
-}
-
-/// The state of one fetcher.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Fetcher {
-    /// A Fetch is in flight.
-    in_flight: bool,
-    /// The fetch session's id and next epoch; (0, 0) without a session.
-    session: (i32, i32),
-    /// This broker's epoch in the last Fetch.
-    broker_epoch: i64,
-    /// The partitions in the fetch session.
-    partitions: BTreeMap<LogId, SessionPartition>,
-    /// Replicas whose entry in the session is outdated.
-    changed: BTreeSet<LogId>,
-    /// Replicas that are being written, synced or truncated.
-    busy: BTreeSet<LogId>,
-    /// The next fetch waits for the `busy` replicas until this time.
-    linger_until: Instant,
-    /// No fetch is sent before this time.
-    backoff_until: Instant,
-}
-
-impl Fetcher {
-    /// False if all its replicas are held or back off, so that it has nothing to fetch or to forget.
-    fn has_partitions(&self) -> bool {
-        !self.partitions.is_empty() || !self.changed.is_empty()
-    }
-
-    fn is_due(&self, now: Instant) -> bool {
-        let lingers = !self.busy.is_empty() && self.linger_until > now;
-        !self.in_flight && !lingers && self.backoff_until <= now
-    }
-}
-
-/// The fetch position that was last sent to the leader for a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SessionPartition {
-    topic_id: Uuid,
-    index: PartitionIndex,
-    fetch_offset: Offset,
-    epoch: LeaderEpoch,
-    max_bytes: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -307,18 +250,11 @@ impl Followers {
         replica.phase = phase;
         cx.wake(Trigger::Follow);
         let fetcher = self.fetchers.entry(replica.fetcher).or_default();
-        fetcher.changed.insert(log);
-        match phase {
-            Phase::Writing | Phase::Truncating => {
-                if fetcher.busy.is_empty() {
-                    fetcher.linger_until = cx.now.mono + LINGER;
-                }
-                fetcher.busy.insert(log);
-            }
-            Phase::Ready | Phase::ListingOffsets | Phase::Backoff(_) | Phase::Held => {
-                fetcher.busy.remove(&log);
-            }
-        }
+        fetcher.note_change(
+            cx.now.mono,
+            log,
+            matches!(phase, Phase::Writing | Phase::Truncating),
+        );
         if let Phase::Backoff(until) = phase {
             self.backoffs.insert((until, log));
         }
@@ -560,15 +496,8 @@ impl Followers {
             max_bytes: self.max_bytes,
             session_id: fetcher.session.0,
             session_epoch: fetcher.session.1,
-            topics: topics(&requested, cx.mutants),
-            forgotten_topics_data: forgotten
-                .iter()
-                .map(|entry| ForgottenTopic {
-                    topic_id: entry.topic_id,
-                    partitions: vec![entry.index.0],
-                    ..Default::default()
-                })
-                .collect(),
+            topics: requests::fetch_topics(&requested, cx.mutants),
+            forgotten_topics_data: requests::forgotten_topics(&forgotten),
             ..Default::default()
         };
         fetcher.in_flight = true;
@@ -627,10 +556,7 @@ impl Followers {
         let response = response.filter(|response| response.error_code == ErrorCode::NONE);
         let Some(response) = response else {
             // The leader has lost the session or is unreachable. Send a full fetch after a backoff.
-            fetcher.session = (0, 0);
-            for log in std::mem::take(&mut fetcher.partitions).into_keys() {
-                fetcher.changed.insert(log);
-            }
+            fetcher.lose_session();
             let ready = self.replicas.iter();
             let ready =
                 ready.filter(|(_, replica)| replica.fetcher == id && replica.phase == Phase::Ready);
@@ -640,18 +566,7 @@ impl Followers {
             }
             return;
         };
-        let next = if fetcher.session.1 == i32::MAX {
-            1
-        } else {
-            fetcher.session.1 + 1
-        };
-        fetcher.session = match response.session_id {
-            0 => (0, 0),
-            id => (id, next),
-        };
-        if response.session_id == 0 {
-            fetcher.changed.extend(fetcher.partitions.keys().copied());
-        }
+        fetcher.advance_session(response.session_id);
         for topic in response.responses {
             for data in topic.partitions {
                 let log = store.find(topic.topic_id, PartitionIndex(data.partition_index));
@@ -859,25 +774,7 @@ impl Followers {
     ) {
         let (log, epoch) = (partition.log, replica.epoch);
         self.set_phase(cx, log, Phase::ListingOffsets);
-        let query = ListOffsetsPartition {
-            partition_index: replica.index.0,
-            current_leader_epoch: epoch.0,
-            timestamp: match bound {
-                Bound::Start => EARLIEST,
-                Bound::LocalStart => EARLIEST_LOCAL,
-                Bound::End => LATEST,
-            },
-            ..Default::default()
-        };
-        let request = ListOffsetsRequest {
-            replica_id: self.node.0,
-            topics: vec![ListOffsetsTopic {
-                name: partition.topic.clone(),
-                partitions: vec![query],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = requests::list_offsets(self.node, partition, epoch, bound);
         let waiter = InFlight::ListOffsets(log, epoch, bound);
         self.peers
             .send(cx, replica.fetcher, request, self.socket_timeout, waiter);
@@ -955,15 +852,11 @@ impl Followers {
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let backoff_end = self.backoffs.first().map(|(until, _)| *until);
-        let idle = self
+        let lingers = self
             .fetchers
             .values()
-            .filter(|fetcher| fetcher.has_partitions() && !fetcher.in_flight);
-        let lingers = idle.map(|fetcher| match fetcher.busy.is_empty() {
-            true => fetcher.backoff_until,
-            false => fetcher.backoff_until.max(fetcher.linger_until),
-        });
-        let lingers = lingers.min();
+            .filter_map(Fetcher::next_wakeup)
+            .min();
         let granted = self.throttling.next_wakeup();
         let next = backoff_end.into_iter().chain(lingers).chain(granted).min();
         let next = next.map(|at| (at, Wake::Replicas));
@@ -991,30 +884,4 @@ fn next_offset(
         .get(&log)
         .filter(|_| view.log_start == view.end);
     start.map_or(view.end, |start| view.end.max(*start))
-}
-
-/// Groups the partitions of a fetch by topic.
-fn topics(
-    requested: &[(SessionPartition, LeaderEpoch, Offset)],
-    mutants: &mut Mutants,
-) -> Vec<FetchTopic> {
-    let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
-    for (entry, last_epoch, start) in requested {
-        let partition = FetchPartition {
-            partition: entry.index.0,
-            current_leader_epoch: mutants.instead(Mutant::FetchWithoutEpoch, entry.epoch.0, || -1),
-            fetch_offset: entry.fetch_offset.0,
-            last_fetched_epoch: last_epoch.0,
-            log_start_offset: start.0,
-            partition_max_bytes: entry.max_bytes,
-            ..Default::default()
-        };
-        topics.entry(entry.topic_id).or_default().push(partition);
-    }
-    let topics = topics.into_iter().map(|(topic_id, partitions)| FetchTopic {
-        topic_id,
-        partitions,
-        ..Default::default()
-    });
-    topics.collect()
 }
