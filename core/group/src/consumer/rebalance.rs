@@ -45,6 +45,13 @@ impl Groups {
             return;
         };
         let target = state.targets.get(old).cloned().unwrap_or_default();
+        // The new id may be that of another member, whose subscription then ends.
+        if old != new
+            && state.members.contains_key(new)
+            && let Some(state) = self.consumer_group_mut(group)
+        {
+            state.is_metadata_current = false;
+        }
         self.delete_member(ctx, group, old);
         self.stop_awaiting_all(group, old);
         self.put_subscription(ctx, group, new, &subscription);
