@@ -245,6 +245,8 @@ catalogue! {
     StoreErrors "store-errors": Network, on Any, nodes 1, seeds 85 every 8, lasts 1000 to 8000;
     /// In a tiered topic without clients, a replica misses uploads and a deletion, and then wins an unclean election.
     DivergedUploads "diverged-uploads": Targeted, on Any, nodes 3, seeds 75 every 4, involves [LinkClog, CleanRestart];
+    /// A retry of COPY_SEGMENT_FINISHED arrives after the deletion of its segment has started.
+    LateCopyFinish "late-copy-finish": Targeted, on Any, nodes 1, seeds 60 every 15;
 }
 
 impl Fault {
@@ -287,7 +289,10 @@ impl Fault {
     pub(crate) fn affects_store(self) -> bool {
         matches!(
             self,
-            Fault::StoreOutage | Fault::StoreErrors | Fault::DivergedUploads
+            Fault::StoreOutage
+                | Fault::StoreErrors
+                | Fault::DivergedUploads
+                | Fault::LateCopyFinish
         )
     }
 

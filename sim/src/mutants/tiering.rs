@@ -34,5 +34,5 @@ bank! {
     /// A copy from another leader's history permits the deletion of a local segment.
     IgnoreRemoteEpochs: on 3 [Tiered],
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
-    FinishDeletedSegment: on 3 [Tiered],
+    FinishDeletedSegment: on 1 [Tiered],
 }

@@ -44,6 +44,8 @@ struct Segment {
     batches: Vec<BatchHeader>,
     /// The offsets of its abort markers.
     aborts: BTreeSet<Offset>,
+    /// Its COPY_SEGMENT_FINISHED, with the partition of the metadata topic.
+    finish: Option<(i32, RemoteLogRecord)>,
     /// It was obsolete when the clients began to finish.
     was_obsolete: bool,
 }
@@ -107,6 +109,25 @@ impl TieredModel {
         }
     }
 
+    fn note_finish(&mut self, shard: i32, record: &RemoteLogRecord) {
+        if let RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) = record
+            && update.remote_log_segment_state == COPY_FINISHED
+            && let Some(name) = self.names.get(&update.remote_log_segment_id.id)
+            && let Some(segment) = self.segments.get_mut(name)
+        {
+            segment.finish = Some((shard, record.clone()));
+        }
+    }
+
+    /// The COPY_SEGMENT_FINISHED of a segment that is being deleted, with its partition of the metadata topic.
+    pub fn outdated_finish(&self) -> Option<(i32, RemoteLogRecord)> {
+        let deleted = self
+            .segments
+            .values()
+            .filter(|segment| segment.state == DELETE_STARTED);
+        deleted.rev().find_map(|segment| segment.finish.clone())
+    }
+
     fn state_of(&self, key: &str) -> Option<i8> {
         Some(self.segments.get(key.rsplit_once('.')?.0)?.state)
     }
@@ -123,6 +144,7 @@ impl TieredModel {
             replicas(machine).filter(|(.., view)| view.topic == METADATA_TOPIC)
         {
             for record in self.read_committed(machine, &view, replica.high_watermark().0) {
+                self.note_finish(view.partition.0, &record);
                 self.apply(record, machines, store, model)?;
             }
         }
@@ -365,6 +387,7 @@ impl TieredModel {
                     state: COPY_STARTED,
                     batches: Vec::new(),
                     aborts: BTreeSet::new(),
+                    finish: None,
                     was_obsolete: false,
                 });
                 Ok(())

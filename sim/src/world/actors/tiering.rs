@@ -114,6 +114,10 @@ impl Tiering {
         }
     }
 
+    pub fn model(&self) -> &TieredModel {
+        &self.model
+    }
+
     /// Work that must end once the faults have.
     pub fn unfinished(&self, env: &Env) -> Option<String> {
         self.is_checked

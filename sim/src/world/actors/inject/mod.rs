@@ -263,6 +263,7 @@ fn apply(env: &mut Env, fault: Active) {
         BlankVoter => targeted::blank_voter::arm,
         UnsafeCancellation => targeted::unsafe_cancellation::arm,
         DivergedUploads => targeted::diverged_uploads::arm,
+        LateCopyFinish => targeted::late_copy_finish::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,

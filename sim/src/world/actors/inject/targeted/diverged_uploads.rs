@@ -3,7 +3,8 @@
 //!
 //! The fault writes to a topic of its own, so the checkers of clients need no exemption for the lost records.
 
-use trialog_core::ids::{Offset, PartitionIndex};
+use bytes::Bytes;
+use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::{Request, Str};
@@ -113,27 +114,8 @@ impl Targeted for DivergedUploads {
         let topic = newest(&env.machines)?.topics.by_name(TOPIC)?;
         let (topic_id, state) = (topic.id, topic.partitions.get(&0)?.clone());
         let leader = machine_of(state.leader.0)?;
-        let record = RecordToWrite {
-            timestamp: env.machines[leader].clock.now(env.now).wall.0,
-            value: Some(vec![0; fault.draws.between(200, 500) as usize].into()),
-            ..RecordToWrite::default()
-        };
-        let partition_data = vec![message!(produce_request::PartitionProduceData {
-            records: Some(encode_batch(BatchOptions::default(), &[record]))
-        })];
-        let topic_data = vec![message!(produce_request::TopicProduceData {
-            topic_id,
-            partition_data
-        })];
-        send(
-            env,
-            leader,
-            &message!(ProduceRequest {
-                acks: 1,
-                timeout_ms: 1000,
-                topic_data
-            }),
-        );
+        let value = vec![0; fault.draws.between(200, 500) as usize];
+        produce(env, leader, (topic_id, 0), value.into());
         match self.stage {
             Stage::Replicating => {
                 let follower = machine_of(*state.isr.iter().find(|id| **id != state.leader.0)?)?;
@@ -174,6 +156,37 @@ impl Targeted for DivergedUploads {
         }
         None
     }
+}
+
+/// Sends one record to a partition. Returns false if its leader is unavailable.
+pub(super) fn produce(
+    env: &mut Env,
+    leader: MachineId,
+    (topic_id, index): (Uuid, i32),
+    value: Bytes,
+) -> bool {
+    let record = RecordToWrite {
+        timestamp: env.machines[leader].clock.now(env.now).wall.0,
+        value: Some(value),
+        ..RecordToWrite::default()
+    };
+    let partition_data = vec![message!(produce_request::PartitionProduceData {
+        index,
+        records: Some(encode_batch(BatchOptions::default(), &[record]))
+    })];
+    let topic_data = vec![message!(produce_request::TopicProduceData {
+        topic_id,
+        partition_data
+    })];
+    send(
+        env,
+        leader,
+        &message!(ProduceRequest {
+            acks: 1,
+            timeout_ms: 1000,
+            topic_data
+        }),
+    )
 }
 
 fn view(env: &Env, machine: MachineId) -> Option<LogView<'_>> {

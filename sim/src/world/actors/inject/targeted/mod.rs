@@ -3,6 +3,7 @@
 pub mod blank_voter;
 pub mod diverged_uploads;
 pub mod duplicate_log;
+pub mod late_copy_finish;
 pub mod late_expansion;
 pub mod late_request;
 pub mod late_verification;
