@@ -545,6 +545,11 @@ impl Directory {
         }
     }
 
+    /// Prevents the clean shutdown marker: the original of a failed move is never closed, so its indexes and snapshots are outdated.
+    pub fn note_unclosed_log(&mut self) {
+        self.needs_recovery = true;
+    }
+
     /// Prevents the clean shutdown marker, because a file did not fit on the disk.
     pub fn require_recovery(&mut self, cx: &mut Cx<'_>, io: &Io) {
         if !std::mem::replace(&mut self.needs_recovery, true) {

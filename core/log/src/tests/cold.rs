@@ -159,3 +159,44 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
     world.settle();
     assert_eq!(written_end(&world), 401);
 }
+
+/// The block of a read may include a batch whose write is in flight, and that batch may have left the memory when the block is scanned.
+#[test]
+fn a_batch_that_was_incomplete_during_a_read_is_read_again() {
+    let mut world = World::new(3, small());
+    world.start();
+    let (id, records) = (
+        world.create("t", LogConfig::default()),
+        batch(&values(0, 1), 1000, None),
+    );
+    for _ in 0..2 {
+        world.put(id, &records);
+    }
+    world.stop();
+    world.start();
+    let id = world.find("t");
+    let toggle_last_byte = |world: &mut World| {
+        world.disk.corrupt("t-0/00000000000000000000.log", |bytes| {
+            bytes[2 * records.len() - 1] ^= 1
+        });
+    };
+    toggle_last_byte(&mut world);
+    let read = Read {
+        from: Offset(1),
+        max_bytes: 1000,
+        below: Offset(2),
+        at_least_one: true,
+        skips_empty: false,
+        component: trialog_base::io::Component::Api,
+    };
+    world.disk.bytes_read = 0;
+    world
+        .call(|store, cx| store.read(cx, id, read))
+        .expect("online");
+    while world.disk.bytes_read < 2 * records.len() {
+        assert!(world.step());
+    }
+    toggle_last_byte(&mut world);
+    world.settle();
+    assert_eq!(world.values(id).len(), 2);
+}

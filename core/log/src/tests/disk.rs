@@ -123,6 +123,8 @@ pub(super) struct Disk {
     pub(super) immutable: Option<&'static str>,
     /// Syncs of files of this root do not come back.
     pub(super) hung_root: Option<DirId>,
+    /// Renames in this directory fail.
+    pub(super) failing_renames: Option<DirId>,
     /// Files of this directory do not open.
     pub(super) hung_dir: Option<DirId>,
     /// Operations that are held back, so that later ones complete first.
@@ -476,6 +478,9 @@ impl Disk {
                     "closed while in use"
                 );
                 Ok(DiskDone::Done)
+            }
+            DiskOp::Rename { dir, .. } if self.failing_renames == Some(*dir) => {
+                Err(DiskError::Failed)
             }
             DiskOp::Rename { dir, from, to } => {
                 let dir = self.open_dirs[dir];

@@ -252,3 +252,20 @@ fn a_time_index_that_makes_a_fresh_segment_look_old_deletes_nothing() {
     keeps_all(Mutants::NONE);
     assert!(fails_with(Mutant::TrustTimeIndex, keeps_all));
 }
+
+#[test]
+fn a_truncation_keeps_the_epochs_of_records_whose_deletion_is_pending() {
+    for seed in 0..20 {
+        let (mut world, id) = super::with_log(seed);
+        for n in 0..3 {
+            world.put(id, &batch(&values(n, 1), 1_000_000, None));
+        }
+        world.store.note_high_watermark(id, Offset(2));
+        delete_below(&mut world, id, 1);
+        world.call(|store, cx| store.truncate(cx, id, Offset(2)));
+        while world.step() {
+            let data = world.contents(id);
+            assert_eq!(data.epochs.at(data.durable_log_start()).0, 0, "{seed}");
+        }
+    }
+}

@@ -509,7 +509,6 @@ impl Cursor {
         }
         let next = self.position + consumed as u64;
         let size = self.end_position(data);
-        // A short block with some batches proves nothing, because the write of the rest may be in flight.
         let has_shrunk = (block.len() as u64) < self.requested && consumed == 0;
         let defect = match scanned.rest {
             _ if scanned.batches.iter().any(|batch| !batch.crc_holds) => "CRC mismatch",
@@ -522,6 +521,10 @@ impl Cursor {
             ScanRest::Short { need, .. } => return self.read_block(cx, io, data, next, need),
             ScanRest::Nothing => return self.read_block(cx, io, data, next, 0),
         };
+        // A write after the first batch may have been in flight during the read, so only a second read proves the defect.
+        if consumed > 0 {
+            return self.read_block(cx, io, data, next, 0);
+        }
         Status::Invalid(next, defect)
     }
 

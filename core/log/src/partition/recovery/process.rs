@@ -570,8 +570,13 @@ impl Recovery {
                 .is_some_and(|(_, start)| *start > end);
         self.phase = Phase::Syncing { lost_epochs };
         data.epochs.truncate_end(end);
-        if data.log_start() > Offset(0) {
-            data.epochs.truncate_start(data.log_start(), end);
+        // A power loss may undo a deletion that was pending when the truncation began. Those records then need their epochs.
+        let start = match evidence.target() {
+            Some(Target::To(_)) => data.durable_log_start(),
+            _ => data.log_start(),
+        };
+        if start > Offset(0) {
+            data.epochs.truncate_start(start, end);
         }
         data.producers.expire(
             cx.now.wall.0,

@@ -156,6 +156,7 @@ impl LogStore {
             self.retire_original(cx, number);
         } else {
             current.phase = Phase::Stranded;
+            self.dirs[current.source].note_unclosed_log();
             if let Some(moved) = self.logs.get_mut(id) {
                 let message = format!(
                     "its move to {to} could not be completed. Check that directory and restart the node"
