@@ -115,7 +115,7 @@ impl Targeted for DivergedUploads {
         let (topic_id, state) = (topic.id, topic.partitions.get(&0)?.clone());
         let leader = machine_of(state.leader.0)?;
         let value = vec![0; fault.draws.between(200, 500) as usize];
-        produce(env, leader, (topic_id, 0), value.into());
+        produce(env, leader, (topic_id, 0), 1, value.into());
         match self.stage {
             Stage::Replicating => {
                 let follower = machine_of(*state.isr.iter().find(|id| **id != state.leader.0)?)?;
@@ -163,6 +163,7 @@ pub(super) fn produce(
     env: &mut Env,
     leader: MachineId,
     (topic_id, index): (Uuid, i32),
+    acks: i16,
     value: Bytes,
 ) -> bool {
     let record = RecordToWrite {
@@ -182,7 +183,7 @@ pub(super) fn produce(
         env,
         leader,
         &message!(ProduceRequest {
-            acks: 1,
+            acks,
             timeout_ms: 1000,
             topic_data
         }),

@@ -11,6 +11,8 @@ use crate::trace::Injection;
 use crate::world::actors::tiering::Tiering;
 use crate::world::env::{Env, Signal, newest};
 
+const ACKS_ALL: i16 = -1;
+
 #[derive(Clone, Debug, Default)]
 struct LateCopyFinish {
     next_attempt: u64,
@@ -39,7 +41,14 @@ impl Targeted for LateCopyFinish {
             topic.id,
             machine_of(topic.partitions.get(&shard)?.leader.0)?,
         );
-        produce(env, leader, (id, shard), record.encode_value(0).ok()?).then_some(())?;
+        produce(
+            env,
+            leader,
+            (id, shard),
+            ACKS_ALL,
+            record.encode_value(0).ok()?,
+        )
+        .then_some(())?;
         env.emit_fault(leader, || Injection::Begin {
             fault: fault.name(),
         });
