@@ -220,7 +220,13 @@ impl CrashFs {
         // namespace has copied the mount.
         for _ in 0..200 {
             match rustix::mount::unmount(self.path(), rustix::mount::UnmountFlags::FORCE) {
-                Ok(()) => return session.join(),
+                Ok(()) => {
+                    // A forced unmount aborts the connection, which fails a read of the device that is in progress.
+                    return session.join().or_else(|error| match error.kind() {
+                        io::ErrorKind::ConnectionAborted => Ok(()),
+                        _ => Err(error),
+                    });
+                }
                 Err(rustix::io::Errno::BUSY) => std::thread::sleep(Duration::from_millis(10)),
                 Err(_) => break, // without root the session unmounts by fusermount3
             }
