@@ -11,6 +11,7 @@ mod decay;
 pub(crate) mod journal;
 mod loss;
 mod misdirected;
+mod rules;
 pub mod stall;
 mod synced_write;
 
@@ -283,6 +284,7 @@ pub struct Disk {
     failed_roots: BTreeSet<usize>,
     /// Files with temporary damage, which [`Disk::repair`] undoes.
     to_repair: Vec<InodeId>,
+    rules: rules::Rules,
 }
 
 /// Describes how the core broke the disk contract.
@@ -307,6 +309,7 @@ impl Disk {
             inode_roots: (0..roots).zip(0..).collect(),
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
+            rules: rules::Rules::default(),
         }
     }
 
@@ -315,6 +318,7 @@ impl Disk {
         self.flight.clear();
         self.files.clear();
         self.failed_roots.clear();
+        self.reset_rules();
         self.dirs = (0_u64..)
             .map(DirId)
             .zip(self.roots.iter().copied())
@@ -502,6 +506,7 @@ impl Disk {
             | DiskOp::SetModified { .. } => {}
         }
         let journaled = self.begin_journal_record(&op);
+        self.check_rules(id, &op, &journaled)?;
         self.flight.insert(
             id,
             Flight {

@@ -48,7 +48,7 @@ bank! {
     SwapUnsyncedSegment: on 1 [Derived, Damaged, Lost, Unsynced, Progress],
 
     /// The merged segments are removed before the rename of the new one is durable.
-    RemoveSegmentsBeforeSwap: on storage [Damaged, Lost] missed "it needs a power loss within one directory sync; the log's unit tests try each step",
+    RemoveSegmentsBeforeSwap: on storage [Boundary, Damaged, Lost],
 
     /// Recovery keeps the segments that an interrupted swap had already replaced.
     KeepSegmentsOfInterruptedSwap: on 1 [InconsistentOffset, Damaged, Lost, Progress],

@@ -46,8 +46,7 @@ bank! {
 
     /// Records in a new segment count as durable before recovery's truncation of the previous one is synced. A second power loss brings
     /// the torn tail back, and recovery drops them.
-    RollPastTornTail: on storage [Lost, Damaged]
-        missed "the first append after recovery must roll, and overtake the sync of a torn segment; a unit test covers it",
+    RollPastTornTail: on storage [Boundary, Lost, Damaged],
 
     /// With relaxed flushing, a transaction replaces synced records before its marker is synced. A power loss then leaves neither.
     CleanByUnsyncedMarker: on storage [Lost]

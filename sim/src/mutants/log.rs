@@ -11,7 +11,7 @@ bank! {
 
     /// A directory is not synced after a file in it is created or renamed. A power loss removes the file, and with it records, topics, or state
     /// that the node needs to start.
-    ForgetDirectorySync: on 1 [Unsynced, Lost, InconsistentOffset, HighWatermarkRegressed, Replay, NodeInvariant],
+    ForgetDirectorySync: on 1 [Boundary, Unsynced, Lost, InconsistentOffset, HighWatermarkRegressed, Replay, NodeInvariant],
 
     /// A stale completion is applied to the new owner of its token's slot. A record lands in the wrong log or at an offset that was
     /// acknowledged to another producer, or uses up its sequence number. The slot's real operation may never complete.
@@ -103,8 +103,8 @@ bank! {
     ForgetSyncedWhenOffline: on storage [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
 
-    /// The operations of a segment roll continue after a full disk has undone the roll, and collide with the next roll. The node treats a full
-    /// disk as failed.
+    /// A segment is sealed before its roll is on disk, and again afterwards. The two seals collide, or
+    /// the first one outlives a rollback.
     SealTwiceAtOnce: on storage [NodeInvariant, Derived],
 
     /// Recovery without a snapshot forgets the producers of batches below the log start offset.
@@ -132,10 +132,9 @@ bank! {
     /// those offsets and takes it offline.
     MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost],
 
-    /// The removal of a segment that a full disk rolled back is not synced. After a power loss the segment returns, in front of acknowledged
+    /// A segment that a full disk has rolled back gets its file all the same, in front of acknowledged
     /// records.
-    KeepRolledBackSegment: on storage [Lost, Damaged, PollSkip, Progress]
-        missed "a full disk must undo a roll, and the power fail before anything else syncs that directory",
+    KeepRolledBackSegment: on storage [Boundary, Lost, Damaged, PollSkip, Progress, NodeInvariant],
 
     /// A journal file is reused before the recovery points that replace its marks are durable. Recovery silently truncates corruption as a
     /// torn tail.
@@ -148,9 +147,9 @@ bank! {
     /// A log accepts appends while its `leader-epoch-checkpoint` still lists epochs that recovery has truncated.
     OpenOverLostEpochs: on storage [Damaged],
 
-    /// After a crash, the recovery point advances before the name of `leader-epoch-checkpoint` is durable. A power loss then takes epochs.
-    TrustRenamedEpochs: on storage [Derived]
-        missed "a crash must follow the file's rename, and a checkpoint overtake recovery's directory sync; a unit test covers it",
+    /// A recovery that has changed nothing does not sync the directory, in which the killed process has
+    /// renamed `leader-epoch-checkpoint`. A power loss then takes epochs.
+    TrustRenamedEpochs: on storage [Boundary, Derived],
 
     /// Recovery truncates messages of versions 0 and 1 as a torn tail.
     CutOldMessages: on 1 []
@@ -162,7 +161,7 @@ bank! {
 
     /// A new segment's directory entry counts as durable as soon as the file is created. A power loss removes the segment with its acknowledged
     /// records.
-    TrustNameOfNewSegment: on 1 [Unsynced],
+    TrustNameOfNewSegment: on 1 [Boundary, Unsynced],
 
     /// A new partition directory counts as durable as soon as it is created. After a power loss the partition is empty, although it had
     /// acknowledged records.
@@ -196,9 +195,9 @@ bank! {
     /// records return.
     MarkBeforeCheckpoints: on 1 [Derived],
 
-    /// A sync that covers several segments of a log syncs only the newest. A power loss removes acknowledged records from the end of an older
-    /// one.
-    SyncNewestSegmentAlone: on 1 [Unsynced],
+    /// A log rolls before its segment is synced, and a sync then covers only the newest one. A power
+    /// loss removes acknowledged records from the end of the older one.
+    SyncNewestSegmentAlone: on 1 [Boundary, Unsynced],
 
     /// With `flush.ms`, only the first flush is on time, because its completion is not recorded. A power loss removes records that are much
     /// older than the interval.
@@ -217,7 +216,7 @@ bank! {
 
     /// A segment's removal counts as durable as soon as its files are renamed. After a power loss that one segment returns: deleted records are
     /// served, and a gap follows them.
-    TrustRemovalOfSegment: on 1 [Unsynced],
+    TrustRemovalOfSegment: on 1 [Boundary, Unsynced],
 
     /// Startup takes the log start offset from the first segment's name, not from the checkpoint. Deleted records return after a restart.
     RestoreDeletedRecords: on 1 [Undeleted],

@@ -75,6 +75,7 @@ mod quorum;
 mod registration;
 mod replication;
 mod requests;
+mod rules;
 mod share;
 mod streams;
 mod tiering;
@@ -96,6 +97,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         registration::ENTRIES,
         replication::ENTRIES,
         requests::ENTRIES,
+        rules::ENTRIES,
         share::ENTRIES,
         streams::ENTRIES,
         tiering::ENTRIES,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId, Uuid};
-use trialog_core::log::{LogConfig, LogView};
+use trialog_core::log::{Epochs, LogConfig, LogView};
 use trialog_core::wire::batch::BatchHeader;
 
 use super::{Checked, require};
@@ -269,6 +269,20 @@ impl Partition {
         self.start = view.start;
         self.durable_start = self.durable_start.max(view.durable_start);
         self.on_synced(view.synced);
+        Ok(())
+    }
+
+    /// A record whose deletion is not durable may come back, so the log must still know its epoch.
+    pub fn check_first_epoch(&self, epochs: &Epochs) -> Checked {
+        let first = self.batches_from(self.durable_start).next();
+        if let Some(Batch { header, .. }) = first.filter(|_| self.durable_start < self.start) {
+            let offset = header.base_offset.max(self.durable_start);
+            require!(
+                epochs.at(offset) == header.leader_epoch,
+                Derived,
+                "{self} has dropped the leader epoch of offset {offset}, whose deletion is not durable"
+            );
+        }
         Ok(())
     }
 

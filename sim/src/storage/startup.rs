@@ -59,28 +59,7 @@ impl World {
             }
         }
 
-        self.call(|store, cx| store.add_incarnation(cx, INCARNATION, None))?;
-        self.finish_creations()
-    }
-
-    /// A log whose creation was interrupted opens while its directory is still being synced, and survives a power loss only after that.
-    fn finish_creations(&mut self) -> Checked {
-        for index in 0..self.partitions.len() {
-            let partition = &self.partitions[index];
-            if partition.state == State::Creating {
-                let (root, log) = (partition.dir, partition.to_string());
-                self.wait_for("the sync of a new log", |world| {
-                    index == 0
-                        || world
-                            .process
-                            .disk
-                            .durable_content(root, &log, "partition.metadata")
-                            .is_some()
-                })?;
-                self.partitions[index].state = State::Exists;
-            }
-        }
-        Ok(())
+        self.call(|store, cx| store.add_incarnation(cx, INCARNATION, None))
     }
 
     /// Whether the broker would register as having lost nothing, with all its directories.
@@ -127,6 +106,7 @@ impl World {
                 )
             });
             partition.id = Some(id);
+            partition.state = State::Exists;
             partition.on_recovered(&view)?;
         }
         for (_, view) in &found {

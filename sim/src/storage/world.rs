@@ -171,8 +171,11 @@ impl World {
                 partition.proven = partition.origin();
                 partition.cancel_proofs();
             }
-            if let Some((_, view)) = serving(store, partition) {
+            if let Some((id, view)) = serving(store, partition) {
                 partition.observe(&view)?;
+                if let Some(epochs) = store.epochs(id) {
+                    partition.check_first_epoch(epochs)?;
+                }
                 committed = committed.or(partition.completes_commit().then_some(view.dir));
             }
         }

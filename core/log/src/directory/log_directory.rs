@@ -16,8 +16,7 @@ use super::rounds::Rounds;
 use super::startup::Startup;
 use super::writeback::Writeback;
 use crate::disk::{
-    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, LogPlan, Purpose, StartFile, Task,
-    Waiter, files,
+    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, StartFile, Task, Waiter, files,
 };
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::format::frontier;
@@ -46,8 +45,6 @@ pub struct Directory {
     inherited: Vec<Name>,
     /// Those that stay until a clean shutdown instead, for a log that went offline at startup.
     evidence: Vec<Name>,
-    /// The retired files wait for a checkpoint that has not been requested.
-    owes_checkpoint: bool,
     /// A file that a clean shutdown needs did not fit on the disk, or the journal must stay.
     needs_recovery: bool,
 }
@@ -69,7 +66,7 @@ impl Directory {
             index_intervals: IndexIntervals::default(),
             inherited: Vec::new(),
             evidence: Vec::new(),
-            owes_checkpoint: false,
+
             needs_recovery: false,
         }
     }
@@ -332,7 +329,7 @@ impl Directory {
     }
 
     /// Every log is open or offline: determines whether records may have been lost.
-    pub fn finish_startup(&mut self, io: &Io, logs: &mut Logs) {
+    pub fn finish_startup(&mut self, io: &mut Io, logs: &mut Logs) {
         let Some(startup) = self.startup.take() else {
             return;
         };
@@ -348,50 +345,36 @@ impl Directory {
         missing.extend(
             checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
         );
+        let ids = logs.in_directory(self.root.dir).iter();
+        let has_gap = ids
+            .filter_map(|id| logs.get(*id))
+            .any(|log| log.view().gap.is_some());
         let is_intact = !self.has_failed(io)
+            && !has_gap
             && startup.offline_logs.is_empty()
             && (startup.was_clean || startup.had_frontier);
         self.incarnations
             .assess(is_intact, startup.was_clean, missing);
         (self.evidence, self.inherited) = startup.inherited_files();
         if !self.incarnations.is_doubted() {
-            self.retire_inherited();
+            self.retire_inherited(io);
         }
     }
 
-    fn retire_inherited(&mut self) {
+    /// The logs have passed their barriers, so their recovery points can replace these files.
+    fn retire_inherited(&mut self, io: &mut Io) {
         self.checkpoints.retire(self.inherited.drain(..));
-        self.owes_checkpoint = true;
-    }
-
-    /// A recovered log serves before its indexes, epochs and directory entries are durable, and its recovery point lags until then.
-    fn checkpoint_recovered_logs(&mut self, io: &mut Io) {
-        let dir = self.root.dir;
-        let holds_back = |purpose| {
-            matches!(
-                purpose,
-                Purpose::Log(
-                    _,
-                    LogPlan::EntriesSynced(_) | LogPlan::EpochsSynced(_) | LogPlan::Sealed(_)
-                )
-            )
-        };
-        if self.owes_checkpoint
-            && !io
-                .plans()
-                .any(|plan| plan.dir == dir && holds_back(plan.purpose))
-        {
-            self.owes_checkpoint = false;
+        if !io.stopping {
             self.checkpoints
                 .request(CheckpointKind::RecoveryPoints, None);
-            io.schedule.resume(Task::BuildCheckpoints(dir));
+            io.schedule.resume(Task::BuildCheckpoints(self.root.dir));
         }
     }
 
     pub fn on_incarnations_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         cx.wake(Trigger::Storage);
         if self.incarnations.on_written() {
-            self.retire_inherited();
+            self.retire_inherited(io);
         }
         self.incarnations.write(cx, io);
     }
@@ -445,7 +428,6 @@ impl Directory {
                 && cx.mutants.has(Mutant::JournalWithoutLock));
         loop {
             if self.startup.is_none() && !io.stopping {
-                self.checkpoint_recovered_logs(io);
                 self.writeback
                     .advance(cx, io, logs, dir, &mut self.journal, &mut self.checkpoints);
             }

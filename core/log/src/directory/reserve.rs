@@ -316,11 +316,10 @@ impl Reserve {
                 _,
                 LogPlan::RecoverySnapshot | LogPlan::IndexFlushed(_) | LogPlan::Cleaned,
             ) => return false,
-            // Producers get an error instead of waiting.
-            Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
-                log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())
+            // A roll must not keep the log from deleting segments. It is repeated like a write.
+            Purpose::Log(_, LogPlan::SegmentCreated(..)) => {
+                log.is_some_and(|log| log.is_serving() || log.is_deleted())
             }
-            Purpose::Log(_, LogPlan::RollCancelled) => true,
             purpose => is_obsolete(purpose, logs),
         };
         let defers = !fails_fast && self.may_defer(io);

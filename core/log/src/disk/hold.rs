@@ -1,11 +1,11 @@
-//! Holds back the disk operations of one log, so that its files stand still while it accepts appends.
+//! Holds back the plans of one log, so that its files stand still for the end of a move.
 //!
-//! The operations are issued in order when the hold ends. If the log has moved meanwhile, they go to its new files.
+//! They start in order when the hold ends. If the log has moved meanwhile, they go to its new
+//! directory. Its batches need no such queue, because they stay in memory until they are written.
 
 use std::collections::VecDeque;
 
 use trialog_base::io::DiskOp;
-use trialog_wire::ids::{FileId, Offset};
 
 use super::step::{Folder, Stage};
 use super::waiter::Purpose;
@@ -14,18 +14,15 @@ use crate::format::checkpoint::CheckpointKind;
 #[derive(Clone, Debug, Default)]
 pub struct Held {
     pub plans: Vec<(VecDeque<Stage>, Purpose)>,
-    /// The writes of batches, each with its last offset.
-    pub writes: Vec<(Offset, DiskOp)>,
     /// The checkpoint files that the log waits for.
     pub checkpoints: Vec<CheckpointKind>,
 }
 
 impl Held {
-    /// Points the operations at another folder. `files` pairs each open segment with its copy there.
-    pub fn redirect(&mut self, to: Folder, files: &[(FileId, FileId)]) {
+    /// Points the operations at another folder.
+    pub fn redirect(&mut self, to: Folder) {
         let stages = self.plans.iter_mut().flat_map(|(stages, _)| stages);
-        let steps = stages.flatten().map(|step| &mut step.op);
-        for op in steps.chain(self.writes.iter_mut().map(|(_, op)| op)) {
+        for op in stages.flatten().map(|step| &mut step.op) {
             match op {
                 DiskOp::Create { dir, .. }
                 | DiskOp::Open { dir, .. }
@@ -33,13 +30,8 @@ impl Held {
                 | DiskOp::Unlink { dir, .. }
                 | DiskOp::SyncDir { dir } => *dir = to.handle,
                 DiskOp::Sync { root, .. } => *root = to.root,
-                DiskOp::Write { file, .. } => {
-                    if let Some((_, copy)) = files.iter().find(|(old, _)| old == file) {
-                        *file = *copy;
-                    }
-                }
-                // Appends and rolls only truncate and close files that they have opened.
-                DiskOp::Truncate { .. } | DiskOp::Close { .. } => {}
+                // These plans only change and close files that they have opened.
+                DiskOp::Write { .. } | DiskOp::Truncate { .. } | DiskOp::Close { .. } => {}
                 DiskOp::MakeDir { .. }
                 | DiskOp::OpenDir { .. }
                 | DiskOp::CloseDir { .. }

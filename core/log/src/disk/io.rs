@@ -15,9 +15,7 @@ use super::schedule::Schedule;
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
-use super::waiter::{
-    DirectoryPlan, DiskResult, FileUse, Lane, LogOp, LogPlan, PlanId, Purpose, Signal,
-};
+use super::waiter::{DirectoryPlan, DiskResult, FileUse, Lane, LogPlan, PlanId, Purpose, Signal};
 use crate::cache::{BlockCache, TailBudget};
 use crate::config::StoreConfig;
 use crate::types::LogEvent;
@@ -199,9 +197,6 @@ impl Io {
 
     /// Issues the held operations of log `id`, which is in the log directory `dir`.
     pub fn issue_held(&mut self, cx: &mut Cx<'_>, held: Held, id: LogId, dir: usize) {
-        for (last, write) in held.writes {
-            self.ops.issue_for_log(cx, id, LogOp::Append(last), write);
-        }
         for (stages, purpose) in held.plans {
             self.run(cx, dir, stages, purpose);
         }
@@ -226,6 +221,17 @@ impl Io {
 
     pub fn plans(&self) -> impl Iterator<Item = &Plan> {
         self.plans.values()
+    }
+
+    /// The plans that use the files of log `id`. Those of a held log have not started.
+    pub fn plans_of(&self, id: LogId) -> impl Iterator<Item = &Plan> {
+        let plans = self
+            .ops
+            .is_busy(id)
+            .then(|| self.plans())
+            .into_iter()
+            .flatten();
+        plans.filter(move |plan| plan.purpose.log() == Some(id))
     }
 
     /// Changes a plan that has not ended, and then advances it.

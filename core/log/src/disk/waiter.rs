@@ -88,7 +88,7 @@ impl fmt::Display for Purpose {
         };
         f.write_str(match self {
             Log(_, Created) => "creating a log",
-            Log(_, SegmentCreated(_) | EntriesSynced(_) | RollCancelled) => "creating a segment",
+            Log(_, SegmentCreated(..) | DirectorySynced) => "creating a segment",
             Log(_, Sealed(_) | IndexRebuilt(_) | IndexFlushed(_)) => "writing indexes",
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
@@ -126,9 +126,9 @@ impl fmt::Display for Purpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogPlan {
     Created,
-    SegmentCreated(Offset),
-    /// The directory entries of the segments up to this one are durable.
-    EntriesSynced(Offset),
+    SegmentCreated(Offset, FileId),
+    /// The names in the log's directory are durable, after a roll or a recovery.
+    DirectorySynced,
     /// A rolled segment's indexes and producer snapshot are durable.
     Sealed(Offset),
     IndexRebuilt(Offset),
@@ -166,8 +166,6 @@ pub enum LogPlan {
     Renamed,
     /// The batches that did not fit on the disk are removed from the files.
     RolledBack,
-    /// A plan of a roll that was undone has no operation in flight any more.
-    RollCancelled,
     /// A file was replaced or removed for the quorum.
     Replaced(ReadId),
 }
@@ -257,11 +255,13 @@ pub enum Signal {
     Identified(LogId, Uuid),
     /// Recovery found a log whose creation was interrupted.
     NeverCreated(LogId),
-    /// Recovery has read the log, which must now be synced.
+    /// Recovery has read the log, and only its barrier remains.
     Scanned(LogId),
     MetadataLogOpened,
     /// A log that was found at startup is online, offline or deleted.
-    OpeningEnded,
+    OpeningEnded(LogId),
+    /// The disk may have space again for a roll that has waited for it.
+    RetryRoll(LogId),
     /// A truncation is complete or abandoned.
     TruncationEnded,
     /// A cleaning pass has ended. If it has progressed, the directory needs a new cleaner checkpoint.

@@ -66,9 +66,11 @@ pub struct Contents {
     pub offsets: Offsets,
     /// In ascending order. An online log has at least one, and the last is active.
     pub segments: Vec<Segment>,
-    /// The last segment that recovery found, until its length is synced. Its torn end could come back, and recovery would then drop
-    /// all later segments, so none of their records is durable yet.
-    pub recovered_segment: Option<Offset>,
+    /// One for each of the last segments whose file does not durably exist yet, oldest first.
+    pub pending_rolls: VecDeque<PendingRoll>,
+    /// The first offsets that are missing between two segments, if nothing on disk explains that.
+    /// Only the topic's configuration can, by showing that it is compacted.
+    pub unexplained_gap: Option<Range<Offset>>,
     pub tail: Tail,
     pub epochs: EpochCache,
     pub producers: Producers,
@@ -86,6 +88,17 @@ pub struct Contents {
     pub tier: Option<Tier>,
     /// The state with which the pending full truncation ends.
     pub restore: Option<Box<RestorePoint>>,
+}
+
+/// A roll that has happened only in memory. The batches of the new segment stay there too.
+#[derive(Clone, Debug)]
+pub struct PendingRoll {
+    /// The base of the new segment.
+    pub base: Offset,
+    /// The producer snapshot at that offset.
+    pub producers: Bytes,
+    /// The disk had no space for the file. Other changes go first until it is time to try again.
+    pub awaits_space: bool,
 }
 
 /// A write of index entries that is in progress.
@@ -106,7 +119,8 @@ impl Contents {
             config,
             offsets: Offsets::default(),
             segments: Vec::new(),
-            recovered_segment: None,
+            pending_rolls: VecDeque::new(),
+            unexplained_gap: None,
             tail: Tail::default(),
             epochs: EpochCache::default(),
             producers: Producers::default(),
@@ -178,6 +192,11 @@ impl Contents {
             .expect("an online log has an active segment")
     }
 
+    /// The segments whose files durably exist. Only the last of them is written to.
+    pub fn created_segments(&self) -> &[Segment] {
+        &self.segments[..self.segments.len() - self.pending_rolls.len()]
+    }
+
     pub fn is_active(&self, base: Offset) -> bool {
         self.segments
             .last()
@@ -236,8 +255,7 @@ impl Contents {
     }
 
     pub fn durable_log_start(&self) -> Offset {
-        self.tier
-            .map_or(self.offsets.durable_start, |tier| tier.durable_start)
+        self.offsets.log_start(self.tier).offset()
     }
 
     pub fn checkpointable_log_start(&self) -> Offset {
@@ -277,35 +295,20 @@ impl Contents {
     /// Call after a directory sync: no segment below the first one can come back.
     pub fn confirm_first_segment(&mut self) {
         if let Some(first) = self.segments.first() {
-            self.offsets.first_base = first.base;
-            self.offsets.durable_start = self.offsets.durable_start.max(first.base);
+            self.offsets.on_directory_synced(first.base);
         }
     }
 
-    /// The end of what a sync could make durable now: the written records in files with durable directory entries.
-    pub fn syncable_end(&self) -> Offset {
-        let filled = self.offsets.filled;
-        let unsynced = self
-            .unsynced_segments()
-            .find(|segment| !self.is_reachable_after_crash(segment));
-        unsynced.map_or(filled, |segment| filled.min(segment.base))
-    }
-
-    /// Whether a recovery after a power loss would find the segment, and get as far.
-    pub fn is_reachable_after_crash(&self, segment: &Segment) -> bool {
-        segment.entry_synced && self.recovered_segment.is_none()
-    }
-
-    /// The files that a sync up to `end` must cover.
+    /// The files that a sync up to `end` must cover. Only recovery finds more than one.
     pub fn unsynced_files(&self, end: Offset) -> Vec<FileId> {
-        let segments = self
-            .unsynced_segments()
-            .filter(|segment| segment.base < end);
+        let unsynced = self.segments[self.segment_at(self.offsets.synced).unwrap_or(0)..].iter();
+        let segments = unsynced.filter(|segment| segment.base < end);
         segments.filter_map(|segment| segment.file).collect()
     }
 
-    fn unsynced_segments(&self) -> impl Iterator<Item = &Segment> {
-        self.segments[self.segment_at(self.offsets.synced).unwrap_or(0)..].iter()
+    pub fn open_files(&self) -> Vec<FileId> {
+        let segments = self.segments.iter();
+        segments.filter_map(|segment| segment.file).collect()
     }
 
     /// Where recovery may begin. Records and epochs below are synced, and so are the indexes and snapshots of all segments before
@@ -318,9 +321,10 @@ impl Contents {
         let unsealed = unsealed.map_or(synced, |pair| {
             mutants.instead(Mutant::LowerRecoveryPoint, pair[1].base, || pair[0].base)
         });
-        synced
-            .min(unsealed)
-            .min(self.epochs.durable_end().unwrap_or(synced))
+        // The next recovery must find the gap again.
+        let gap = self.unexplained_gap.as_ref().map(|gap| gap.start);
+        let limits = [Some(unsealed), self.epochs.unsynced_from(), gap];
+        limits.into_iter().flatten().fold(synced, Offset::min)
     }
 
     /// The index of the first segment whose index files recovery cannot trust: the one with the last record below the recovery point.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::epochs::Epochs;
+use super::offsets::DurableStart;
 use crate::format::checkpoint;
 
 #[derive(Clone, Debug, Default)]
@@ -15,8 +16,7 @@ pub struct EpochCache {
     version: u64,
     /// The file may be wrong about records from this offset on. `None` if it is up to date.
     unsynced_from: Option<Offset>,
-    /// Until the directory is synced, a power loss may bring back an older file, which is right only below this offset.
-    unconfirmed_from: Option<Offset>,
+
     writing: bool,
     /// The log is unchanged since startup, and the file can only be wrong about an epoch without records.
     is_deferred: bool,
@@ -45,8 +45,9 @@ impl EpochCache {
         self.update(end, |epochs| epochs.truncate_end(end))
     }
 
-    pub fn truncate_start(&mut self, start: Offset, log_end: Offset) -> bool {
-        let changed = self.update(log_end, |epochs| epochs.truncate_start(start));
+    /// Drops the epochs below `start`. A record that a power loss could bring back needs its epoch.
+    pub fn trim(&mut self, start: DurableStart, log_end: Offset) -> bool {
+        let changed = self.update(log_end, |epochs| epochs.truncate_start(start.offset()));
         self.is_deferred &= !changed;
         changed
     }
@@ -77,23 +78,6 @@ impl EpochCache {
     /// Returns whether writes were deferred.
     pub fn resume_writes(&mut self) -> bool {
         std::mem::take(&mut self.is_deferred)
-    }
-
-    /// A killed process may have renamed the loaded file without syncing the directory.
-    pub fn await_directory_sync(&mut self, recovery_point: Offset) {
-        self.unconfirmed_from = Some(recovery_point);
-    }
-
-    pub fn on_directory_synced(&mut self) {
-        self.unconfirmed_from = None;
-    }
-
-    /// The offset from which a power loss may leave wrong epochs, if any.
-    pub fn durable_end(&self) -> Option<Offset> {
-        self.unsynced_from
-            .into_iter()
-            .chain(self.unconfirmed_from)
-            .min()
     }
 
     pub fn is_writing(&self) -> bool {

@@ -7,6 +7,7 @@ mod checkpointed;
 mod cleaning;
 mod contents;
 mod creation;
+mod durable;
 mod epoch_cache;
 mod epochs;
 mod gaps;

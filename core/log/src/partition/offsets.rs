@@ -1,42 +1,88 @@
 //! The offsets that bound a log, and how much of it is durable.
 
+use std::ops::Deref;
+
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::Offset;
 
+use super::tier::Tier;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
 
-/// `first_base <= durable_start <= start <= end`, `synced <= durable <= acknowledged <= written <= end`, and
-/// `synced <= filled <= written`.
+/// `first_base <= durable_start <= start <= end`, `synced <= filled <= written`, and
+/// `synced <= durable <= acknowledged <= written <= end`.
+///
+/// It dereferences to its [`DurableOffsets`], so those can be read like fields but not assigned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offsets {
-    /// No power loss brings back a segment below this offset.
-    pub first_base: Offset,
-    /// No power loss brings back a record below this offset: it is checkpointed, or no segment has such a record.
-    pub durable_start: Offset,
+    on_disk: DurableOffsets,
     /// The log start offset.
     pub start: Offset,
-    /// Records below are in synced segments.
-    pub synced: Offset,
-    /// Records below are written to their segments. Later ones stay in memory.
+    /// Records below are in their segment files. Later ones stay in memory.
     pub filled: Offset,
-    /// The end of the last journal entry, which may be in flight. A replay would restore the records below, so none is rolled back.
+    /// The end of the last journal entry, which may be in flight. A replay would restore the
+    /// records below, so none is rolled back.
     pub journaled: Offset,
-    /// Records below survive power loss: they are synced, or in the journal.
-    pub durable: Offset,
-    /// Records below were reported as durable: with relaxed flushing, they may only be written.
+    /// Records below may be committed: they are durable or, with relaxed flushing, only written.
     pub acknowledged: Offset,
     /// Records below survive a process crash.
     pub written: Offset,
     /// The log end offset.
     pub end: Offset,
     pub high_watermark: Offset,
-    /// How often the log was truncated. A sync that began before the latest truncation proves nothing.
+    /// How often the log was truncated. A sync that began before the latest truncation proves
+    /// nothing.
     pub truncations: u32,
 }
 
+/// The offsets that no power loss takes back. Only the `on_*` methods of [`Offsets`] raise them,
+/// and each of those stands for a completed sync or for a file that recovery has read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DurableOffsets {
+    /// No power loss brings back a segment below this offset.
+    pub first_base: Offset,
+    /// No power loss brings back a record below this offset: it is checkpointed, or no segment has
+    /// such a record.
+    pub durable_start: Offset,
+    /// Records below are in synced segments.
+    pub synced: Offset,
+    /// Records below survive power loss: they are synced, or in the journal.
+    pub durable: Offset,
+}
+
+/// A log start offset that survives power loss.
+#[derive(Clone, Copy, Debug)]
+pub struct DurableStart(Offset);
+
+impl DurableOffsets {
+    /// The start of a tiered log may be in the object store.
+    pub fn log_start(&self, tier: Option<Tier>) -> DurableStart {
+        DurableStart(tier.map_or(self.durable_start, |tier| tier.durable_start))
+    }
+}
+
+impl DurableStart {
+    pub fn offset(self) -> Offset {
+        self.0
+    }
+
+    /// With `mutant`, a start that is only `pending` counts as durable.
+    pub fn unless(self, mutant: Mutant, mutants: &mut Mutants, pending: Offset) -> DurableStart {
+        DurableStart(mutants.instead(mutant, self.0, || pending))
+    }
+}
+
+impl Deref for Offsets {
+    type Target = DurableOffsets;
+
+    fn deref(&self) -> &DurableOffsets {
+        &self.on_disk
+    }
+}
+
 impl Offsets {
-    /// The start that a checkpoint may record. A start above `durable` could exceed the log end after a power loss.
+    /// The start that a checkpoint may record. A start above `durable` could exceed the log end
+    /// after a power loss.
     pub fn checkpointable_start(&self) -> Offset {
         self.start.min(self.durable).max(self.durable_start)
     }
@@ -44,26 +90,6 @@ impl Offsets {
     /// Whether the log must be synced before its start can be checkpointed.
     pub fn start_awaits_sync(&self) -> bool {
         self.checkpointable_start() < self.start
-    }
-
-    /// Applies a completed sync. Returns false if it predates a truncation.
-    pub fn apply_sync(&mut self, mark: frontier::Mark, mutants: &mut Mutants) -> bool {
-        // The counter saturates, and a file can set it to its maximum. It then no longer identifies an outdated sync.
-        if self.truncations == u32::MAX && mark.end > self.filled {
-            return false;
-        }
-        if mark.truncations != self.truncations && !mutants.has(Mutant::VouchForLaterAppends) {
-            return false;
-        }
-        self.synced = self.synced.max(mark.end);
-        self.advance_durable(mark.end);
-        true
-    }
-
-    pub fn advance_durable(&mut self, end: Offset) {
-        self.durable = self.durable.max(end);
-        self.acknowledged = self.acknowledged.max(end);
-        self.written = self.written.max(end);
     }
 
     /// Whether the synced segments have every batch that the journal has.
@@ -76,16 +102,57 @@ impl Offsets {
         self.acknowledged.min(self.filled)
     }
 
-    /// Sets the end that recovery has found, and how much is known to be synced.
-    pub fn reset_end(&mut self, end: Offset, synced: Offset) {
-        (self.end, self.written, self.filled) = (end, end, end);
-        self.synced = synced.min(end);
-        (self.journaled, self.durable, self.acknowledged) = (self.synced, self.synced, self.synced);
+    /// A sync round has covered the log up to `mark`. Returns false if it predates a truncation.
+    pub(super) fn on_round_synced(&mut self, mark: frontier::Mark, mutants: &mut Mutants) -> bool {
+        // The counter saturates, and a file can set it to its maximum. It then no longer identifies
+        // an outdated sync.
+        if self.truncations == u32::MAX && mark.end > self.filled {
+            return false;
+        }
+        if mark.truncations != self.truncations && !mutants.has(Mutant::VouchForLaterAppends) {
+            return false;
+        }
+        self.on_segments_synced(mark.end);
+        true
     }
 
-    pub fn limit_start(&mut self, limit: Offset) {
+    pub(super) fn on_segments_synced(&mut self, end: Offset) {
+        self.on_disk.synced = self.synced.max(end);
+        self.on_journal_synced(end);
+    }
+
+    pub(super) fn on_journal_synced(&mut self, end: Offset) {
+        self.on_disk.durable = self.durable.max(end);
+        self.acknowledged = self.acknowledged.max(end);
+        self.written = self.written.max(end);
+    }
+
+    /// The log's directory is synced, and its first segment has this base.
+    pub(super) fn on_directory_synced(&mut self, first_base: Offset) {
+        self.on_disk.first_base = first_base;
+        self.on_start_checkpointed(first_base);
+    }
+
+    pub(super) fn on_start_checkpointed(&mut self, start: Offset) {
+        self.on_disk.durable_start = self.durable_start.max(start);
+    }
+
+    /// Recovery has found this end, and evidence that the records below `synced` were synced.
+    pub(super) fn on_recovered(&mut self, end: Offset, synced: Offset) {
+        let synced = synced.min(end);
+        self.end = end;
+        self.written = end;
+        self.filled = end;
+        self.on_disk.synced = synced;
+        self.on_disk.durable = synced;
+        self.journaled = synced;
+        self.acknowledged = synced;
+    }
+
+    /// A recorded truncation ends the log at `limit`.
+    pub(super) fn limit_start(&mut self, limit: Offset) {
         self.start = self.start.min(limit);
-        self.durable_start = self.durable_start.min(self.start);
-        self.first_base = self.first_base.min(self.start);
+        self.on_disk.durable_start = self.durable_start.min(self.start);
+        self.on_disk.first_base = self.first_base.min(self.start);
     }
 }

@@ -9,7 +9,10 @@ use trialog_base::mutant::Mutants;
 use trialog_wire::ids::Offset;
 
 use super::contents::Contents;
-use crate::disk::{Io, LogPlan, Timer};
+use super::durable::{DurableLog, Measurement};
+use super::segment::Segment;
+use crate::config::LogConfig;
+use crate::disk::{Io, LogPlan};
 use crate::format::names::{PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name};
 use crate::instrumentation::{Mark, Mutant};
 
@@ -18,6 +21,8 @@ pub enum Decision {
     Keep,
     /// It is not yet committed, synced and sealed.
     Wait,
+    /// It exceeds `retention.bytes` only if the newest records survive, so those must be synced.
+    Sync,
     Delete,
     /// It has expired before its upload. The start of a tiered log does not follow from its files, so that moves first.
     AdvanceStart(Offset),
@@ -27,91 +32,115 @@ pub enum Decision {
     LoadTimestamp,
 }
 
-/// Segments expire by time or size only if they end at or below `expires_below`.
+/// What the periodic retention check has seen of a log. Nothing that came later expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Check {
+    pub high_watermark: Offset,
+    pub size: Measurement,
+}
+
+/// Decides about the oldest segment of a log that has several. Without a `check`, none expires.
 pub fn decide(
-    data: &Contents,
-    expires_below: Option<Offset>,
+    log: DurableLog<'_>,
+    check: Option<Check>,
     now_ms: i64,
     mutants: &mut Mutants,
 ) -> Decision {
-    let (config, offsets) = (&data.config, &data.offsets);
-    let Some(oldest) = data.segments.first() else {
-        return Decision::Keep;
+    let oldest = log.sealed_segments().next();
+    let Some((oldest, end)) = oldest.filter(|(_, end)| *end <= log.committed_end()) else {
+        return Decision::Wait;
     };
-    let (is_active, end) = (data.segments.len() == 1, data.end_of(oldest.base));
-    let is_on_disk = match data.segments.get(1) {
-        None => oldest.size > 0 && oldest.creating.is_none() && oldest.entry_synced,
-        // The next segment's name preserves the log's offsets.
-        Some(next) => oldest.sealed && next.entry_synced,
-    };
-    // The roll of an active segment syncs it.
-    let synced = if is_active {
-        offsets.durable
-    } else {
-        offsets.synced
-    };
-    if end > offsets.high_watermark.min(synced) || !is_on_disk {
+    let config = log.config();
+    if log.is_deleted_below(end) {
+        return Decision::Delete;
+    }
+    if log.tier().is_some_and(|tier| end <= tier.start) {
         return Decision::Wait;
     }
-    if !is_active && end <= data.log_start() {
-        return match data.tier {
-            Some(tier) if tier.durable_start < end => Decision::Wait,
-            _ => Decision::Delete,
-        };
-    }
-    if !(config.delete || data.tier.is_some())
-        || !(Some(end) <= expires_below || mutants.has(Mutant::ExpireAtEveryRoll))
-    {
+    let Some(check) = check.filter(|check| may_expire(config, check, end, mutants)) else {
         return Decision::Keep;
-    }
-    let expired = if is_active {
-        Decision::Roll
-    } else {
-        Decision::Delete
     };
-    let (expired, retention_bytes, retention_ms) = match data.tier.zip(config.tiering) {
-        None => (expired, config.retention_bytes, config.retention_ms),
-        Some((tier, local))
-            if is_active
-                || (end <= tier.copied_end && !mutants.has(Mutant::KeepUploadedSegments)) =>
-        {
-            (
-                expired,
-                local.local_retention_bytes,
-                local.local_retention_ms,
-            )
+    let (expired, (bytes_max, retention_ms)) = match log.tier().zip(config.tiering) {
+        None => (Decision::Delete, local_limits(config)),
+        Some((tier, _)) if end <= tier.copied_end && !mutants.has(Mutant::KeepUploadedSegments) => {
+            (Decision::Delete, local_limits(config))
         }
-        Some((tier, _)) if config.delete && tier.start == offsets.start => (
+        Some(_) if config.delete && !log.starts_remotely() => (
             Decision::AdvanceStart(end),
-            config.retention_bytes,
-            config.retention_ms,
+            (config.retention_bytes, config.retention_ms),
         ),
         Some(_) => return Decision::Keep,
     };
-    if let Ok(limit) = u64::try_from(retention_bytes) {
-        let excess = data.size_bytes().saturating_sub(limit);
+    let mut is_excess = |size: u64| {
+        let excess = u64::try_from(bytes_max).map_or(0, |limit| size.saturating_sub(limit));
         let leaves_enough = excess >= u64::from(oldest.size);
-        if excess > 0
-            && (!is_active || limit == 0)
-            && mutants.instead(Mutant::DeleteOneSegmentTooMany, leaves_enough, || true)
-        {
-            return expired;
-        }
-    }
+        excess > 0 && mutants.instead(Mutant::DeleteOneSegmentTooMany, leaves_enough, || true)
+    };
+    let otherwise = match log.size_bytes(check.size) {
+        Some(size) if is_excess(size) => return expired,
+        None if is_excess(check.size.expected_bytes()) => Decision::Sync,
+        Some(_) | None => Decision::Keep,
+    };
     if retention_ms < 0 {
-        return Decision::Keep;
+        return otherwise;
     }
-    let largest = oldest.largest_timestamp();
-    let first = || largest.and(oldest.first_timestamp).or(largest);
     let is_old = |ms: i64| now_ms.saturating_sub(ms) > retention_ms;
-    // One flipped bit in a time index makes a segment look old. Unless its file is old too, the batches are read first.
-    let is_suspect = oldest.max_is_from_index && !is_active && !is_old(oldest.modified.0);
-    match mutants.instead(Mutant::ExpireByFirstTimestamp, largest, first) {
+    // One flipped bit in a time index makes a segment look old. Unless its file is old too, the
+    // batches are read first.
+    let is_suspect = oldest.max_is_from_index && !is_old(oldest.modified.0);
+    match newest_ms(oldest, mutants) {
         None => Decision::LoadTimestamp,
-        Some(newest) if !is_old(newest) => Decision::Keep,
+        Some(newest) if !is_old(newest) => otherwise,
         Some(_) if is_suspect && !mutants.has(Mutant::TrustTimeIndex) => Decision::LoadTimestamp,
         Some(_) => expired,
     }
+}
+
+/// Decides about a log's only segment.
+///
+/// A roll destroys nothing, so it needs no durable state. It syncs the segment, and so an idle log
+/// with relaxed flushing gets its retention too.
+pub fn decide_active(
+    data: &Contents,
+    check: Option<Check>,
+    now_ms: i64,
+    mutants: &mut Mutants,
+) -> Decision {
+    let (config, active, end) = (&data.config, &data.segments[0], data.offsets.end);
+    if active.size == 0 || end > data.offsets.high_watermark {
+        return Decision::Wait;
+    }
+    if !check.is_some_and(|check| may_expire(config, &check, end, mutants)) {
+        return Decision::Keep;
+    }
+    match local_limits(config) {
+        (0, _) => Decision::Roll,
+        (_, ..0) => Decision::Keep,
+        (_, retention_ms) => match newest_ms(active, mutants) {
+            None => Decision::LoadTimestamp,
+            Some(newest) if now_ms.saturating_sub(newest) > retention_ms => Decision::Roll,
+            Some(_) => Decision::Keep,
+        },
+    }
+}
+
+fn may_expire(config: &LogConfig, check: &Check, end: Offset, mutants: &mut Mutants) -> bool {
+    (config.delete || config.tiering.is_some())
+        && (end <= check.high_watermark || mutants.has(Mutant::ExpireAtEveryRoll))
+}
+
+/// The limits of the local segments, in bytes and in ms.
+fn local_limits(config: &LogConfig) -> (i64, i64) {
+    match config.tiering {
+        Some(local) => (local.local_retention_bytes, local.local_retention_ms),
+        None => (config.retention_bytes, config.retention_ms),
+    }
+}
+
+fn newest_ms(segment: &Segment, mutants: &mut Mutants) -> Option<i64> {
+    let largest = segment.largest_timestamp();
+    let first = || largest.and(segment.first_timestamp).or(largest);
+    mutants.instead(Mutant::ExpireByFirstTimestamp, largest, first)
 }
 
 /// Removes the oldest segment, which is not active. Its files are renamed now, and unlinked after `file.delete.delay.ms`.
@@ -120,7 +149,7 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let (folder, base, next) = (data.folder(), segment.base, data.oldest_base());
     invariant!(
         cx.mutants,
-        segment.sealed && data.segments.first().is_some_and(|next| next.entry_synced),
+        segment.sealed && !data.created_segments().is_empty(),
         "{}: deleting segment {base} before it is sealed and has a durable successor",
         data.identity.name()
     );
@@ -145,17 +174,15 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     // A power loss must not bring the segment back without these, or recovery would forget producers and aborted transactions.
     let last = [TRANSACTION_INDEX, PRODUCER_SNAPSHOT].map(|suffix| file_name(base, suffix));
     let rename = deleted_names(base).map(|(from, to)| folder.rename(from, to).if_exists());
-    let stages = [
+    let mut stages = [
         rename.collect(),
         folder.sync_unless(Mutant::TrustRemovalOfSegment, cx.mutants),
         folder.unlink_all(last),
     ];
+    if cx.mutants.has(Mutant::RemoveSnapshotBeforeSegment) {
+        stages.rotate_right(1);
+    }
     data.run(cx, io, stages, LogPlan::SegmentRemoved);
-    io.schedule.after(
-        cx,
-        data.config.file_delete_delay_ms,
-        Timer::Unlink(data.id(), base),
-    );
 }
 
 pub fn unlink_deleted(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {

@@ -3,26 +3,74 @@
 use bytes::Bytes;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
-use trialog_wire::ids::{FileId, Offset};
+use trialog_base::mutant::Mutants;
+use trialog_wire::ids::Offset;
 
-use super::contents::Contents;
+use super::contents::{Contents, PendingRoll};
 use super::index_flush;
 use super::segment::Segment;
-use crate::disk::{Io, LogPlan, Step, files};
+use crate::disk::{Io, LogPlan, Stage, Step, files};
 use crate::format::checkpoint::LEADER_EPOCHS;
 use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
 use crate::instrumentation::{Mark, Mutant};
 
-/// Starts a new segment at the log end, and seals the previous one.
-pub fn roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, file: FileId) {
+/// Starts a new segment at the log end. It gets its file later, from [`create_file`].
+pub fn roll_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+    let base = data.offsets.end;
     let previous = data.active();
     if !cx.mutants.has(Mutant::LeaveLastTimeOut) {
         previous.finish_index(cx.mutants);
     }
     let previous = previous.base;
     cx.out.mark(Mark::SegmentRolled);
-    add_segment(cx, io, data, data.offsets.end, file);
-    let snapshot = Some(data.producer_snapshot());
+    data.segments.push(Segment::new(base, cx.now.wall));
+    let producers = data.producer_snapshot();
+    data.pending_rolls.push_back(PendingRoll {
+        base,
+        producers: producers.clone(),
+        awaits_space: false,
+    });
+    if cx.mutants.has(Mutant::SealTwiceAtOnce) {
+        seal(cx, io, data, previous, Some(producers));
+    }
+}
+
+/// Whether the next segment may get its file: its predecessor is synced, so no power loss can leave
+/// a gap between the two.
+pub fn can_create_next(data: &Contents, mutants: &mut Mutants) -> bool {
+    let Some(roll) = data.pending_rolls.front().filter(|roll| !roll.awaits_space) else {
+        return false;
+    };
+    let (is_filled, is_synced) = (
+        roll.base <= data.offsets.filled,
+        roll.base <= data.offsets.synced,
+    );
+    is_synced
+        || (is_filled
+            && (mutants.has(Mutant::RollBeforeSync) || mutants.has(Mutant::SyncNewestSegmentAlone)))
+}
+
+/// Runs `preparation`, and then creates the file of segment `base`. [`LogPlan::SegmentCreated`]
+/// follows.
+pub fn create_file(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &Contents,
+    base: Offset,
+    mut preparation: Vec<Stage>,
+) {
+    let file = io.ops.new_file();
+    preparation.push(vec![data.folder().create(file_name(base, LOG), file)]);
+    data.run(cx, io, preparation, LogPlan::SegmentCreated(base, file));
+}
+
+/// The name of the first pending segment is durable. Starts to seal its predecessor.
+pub fn finish_roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+    let previous = data.created_segments().last().map(|segment| segment.base);
+    let Some((previous, roll)) = previous.zip(data.pending_rolls.pop_front()) else {
+        return;
+    };
+    let snapshot = Some(roll.producers);
     match &mut data.index_flush {
         Some(flush)
             if flush.segment == previous && !cx.mutants.has(Mutant::SealDuringIndexFlush) =>
@@ -32,13 +80,6 @@ pub fn roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, file: FileId) {
         }
         _ => seal(cx, io, data, previous, snapshot),
     }
-}
-
-/// Adds an empty active segment, and creates its file.
-pub fn add_segment(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, base: Offset, file: FileId) {
-    data.segments.push(Segment::new(base, file, cx.now.wall));
-    let create = data.folder().create(file_name(base, LOG), file);
-    data.run(cx, io, [vec![create]], LogPlan::SegmentCreated(base));
 }
 
 /// Writes the indexes of a rolled segment and, if given, the producer snapshot at its end.

@@ -5,7 +5,7 @@ use trialog_base::io::Name;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::WallMs;
-use trialog_wire::Parts;
+
 use trialog_wire::batch::{BatchHeader, NO_TIMESTAMP};
 use trialog_wire::ids::{FileId, LogId, Offset};
 
@@ -14,14 +14,6 @@ use crate::format::index::{MaxTimestamp, SegmentIndex, relative};
 use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX, file_name};
 use crate::format::recovery_snapshot::BatchIdentity;
 
-/// A write that waits for its file to exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueuedWrite {
-    pub last: Offset,
-    pub position: u32,
-    pub data: Parts,
-}
-
 /// A segment. The last one of a log is active; the others are rolled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segment {
@@ -29,14 +21,10 @@ pub struct Segment {
     pub base: Offset,
     /// Bytes accepted so far.
     pub size: u32,
+    /// The bytes at its end that are not in the file yet.
+    pub unwritten: u32,
     /// Its open file.
     pub file: Option<FileId>,
-    /// While the file is being created, the writes that wait for it.
-    pub creating: Option<Vec<QueuedWrite>>,
-    /// Its directory entry survives power loss.
-    pub entry_synced: bool,
-    /// Its file was created after that of a later segment, whose directory sync therefore does not cover it.
-    pub is_created_late: bool,
     /// The segment is rolled, and its index files and the producer snapshot at its end are durable.
     pub sealed: bool,
     /// In memory until the segment is sealed and synced. It becomes partial as it grows.
@@ -66,15 +54,13 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// An empty segment whose file is being created as `file`.
-    pub fn new(base: Offset, file: FileId, now: WallMs) -> Segment {
+    /// An empty segment without a file.
+    pub fn new(base: Offset, now: WallMs) -> Segment {
         Segment {
             base,
             size: 0,
-            file: Some(file),
-            creating: Some(Vec::new()),
-            entry_synced: false,
-            is_created_late: false,
+            unwritten: 0,
+            file: None,
             sealed: false,
             index: Some(SegmentIndex::default()),
             has_aborted: false,
@@ -89,6 +75,11 @@ impl Segment {
             created: now,
             modified: now,
         }
+    }
+
+    /// The bytes that a read may expect in the file.
+    pub fn written_size(&self) -> u32 {
+        self.size - self.unwritten
     }
 
     /// `segment.ms`, less a random jitter per segment, so that segments that started together do not roll together.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::WallMs;
 use trialog_base::work::ScannedBatch;
-use trialog_wire::ids::{FileId, Offset};
+use trialog_wire::ids::Offset;
 
 use super::epochs::Epochs;
 use super::producers::Producers;
@@ -27,7 +27,7 @@ impl SegmentSummary {
     #[must_use]
     pub fn new(from: Offset, index_interval_bytes: u32, snapshot: Option<Bytes>) -> SegmentSummary {
         SegmentSummary {
-            segment: Segment::new(from, FileId(0), WallMs(0)),
+            segment: Segment::new(from, WallMs(0)),
             index_interval_bytes,
             epochs: Epochs::default(),
             aborted: AbortedTransactions::default(),

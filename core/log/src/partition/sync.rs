@@ -1,7 +1,5 @@
 //! Decides when a log joins a sync round, and how far that round syncs it.
 
-use std::collections::VecDeque;
-
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
@@ -14,16 +12,16 @@ use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug, Default)]
 pub struct SyncState {
-    /// The ends of written batches above [`Contents::syncable_end`].
-    blocked: VecDeque<Mark>,
     /// The end of the last batch that the next round may sync.
     target: Option<Mark>,
     /// The deadline of the `flush.ms` timer, while it is set.
     flush_at: Option<Instant>,
     /// The end of the last batch that bypasses the journal.
     awaited_end: Offset,
-    /// The journal can be freed when the log is synced up to this offset.
+    /// The writeback or retention waits until the log is synced up to this offset.
     writeback_end: Offset,
+    /// With relaxed flushing, the bytes appended since the log last joined a round.
+    relaxed_bytes: u64,
 }
 
 impl SyncState {
@@ -37,11 +35,20 @@ impl SyncState {
     }
 
     pub fn note_writeback(&mut self, end: Offset) {
-        self.writeback_end = end;
+        self.writeback_end = self.writeback_end.max(end);
+    }
+
+    pub fn note_relaxed_append(&mut self, bytes: usize) {
+        self.relaxed_bytes += bytes as u64;
+    }
+
+    /// A rollback has removed the batches from `end` on, so no sync will reach beyond it.
+    pub fn note_rolled_back(&mut self, end: Offset) {
+        self.writeback_end = self.writeback_end.min(end);
     }
 
     pub fn note_written(&mut self, mark: Mark) {
-        self.blocked.push_back(mark);
+        self.target = Some(mark);
     }
 
     pub fn note_synced(&mut self, end: Offset) {
@@ -50,18 +57,14 @@ impl SyncState {
 
     /// Forgets the unsynced batches of a log that is being truncated.
     pub fn reset(&mut self) {
-        self.blocked.clear();
         self.target = None;
         (self.awaited_end, self.writeback_end) = (Offset(0), Offset(0));
     }
 
     /// Queues the log for a round, or sets its flush timer. `urgent` overrides relaxed flushing.
     pub fn schedule(&mut self, cx: &Cx<'_>, io: &mut Io, data: &Contents, urgent: bool) {
-        let end = data.syncable_end();
-        while let Some(mark) = self.blocked.pop_front_if(|mark| mark.end <= end) {
-            self.target = Some(mark);
-        }
         let (dir, offsets) = (data.folder().dir, &data.offsets);
+        let end = offsets.filled;
         if end <= offsets.synced {
             return;
         }
@@ -69,11 +72,12 @@ impl SyncState {
             true => is_flush_due(data, end),
             false => self.awaited_end.min(end) > offsets.durable,
         };
-        if urgent || is_due {
+        let is_written_back = offsets.synced < self.writeback_end && self.writeback_end <= end;
+        if urgent || is_due || has_rolled(data, end) {
+            self.relaxed_bytes = 0;
             io.volumes[dir].queue_sync(data.id(), Lane::Urgent);
-        } else if has_rolled(data, end)
-            || (offsets.synced < self.writeback_end && self.writeback_end <= end)
-        {
+        } else if is_written_back || self.relaxed_bytes >= sync_ahead_bytes(data) {
+            self.relaxed_bytes = 0;
             io.volumes[dir].queue_sync(data.id(), Lane::Writeback);
         } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
             self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
@@ -111,10 +115,16 @@ fn is_flush_due(data: &Contents, end: Offset) -> bool {
 
     // These records were written before flushing was relaxed, so a producer waits for their sync.
     let is_awaited = offsets.acknowledged < end;
-    has_enough || has_rolled(data, end) || is_awaited || offsets.start_awaits_sync()
+    has_enough || is_awaited || offsets.start_awaits_sync()
 }
 
-/// As in Kafka, a roll flushes the rolled segment. Retention, the recovery point and open files wait for that.
+/// A log with relaxed flushing is synced in the background after this many bytes. Its producers wait
+/// at a roll until the full segment is synced, which then leaves little to do.
+fn sync_ahead_bytes(data: &Contents) -> u64 {
+    u64::from(data.config.segment_bytes / 8).clamp(1 << 20, 32 << 20)
+}
+
+/// Whether a rolled segment is complete but not synced. The next segment's file waits for that.
 fn has_rolled(data: &Contents, end: Offset) -> bool {
     data.next_base(data.offsets.synced)
         .is_some_and(|next| next <= end)

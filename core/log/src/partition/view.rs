@@ -50,6 +50,9 @@ pub struct LogView<'a> {
     pub is_uncleanable: bool,
     /// Whether the log has lost synced data. It stays online if only the cleaner has noticed.
     pub is_corrupt: bool,
+    /// The first offset of a gap that recovery has found and that compaction does not explain. A
+    /// follower must truncate there before it fetches. A log that becomes leader goes offline.
+    pub gap: Option<Offset>,
     /// The message for the operator, if the log is offline.
     pub offline: Option<&'a str>,
 }

@@ -17,13 +17,20 @@ use super::contents::Contents;
 use super::producers::Undo;
 use super::rejected::Rejected;
 use super::rolling;
-use super::segment::QueuedWrite;
+
 use crate::config::BATCH_MAX;
-use crate::disk::{Io, LogOp, LogPlan, Purpose, Stage, Step};
+use crate::disk::{Io, LogOp, LogPlan, Stage, Step};
 use crate::format::frontier;
-use crate::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
+use crate::format::names::LOG;
 use crate::instrumentation::{Mark, Mutant};
 use crate::types::{Append, AppendError, Appended, LogEvent, Origin, has_producer};
+
+/// Consecutive batches of one segment.
+struct Write {
+    last: Offset,
+    position: u32,
+    data: Parts,
+}
 
 /// A smaller batch is copied, so that it does not keep its whole request frame in memory.
 const COPY_BELOW: usize = 2048;
@@ -37,8 +44,6 @@ pub struct Writer {
     rejected: Rejected,
     /// Set from the write that finds the disk full until the rollback is complete. Holds the error message.
     disk_full: Option<String>,
-    /// The rollback has removed a leader epoch that starts above the new end. While the file names it, new batches would look corrupt.
-    pub has_lost_epochs: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -47,6 +52,7 @@ struct InFlight {
     base: Offset,
     segment: Offset,
     position: u32,
+    len: u32,
     state: WriteState,
     /// The last offset of the write that has the batch. While the batch is buffered, its own.
     write: Offset,
@@ -80,17 +86,9 @@ impl Writer {
         ))
     }
 
-    /// The segment and position of the oldest batch in flight.
-    pub fn first_in_flight(&self) -> Option<(Offset, u32)> {
-        let first = self.in_flight.front()?;
-        Some((first.segment, first.position))
-    }
-
-    /// Whether a write has completed before an earlier one.
-    pub fn has_overtaken_write(&self) -> bool {
-        self.in_flight
-            .iter()
-            .any(|batch| batch.state == WriteState::Done)
+    /// Whether every write that was issued has completed, and has been accounted for.
+    pub fn is_drained(&self) -> bool {
+        self.in_flight.len() == self.buffered.0
     }
 
     /// The log end before the first batch whose write has not been issued.
@@ -230,7 +228,7 @@ impl Writer {
             )
         });
         if must_roll {
-            self.roll(cx, io, data);
+            rolling::roll_in_memory(cx, io, data);
         }
 
         // An epoch in which this node led without appending must not claim the offsets in a gap.
@@ -259,7 +257,8 @@ impl Writer {
         } else {
             batch.body
         });
-        self.buffered = (self.buffered.0 + 1, self.buffered.1 + parts.len() as u64);
+        let len = parts.len() as u32;
+        self.buffered = (self.buffered.0 + 1, self.buffered.1 + u64::from(len));
         data.tail.push(&mut io.tails, end, &header, parts);
         invariant!(
             cx.mutants,
@@ -277,10 +276,12 @@ impl Writer {
         let interval = data.config.index_interval_bytes;
         let segment = data.active();
         let position = segment.push(&header, interval, now, cx.mutants);
+        segment.unwritten += len;
         self.in_flight.push_back(InFlight {
             base: end,
             segment: segment.base,
             position,
+            len,
             state: WriteState::Buffered,
             write: last,
             mark,
@@ -295,37 +296,32 @@ impl Writer {
         (appended, starts_epoch)
     }
 
-    /// Rolls the active segment, unless a rollback is pending.
-    pub fn roll(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
-        let file = io.ops.new_file();
-        if self.disk_full.is_none() {
-            self.fill(cx, io, data);
-            rolling::roll(cx, io, data, file);
-        }
-    }
-
-    /// Writes the buffered batches, which are all in the active segment. The journaled ones get a write of their own, because a full disk
-    /// delays them and rolls the others back.
-    pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
-        if self.disk_full.is_some() {
+    /// Writes the buffered batches of the last created segment. The journaled ones get a write of
+    /// their own, because a full disk delays them and rolls the others back.
+    pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+        if self.disk_full.is_some() || self.buffered.0 == 0 {
             return;
         }
-        let (id, end) = (data.id(), self.in_flight.len());
-        let start = end - std::mem::take(&mut self.buffered).0;
-        let middle = self.journaled_count(data).max(start);
+        let start = self.in_flight.len() - self.buffered.0;
+        let end = match data.pending_rolls.front() {
+            Some(roll) => self
+                .in_flight
+                .partition_point(|batch| batch.segment < roll.base),
+            None => self.in_flight.len(),
+        };
+        let middle = self.journaled_count(data).clamp(start, end);
         for batches in [start..middle, middle..end] {
-            let Some(write) = self.gather(data, batches.clone()) else {
+            let file = self.file_of(data, batches.start);
+            let Some((file, write)) = file.zip(self.gather(data, batches.clone())) else {
                 continue;
             };
+            self.buffered.0 -= batches.len();
+            self.buffered.1 -= write.data.len() as u64;
             for batch in self.in_flight.range_mut(batches) {
-                (batch.state, batch.write) = (WriteState::Pending, write.last);
+                batch.state = WriteState::Pending;
+                batch.write = write.last;
             }
-            let segment = data.active();
-            if let Some(queue) = &mut segment.creating {
-                queue.push(write);
-            } else if let Some(file) = segment.file {
-                issue_write(cx, io, id, file, write);
-            }
+            issue_write(cx, io, data.id(), file, write);
         }
     }
 
@@ -345,9 +341,9 @@ impl Writer {
     }
 
     /// One write for these `batches` of `in_flight`.
-    fn gather(&self, data: &Contents, batches: Range<usize>) -> Option<QueuedWrite> {
+    fn gather(&self, data: &Contents, batches: Range<usize>) -> Option<Write> {
         let first = self.in_flight.range(batches.clone()).next()?;
-        let mut write = QueuedWrite {
+        let mut write = Write {
             last: first.base,
             position: first.position,
             data: Parts::new(),
@@ -388,28 +384,19 @@ impl Writer {
         }
     }
 
-    /// Fails the batches of a segment whose file could not be created.
-    pub fn fail_segment(&mut self, base: Offset) {
-        for batch in self
-            .in_flight
-            .iter_mut()
-            .filter(|batch| batch.segment == base)
-        {
-            batch.state = WriteState::Failed;
-        }
-    }
-
     pub fn note_disk_full(&mut self, message: String) {
         self.disk_full.get_or_insert(message);
     }
 
     /// Removes the oldest batch if it is written, and returns its end.
-    pub fn pop_written(&mut self) -> Option<frontier::Mark> {
-        Some(
-            self.in_flight
-                .pop_front_if(|batch| batch.state == WriteState::Done)?
-                .mark,
-        )
+    pub fn pop_written(&mut self, data: &mut Contents) -> Option<frontier::Mark> {
+        let batch = self
+            .in_flight
+            .pop_front_if(|batch| batch.state == WriteState::Done)?;
+        if let Some(segment) = data.segment_mut(batch.segment) {
+            segment.unwritten -= batch.len;
+        }
+        Some(batch.mark)
     }
 
     /// Repeats a write that waited for disk space.
@@ -423,38 +410,22 @@ impl Writer {
         }
     }
 
-    /// If the disk was full and all writes have completed, undoes the appends from the first failed one on.
-    pub fn roll_back_if_drained(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
-        let Some(message) = &self.disk_full else {
-            return;
-        };
-        if self
-            .in_flight
-            .iter()
-            .any(|batch| batch.state == WriteState::Pending)
-            || data
-                .segments
+    /// Whether a full disk has left something to undo, and no write is in flight any more.
+    pub fn can_roll_back(&self, data: &Contents) -> bool {
+        self.disk_full.is_some()
+            && !(self.in_flight.is_empty() && data.pending_rolls.is_empty())
+            && self
+                .in_flight
                 .iter()
-                .any(|segment| segment.creating.is_some())
-        {
-            return;
+                .all(|batch| batch.state != WriteState::Pending)
+    }
+
+    /// Undoes the appends and rolls from the first failed one on. [`LogPlan::RolledBack`] follows.
+    pub fn roll_back(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+        let end = data.offsets.filled;
+        if let (Some(message), false) = (&self.disk_full, self.in_flight.is_empty()) {
+            io.notify(LogEvent::AppendsLost(data.id(), end, message.clone()));
         }
-        let (end, base, position) = match (self.in_flight.front(), data.segments.last()) {
-            (Some(first), _) => {
-                io.notify(LogEvent::AppendsLost(
-                    data.id(),
-                    first.base,
-                    message.clone(),
-                ));
-                (first.base, first.segment, first.position)
-            }
-            // Only the file of an empty segment could not be created.
-            (None, Some(active)) if active.file.is_none() => {
-                (data.offsets.end, active.base, active.size)
-            }
-            // The rollback has already started.
-            (None, _) => return,
-        };
         invariant!(
             cx.mutants,
             end >= data.offsets.written.max(data.offsets.journaled),
@@ -478,25 +449,19 @@ impl Writer {
         self.buffered = (0, 0);
         data.offsets.end = end;
         if data.offsets.journaled > end && cx.mutants.has(Mutant::RollBackJournaledBatch) {
-            data.offsets.reset_end(end, data.offsets.synced);
+            data.offsets.on_recovered(end, data.offsets.synced);
         }
         data.aborted.truncate_end(end);
-        let last_epoch = data.epochs.entries().last();
-        self.has_lost_epochs |= last_epoch.is_some_and(|(_, start)| *start > end)
-            && !cx.mutants.has(Mutant::AppendOverRolledBackEpochs);
         data.epochs.truncate_end(end);
-        let stages = roll_back_segments(cx, io, data, base, position);
+        let stages = roll_back_segments(cx, io, data);
         data.run(cx, io, stages, LogPlan::RolledBack);
-        if !cx.mutants.has(Mutant::SealTwiceAtOnce) {
-            cancel_rolls(cx, io, data.id(), base);
-        }
     }
 
-    /// Accepts appends again, and returns true, if the last plan of a rollback has ended.
-    pub fn finish_rollback(&mut self, io: &Io, id: LogId) -> bool {
-        let rollback =
-            [LogPlan::RolledBack, LogPlan::RollCancelled].map(|plan| Purpose::Log(id, plan));
-        !io.plans().any(|plan| rollback.contains(&plan.purpose)) && self.disk_full.take().is_some()
+    /// Accepts appends again, if a rollback has undone all that failed. Returns whether it has.
+    pub fn resume_appends(&mut self, data: &Contents) -> bool {
+        self.in_flight.is_empty()
+            && data.pending_rolls.is_empty()
+            && self.disk_full.take().is_some()
     }
 }
 
@@ -537,90 +502,42 @@ fn gap_filler(data: &Contents, next: &BatchHeader) -> Option<Append> {
     })
 }
 
-pub fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write: QueuedWrite) {
-    let op = DiskOp::Write {
-        file,
-        at: u64::from(write.position),
-        data: write.data,
-    };
-    match io.held.get_mut(&id) {
-        Some(held) => held.writes.push((write.last, op)),
-        None => io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op),
-    }
+fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write: Write) {
+    let op = Step::write(file, write.position.into(), write.data).op;
+    io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op);
 }
 
-/// Makes segment `base` active again, ending at `position`. Returns the stages that do the same on disk.
-fn roll_back_segments(
-    cx: &mut Cx<'_>,
-    io: &mut Io,
-    data: &mut Contents,
-    base: Offset,
-    position: u32,
-) -> [Stage; 3] {
+/// Makes the last created segment active again, without its unwritten batches. Returns the stages
+/// that do the same on disk. The later segments have no files, so there is nothing to remove.
+fn roll_back_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> [Stage; 3] {
     let (folder, end) = (data.folder(), data.offsets.end);
-    let snapshots = data.snapshots.split_off(&end.next()).into_iter();
-    let mut unlink =
-        folder.unlink_all(snapshots.map(|offset| file_name(offset, PRODUCER_SNAPSHOT)));
-    for segment in data.segments.extract_if(.., |segment| segment.base > base) {
-        if let Some(file) = segment.file {
-            io.close_segment(cx, folder.dir, file);
-        }
-        unlink.extend(folder.unlink_all(segment.file_names()));
-    }
-    let cached: Vec<_> = data
+    let undone = data.segments.split_off(data.created_segments().len());
+    data.pending_rolls.clear();
+    let cached = data
         .tail
         .iter()
-        .map(|batch| (batch.max_timestamp, batch.last))
-        .collect();
+        .map(|batch| (batch.max_timestamp, batch.last));
+    let cached = Vec::from_iter(cached);
     let active = data.active();
-    invariant!(
-        cx.mutants,
-        active.base == base && position <= active.size,
-        "rolling back to byte {position} of segment {base}, but the active segment is {} with {} bytes",
-        active.base,
-        active.size
-    );
+    let len = active.written_size();
     active.size = cx
         .mutants
-        .instead(Mutant::KeepPositionOfRefused, position, || active.size);
-    active.sealed = false;
+        .instead(Mutant::KeepPositionOfRefused, len, || active.size);
+    active.unwritten = 0;
     active.truncate_indexes(end, &cached);
-    let Some(file) = active.file else {
-        let file = *active.file.insert(io.ops.new_file());
-        active.creating = Some(Vec::new());
-        return [
-            unlink,
-            vec![folder.create(active.name(LOG), file)],
-            folder.sync(cx.mutants),
-        ];
-    };
-    // If a power loss undid the truncation below later segments, it would look like corruption. A segment that came back would hide
-    // the records that were acknowledged in its place.
-    let mut sync = vec![folder.sync_files(vec![file])];
-    sync.extend(folder.sync_unless(Mutant::KeepRolledBackSegment, cx.mutants));
-    let len = u64::from(position);
+    let file = active.file.expect("an unsealed segment is open");
+    let leftover = undone
+        .first()
+        .filter(|_| cx.mutants.has(Mutant::KeepRolledBackSegment));
+    let leftover =
+        leftover.map(|segment| folder.create(segment.name(LOG), io.ops.new_file()).scoped());
+    // Without the sync, a power loss could bring the rejected batches back among later ones.
     [
-        unlink,
-        vec![Step::new(DiskOp::Truncate { file, len })],
-        sync,
+        vec![Step::new(DiskOp::Truncate {
+            file,
+            len: len.into(),
+        })],
+        vec![folder.sync_files(vec![file])],
+        Vec::from_iter(leftover),
     ]
-}
-
-/// Cancels the plans of the rolls that a rollback to segment `base` undoes. The next roll must not find them running, and a late directory
-/// sync must not count for the next segment's entry.
-fn cancel_rolls(cx: &mut Cx<'_>, io: &mut Io, id: LogId, base: Offset) {
-    let undone = io.plans().filter(|plan| match plan.purpose {
-        Purpose::Log(log, LogPlan::Sealed(segment)) => log == id && segment >= base,
-        Purpose::Log(log, LogPlan::EntriesSynced(segment)) => log == id && segment > base,
-        _ => false,
-    });
-    for plan in undone.map(|plan| plan.id).collect::<Vec<_>>() {
-        io.update_plan(cx, plan, |plan, _, _| {
-            plan.purpose = Purpose::Log(id, LogPlan::RollCancelled);
-            plan.skip_remaining_stages();
-            if plan.waits_for_space() {
-                plan.stop_waiting();
-            }
-        });
-    }
 }

@@ -1,5 +1,7 @@
 //! Opens the logs at startup, once every directory is ready: the metadata log first, then the others a few at a time.
 
+use std::collections::BTreeSet;
+
 use trialog_base::io::Cx;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
@@ -10,12 +12,20 @@ use crate::format::names::{METADATA_LOG, METADATA_TOPIC};
 use crate::partition::Logs;
 use crate::types::{LogEvent, NewLog};
 
+/// For each log that may be read at a time, so many may be in recovery.
+const RECOVERIES_PER_SCAN: usize = 8;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Opener {
     #[default]
     AwaitingDirectories,
-    /// Holds the number of logs in recovery, not counting the metadata log.
-    Opening(usize),
+    /// The metadata log does not count in either field.
+    Opening {
+        /// The number of logs in recovery.
+        count: usize,
+        /// Those of them that are still being read. The others are at their barrier.
+        scanning: BTreeSet<LogId>,
+    },
     Done,
 }
 
@@ -35,7 +45,10 @@ impl Opener {
         {
             return;
         }
-        *self = Opener::Opening(0);
+        *self = Opener::Opening {
+            count: 0,
+            scanning: BTreeSet::new(),
+        };
         let (expected, mut exists) = (io.config.metadata_dir, false);
         for (dir, directory) in dirs.iter_mut().enumerate() {
             let is_here = directory
@@ -87,9 +100,19 @@ impl Opener {
         self.resume(cx, io, logs, dirs);
     }
 
-    pub fn on_opening_ended(&mut self, io: &mut Io) {
-        if let Opener::Opening(count) = self {
+    /// The next log is read while this one waits at its barrier, so that many share a sync round.
+    pub fn on_scanned(&mut self, io: &mut Io, id: LogId) {
+        if let Opener::Opening { scanning, .. } = self
+            && scanning.remove(&id)
+        {
+            io.schedule.resume(Task::OpenLogs);
+        }
+    }
+
+    pub fn on_opening_ended(&mut self, io: &mut Io, id: LogId) {
+        if let Opener::Opening { count, scanning } = self {
             *count -= 1;
+            scanning.remove(&id);
         }
         io.schedule.resume(Task::OpenLogs);
     }
@@ -101,13 +124,16 @@ impl Opener {
         logs: &mut Logs,
         dirs: &mut [Directory],
     ) {
-        let (Opener::Opening(count), false) = (&mut *self, io.stopping) else {
+        let (Opener::Opening { count, scanning }, false) = (&mut *self, io.stopping) else {
             return;
         };
-        while *count < io.config.concurrency.max(1)
+        let scans_max = io.config.concurrency.max(1);
+        while scanning.len() < scans_max
+            && *count < scans_max * RECOVERIES_PER_SCAN
             && let Some((dir, entry)) = take_next(io, dirs)
         {
             *count += 1;
+            scanning.insert(logs.next_id());
             dirs[dir].open_log(cx, io, logs, &entry);
         }
         if *count == 0 {

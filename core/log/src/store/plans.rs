@@ -5,13 +5,16 @@ use std::mem::take;
 
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError};
-use trialog_wire::ids::LogId;
+use trialog_wire::ids::{LogId, Offset};
 
 use super::state::LogStore;
 use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose};
 use crate::instrumentation::Mutant;
-use crate::partition::{CleaningInput, Log, RecoveryInput};
+use crate::partition::{CleaningInput, RecoveryInput};
 use crate::types::LogEvent;
+
+/// Stands for the last offset of a write, when it is a roll that waits for space.
+const NO_WRITE: Offset = Offset(-1);
 
 impl LogStore {
     pub(super) fn on_plan_step(
@@ -105,14 +108,8 @@ impl LogStore {
         };
         match plan {
             LogPlan::Created => log.on_created(io),
-            LogPlan::SegmentCreated(base) => log.on_segment_created(cx, io, base),
-            LogPlan::EntriesSynced(base) => {
-                log.on_entries_synced(cx, io, base);
-                self.dispatch_signals(cx);
-                self.with_log(cx, id, Log::poll_recovery);
-                self.with_log(cx, id, Log::poll_snapshot);
-                self.with_log(cx, id, Log::apply_retention);
-            }
+            LogPlan::SegmentCreated(base, file) => log.on_segment_created(cx, io, base, file),
+            LogPlan::DirectorySynced => log.on_directory_synced(cx, io),
             LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
             LogPlan::IndexFlushed(_) => log.on_index_flush_ended(cx, io, true),
             LogPlan::Sealed(base) => {
@@ -129,12 +126,7 @@ impl LogStore {
             LogPlan::TruncationEnded => log.finish_recovery(cx, io),
             LogPlan::SegmentRemoved => log.on_segment_deleted(cx, io),
             LogPlan::Renamed => log.on_renamed(io),
-            LogPlan::RolledBack | LogPlan::RollCancelled => {
-                if self.with_log(cx, id, Log::finish_rollback) == Some(true) {
-                    self.with_log(cx, id, Log::write_epochs);
-                    self.with_log(cx, id, Log::apply_retention);
-                }
-            }
+            LogPlan::RolledBack => log.on_rolled_back(cx, io),
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed
             | LogPlan::Cleaned
@@ -166,7 +158,6 @@ impl LogStore {
             directory.require_recovery(cx, io);
         }
         match (plan, error) {
-            (LogPlan::RollCancelled, DiskError::Full) => self.on_log_plan_done(cx, id, plan),
             (LogPlan::Replaced(read), DiskError::Full) => {
                 io.notify(LogEvent::FileReplaced(read, Err(shortage)))
             }
@@ -175,9 +166,15 @@ impl LogStore {
                 let cause = format!("{}: {error}", io.path(dir));
                 log.on_creation_failed(cx, io, &cause);
             }
-            (LogPlan::SegmentCreated(base), DiskError::Full) => {
+            (LogPlan::SegmentCreated(..), DiskError::Full) => {
+                // Producers get an error instead of waiting, except those of the metadata log.
+                let may_wait = !log.has_unfilled_batches();
+                let waits =
+                    is_serving && directory.reserve.defer_write(io, log, NO_WRITE, may_wait);
                 let message = directory.reserve.on_shortage(cx, io, &mut self.logs, error);
-                self.complete_writes(cx, id, |log| log.on_segment_not_created(base, message));
+                self.with_log(cx, id, |log, cx, io| {
+                    log.on_segment_not_created(cx, io, (!waits).then_some(message))
+                });
             }
             (LogPlan::RecoverySnapshot, DiskError::Full) => {
                 log.on_snapshot_plan_ended(cx, io, false)

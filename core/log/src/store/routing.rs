@@ -147,17 +147,19 @@ impl LogStore {
                 let renamed = log.discard(cx, io);
                 self.removals.remove_now(cx, io, log.dir(), renamed);
                 logs.remove(io, id);
-                self.opener.on_opening_ended(io);
+                self.opener.on_opening_ended(io, id);
             }
             Signal::Scanned(id) => {
+                self.opener.on_scanned(io, id);
                 if reject_if_moved_by_hand(cx, io, logs, dirs, id).is_some() {
                     return;
                 }
-                self.with_log(cx, id, Log::sync_recovered);
+
                 self.with_log(cx, id, Log::poll_recovery);
             }
             Signal::MetadataLogOpened => self.opener.on_metadata_log_opened(cx, io, logs, dirs),
-            Signal::OpeningEnded => self.opener.on_opening_ended(io),
+            Signal::OpeningEnded(id) => self.opener.on_opening_ended(io, id),
+            Signal::RetryRoll(id) => _ = self.with_log(cx, id, Log::retry_roll),
             Signal::TruncationEnded => self.truncations.on_ended(io),
             Signal::CleaningEnded { dir, progressed } => {
                 self.cleaner.on_pass_ended(io, progressed);
@@ -344,12 +346,7 @@ impl LogStore {
     }
 
     /// Lets `record` note the results of writes, and then acts on them.
-    pub(super) fn complete_writes(
-        &mut self,
-        cx: &mut Cx<'_>,
-        id: LogId,
-        record: impl FnOnce(&mut Log),
-    ) {
+    fn complete_writes(&mut self, cx: &mut Cx<'_>, id: LogId, record: impl FnOnce(&mut Log)) {
         let Some(log) = self.logs.get_mut(id) else {
             return;
         };
@@ -359,7 +356,7 @@ impl LogStore {
             incarnations.permit_relaxed_flush(cx, io)
         });
         self.dispatch_signals(cx);
-        self.with_log(cx, id, Log::roll_back_if_drained);
+        self.with_log(cx, id, Log::start_due_change);
         self.logs.evict_batches(&mut self.io);
     }
 
@@ -386,7 +383,8 @@ impl LogStore {
     /// Starts the maintenance that waits until nothing uses the log's files.
     pub(super) fn advance_maintenance(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some(log) = self.logs.get_mut(id) {
-            log.poll_swap(cx, &mut self.io);
+            log.poll_recovery(cx, &mut self.io);
+            log.start_due_change(cx, &mut self.io);
             let checkpoints = &self.dirs[log.dir()].checkpoints;
             self.truncations.advance(cx, &mut self.io, log, checkpoints);
             self.dispatch_signals(cx);

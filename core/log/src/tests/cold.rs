@@ -138,6 +138,8 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
     let mut world = world_with(3, 2);
     let id = world.find("t");
     world.bypass_journal();
+    // A roll would stop the writes until the sync has ended.
+    world.store.configure(id, LogConfig::default());
     let written_end = |world: &World| {
         let ends = world.reported.iter().filter_map(|event| match event {
             LogEvent::Written(of, end) if *of == id => Some(end.0),
@@ -160,43 +162,24 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
     assert_eq!(written_end(&world), 401);
 }
 
-/// The block of a read may include a batch whose write is in flight, and that batch may have left the memory when the block is scanned.
 #[test]
-fn a_batch_that_was_incomplete_during_a_read_is_read_again() {
+fn a_read_ends_before_a_write_in_flight() {
     let mut world = World::new(3, small());
     world.start();
-    let (id, records) = (
-        world.create("t", LogConfig::default()),
-        batch(&values(0, 1), 1000, None),
-    );
-    for _ in 0..2 {
-        world.put(id, &records);
-    }
+    let id = world.create("t", LogConfig::default());
+    let records = batch(&values(0, 1), 1000, None);
+    world.put(id, &records);
     world.stop();
     world.start();
     let id = world.find("t");
-    let toggle_last_byte = |world: &mut World| {
-        world.disk.corrupt("t-0/00000000000000000000.log", |bytes| {
-            bytes[2 * records.len() - 1] ^= 1
-        });
-    };
-    toggle_last_byte(&mut world);
-    let read = Read {
-        from: Offset(1),
-        max_bytes: 1000,
-        below: Offset(2),
-        at_least_one: true,
-        skips_empty: false,
-        component: trialog_base::io::Component::Api,
-    };
+    world.bypass_journal();
+    world.put(id, &records);
+    world.disk.delay_all();
+    // The write has extended the file, but its bytes are not there yet.
+    world.disk.corrupt("t-0/00000000000000000000.log", |bytes| {
+        bytes.resize(2 * records.len(), 0)
+    });
     world.disk.bytes_read = 0;
-    world
-        .call(|store, cx| store.read(cx, id, read))
-        .expect("online");
-    while world.disk.bytes_read < 2 * records.len() {
-        assert!(world.step());
-    }
-    toggle_last_byte(&mut world);
-    world.settle();
     assert_eq!(world.values(id).len(), 2);
+    assert_eq!(world.disk.bytes_read, records.len());
 }

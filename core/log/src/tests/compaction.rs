@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use trialog_base::event::{CleanerEvent, Event};
 use trialog_base::io::Component;
 use trialog_base::mutant::Mutants;
-use trialog_base::work::ValidBatch;
+use trialog_base::work::{TimestampTarget, ValidBatch};
 use trialog_wire::batch::{
     ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, batches, encode_batch, varlong,
 };
@@ -419,44 +419,39 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
 }
 
 #[test]
-fn a_read_of_an_earlier_segment_does_not_wait_for_a_swap() {
-    // A segment other than the first is installed, and its indexes are not.
-    let is_swapping = |log: &Fixture| {
-        let tree = log.world.disk.tree();
-        let mut bases = tree
-            .keys()
-            .filter_map(|name| name.strip_suffix(".index.swap"));
-        bases.any(|base| {
-            base != "t-0/00000000000000000000" && !tree.contains_key(&format!("{base}.log.cleaned"))
-        })
-    };
-    let mut log = (0..)
-        .find_map(|steps| {
-            let mut log = Fixture::new(0, Mutants::NONE);
-            log.write(80);
-            // The records must not be in memory.
-            log.restart(false);
-            assert!(!log.clean_for(steps), "no later segment was swapped");
-            is_swapping(&log).then_some(log)
-        })
-        .expect("a swap");
-    let id = log.id;
-    let read = Read {
-        from: Offset(0),
-        max_bytes: 1 << 20,
-        below: log.end(),
-        at_least_one: true,
-        skips_empty: false,
-        component: Component::Api,
-    };
-    let started = log.world.call(|store, cx| store.read(cx, id, read));
-    started.expect("the log is readable");
-    let has_records = |event: &LogEvent| matches!(event, LogEvent::ReadDone(_, Ok(records)) if records.next > read.from);
-    while !log.world.reported.iter().any(has_records) {
-        log.world.disk.delay_directory_syncs();
-        assert!(log.world.step(), "the read waits for the swap");
+fn reads_are_served_while_each_directory_sync_of_a_swap_hangs() {
+    let mut log = Fixture::new(0, Mutants::NONE);
+    log.write(80);
+    log.config.segment_bytes *= 2;
+    // The records must not be in memory.
+    log.restart(false);
+    let (id, mut served) = (log.id, 0);
+    let dir = log.world.contents(id).folder().handle;
+    log.clean_for(0);
+    log.world.call(|store, cx| store.clean(cx, id, Offset(0)));
+    loop {
+        if log.world.disk.delay_sync_of(dir) {
+            log.world.store.io.blocks.invalidate(id, ..);
+            assert_eq!(table(&log.read()), table(&log.committed));
+            assert!(log.world.look_up(id, TimestampTarget::AtLeast(0)).is_some());
+            let mut files = log.world.disk.tree().into_keys();
+            served += usize::from(files.any(|name| name.ends_with(".swap")));
+            log.world.disk.release_late();
+            // The sync must complete before the loop looks for the next one.
+            let (token, result) = log
+                .world
+                .disk
+                .complete(&mut log.world.draws)
+                .expect("the sync");
+            log.world.call(|store, cx| store.on_disk(cx, token, result));
+        } else if !log.world.step() {
+            break;
+        }
     }
-    log.world.disk.release_late();
+    assert!(
+        served >= 6 && log.world.marked(Mark::SegmentsMerged),
+        "{served}"
+    );
     log.clean();
     log.check();
 }
@@ -674,7 +669,6 @@ fn a_swap_that_kafka_began_is_completed_unless_a_cleaned_file_remains() {
     }
 }
 
-/// The mark of a sync is written with the next round, and an idle directory has none.
 #[test]
 fn the_journal_is_not_replayed_into_a_cleaned_segment() {
     let scenario = |mutants| {
@@ -689,10 +683,13 @@ fn the_journal_is_not_replayed_into_a_cleaned_segment() {
                 }
                 log.commit();
             }
-            // The rounds of both segments start before either has ended.
-            log.world.disk.hung_root = Some(super::ROOT);
-            log.world.settle();
-            log.world.disk.hung_root = None;
+            // On a full disk, the journal may fail to record that the first segment is synced.
+            while let Some((token, result)) = log.world.disk.complete(&mut log.world.draws) {
+                log.world.call(|store, cx| {
+                    store.on_disk(cx, token, result);
+                    store.io.volumes[0].marks.clear();
+                });
+            }
             log.commit();
             log.clean();
             log.restart(true);

@@ -289,12 +289,6 @@ impl Disk {
         self.late.append(&mut self.queue);
     }
 
-    /// Holds back the queued directory syncs until `release_late`.
-    pub(super) fn delay_directory_syncs(&mut self) {
-        let is_sync = |issued: &mut Issued| matches!(issued.op, DiskOp::SyncDir { .. });
-        self.late.extend(self.queue.extract_if(.., is_sync));
-    }
-
     /// Moves the operations that were held back to the front of the queue.
     pub(super) fn release_late(&mut self) {
         self.queue.splice(0..0, self.late.drain(..));

@@ -554,48 +554,34 @@ fn stops_without_space_for_indexes(mutants: Mutants) {
     assert!(met > 5, "{met}");
 }
 
-/// The names of a segment that a full disk took back are synced late: that says nothing of the next segment's.
+/// The roll waits for space that only the deletion of a segment could free.
 #[test]
-fn a_late_sync_vouches_for_no_later_segment() {
-    let mut taken_back = 0;
-    for seed in 0..300 {
-        let (mut world, id) = world_that_rolls(seed, 0, LogConfig::default());
-        let config = LogConfig {
-            segment_bytes: 300,
-            ..LogConfig::default()
-        };
-        world.store.configure(id, config);
-        let rolls = batch(&["x".repeat(200)], 1_000_000, None);
-        world.bypass_journal();
-        let handle = world.contents(id).folder().handle;
-        append_one(&mut world, id, 1).expect("taken, and lost");
-        world.append(id, &rolls).expect("taken, and lost");
-        while !world.disk.delay_sync_of(handle) {
-            assert!(world.step(), "no segment was made");
-        }
-        world.disk.free_bytes = Some(0);
+fn a_roll_that_waits_for_space_lets_a_deletion_go_first() {
+    let mut config = StoreConfig {
+        reserve_bytes: 0,
+        ..small()
+    };
+    config.metadata_config.segment_bytes = 100;
+    let mut world = World::new(1, config);
+    world.start();
+    let id = world.find_metadata();
+    for nth in 0..2 {
+        append_internal(&mut world, id, nth).expect("appended");
         world.settle();
-        world.disk.free_bytes = None;
-        world.sleep(1001);
-        if world.store.view(id).expect("there").end > Offset(1) {
-            continue;
-        }
-        taken_back += 1;
-        if world.append(id, &rolls).is_err() {
-            world.disk.release_late();
-            world.settle();
-            world.put(id, &rolls);
-        }
-        for _ in 0..seed % 8 {
-            world.step();
-        }
-        world.disk.release_late();
-        while world.durable(id) < 2 {
-            assert!(world.step(), "seed {seed}: never durable");
-        }
-        let id = world.restart(true);
-        let end = world.store.view(id).expect("there").end;
-        assert_eq!(end, Offset(2), "seed {seed}");
     }
-    assert!(taken_back > 50, "{taken_back}");
+    world.disk.free_bytes = Some(0);
+    append_internal(&mut world, id, 2).expect("accepted");
+    world.settle();
+    world.store.note_high_watermark(id, Offset(2));
+    world
+        .call(|store, cx| store.delete_records(cx, id, Offset(1)))
+        .expect("committed");
+    world.sleep(world.config.retention_check_interval_ms);
+    let first = "__cluster_metadata-0/00000000000000000000.log";
+    assert!(!world.disk.tree().contains_key(first));
+    assert_eq!(world.durable(id), 2);
+
+    world.disk.free_bytes = None;
+    world.sleep(1001);
+    assert_eq!(world.durable(id), 3);
 }

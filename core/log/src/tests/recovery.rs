@@ -6,7 +6,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::work::{TimestampTarget, ValidBatch};
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex};
 
-use super::world::{ROOT, World, batch, boot, topic_id};
+use super::world::{World, batch, boot, topic_id};
 use super::{fails_with, long_values, small, small_log, values, with_log, world_with};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
@@ -227,15 +227,19 @@ fn loses_an_index(mutants: Mutants) {
     world.stop();
     world.disk.remove("t-0", "00000000000000000000.index");
     world.call(LogStore::start);
-    while !world.reported.contains(&LogEvent::AllOpened) {
+    while world.reported.is_empty() {
         assert!(world.step());
     }
+    // The log opens before the index is written only if that waits for space.
+    world.disk.free_bytes = Some(0);
+    world.settle();
+    assert!(world.reported.contains(&LogEvent::AllOpened));
+    world.disk.free_bytes = None;
     // The power fails after a checkpoint that is built while the index is being written.
     let handle = world.contents(world.find("t")).folder().handle;
-    while !world.disk.delay_sync_of(handle) {
-        assert!(world.step());
-    }
-    world.sleep(world.config.checkpoint_interval_ms);
+    let interval = std::time::Duration::from_millis(world.config.checkpoint_interval_ms);
+    world.now.mono = world.now.mono + interval;
+    while world.disk.delay_sync_of(handle) || world.step() {}
     world.crash(true);
     let tree = world.disk.tree();
     let is_log = |file: &&String| file.starts_with("t-0/") && file.ends_with(".log");
@@ -395,44 +399,22 @@ fn a_rolled_back_append_leaves_the_lookups_of_the_others() {
     assert_eq!(world.look_up(id, TimestampTarget::Max), Some((5000, 0)));
 }
 
-/// A power cut may take the records of the first segment and leave those of the second: the empty first one stays the log's.
+/// Releases before 0.5.0 wrote to a segment before the previous one was synced.
 #[test]
 fn a_gap_after_an_empty_first_segment_is_truncated() {
-    let mut truncations = 0;
-    for seed in 0..800 {
-        let (mut world, id) = with_log(seed);
-        for n in 0..2 {
-            let sent = batch(&["x".repeat(1900)], 1000 + n, None);
-            world.put(id, &sent);
-        }
-        for _ in 0..seed % 40 {
-            world.step();
-        }
-        let has_durable = world.durable(id) > 0;
-        world.crash(false);
-        let written = |name: &str| {
-            let tree = world.disk.tree();
-            let mut same = tree.iter().filter(|(known, _)| known.starts_with(name));
-            same.any(|(_, content)| !content.is_empty())
-        };
-        if has_durable || !written("t-0/00000000000000000001.log") {
-            continue;
-        }
-        world
-            .disk
-            .corrupt("t-0/00000000000000000000.log", Vec::clear);
-        world.start();
-        let id = world.find("t");
-        let view = world.store.view(id).expect("there");
-        assert!(view.online, "{:?}", view.offline);
-        assert_eq!((view.start, view.end), (Offset(0), Offset(0)));
-        let again = batch(&values(0, 2), 1002, None);
-        world.put(id, &again);
-        world.settle();
-        assert_eq!(world.values(id), values(0, 2));
-        truncations += 1;
-    }
-    assert!(truncations > 0);
+    let (mut world, _) = with_log(1);
+    world.crash(true);
+    let mut later = batch(&values(1, 1), 1000, None).to_vec();
+    later[7] = 1;
+    world.disk.put("t-0/00000000000000000001.log", &later);
+    world.start();
+    let id = world.find("t");
+    let view = world.store.view(id).expect("there");
+    assert!(view.online, "{:?}", view.offline);
+    assert_eq!((view.start, view.end), (Offset(0), Offset(0)));
+    world.put(id, &batch(&values(0, 2), 1002, None));
+    world.settle();
+    assert_eq!(world.values(id), values(0, 2));
 }
 
 /// A batch's offset stands before what its checksum covers.
@@ -484,38 +466,22 @@ fn retries_what_was_deleted(mutants: Mutants) {
     }
 }
 
-/// A snapshot above the log end describes lost batches. It must be removed durably before other batches are appended.
+/// Apache Kafka or an earlier release may leave a snapshot above the log end. It describes lost
+/// batches, so it must be removed durably before other batches are appended.
 #[test]
 fn what_was_known_of_lost_batches_does_not_come_back() {
-    let mut lost = 0;
-    for seed in 0..400 {
+    const SNAPSHOT: &str = "t-0/00000000000000000002.snapshot";
+    let of = |producer, sequence| batch(&values(0, 1), 1000, Some((producer, 0, sequence)));
+    let (mut longer, id) = with_log(0);
+    longer.put(id, &of(7, 0));
+    longer.put(id, &of(7, 1));
+    longer.stop();
+    for seed in 0..20 {
         let (mut world, id) = with_log(seed);
-        let of = |producer, sequence| {
-            let value = values(sequence as usize, 1);
-            batch(&value, 1000, Some((producer, 0, sequence)))
-        };
         world.put(id, &of(7, 0));
         world.settle();
-        world.disk.hung_root = Some(ROOT);
-        world.put(id, &of(7, 1));
-        world.put(id, &batch(&["x".repeat(1900)], 1000, None));
-        world.settle();
-        // One of the syncs that hang is let through.
-        world.disk.hung_root = None;
-        world.step();
-        world.disk.hung_root = Some(ROOT);
-        world.settle();
-        let snapshot = "t-0/00000000000000000002.snapshot";
-        let there = world.disk.tree().contains_key(snapshot);
-        if world.durable(id) != 1 || !there {
-            continue;
-        }
-        world.disk.hung_root = None;
+        world.disk.put(SNAPSHOT, &longer.disk.tree()[SNAPSHOT]);
         let id = world.restart(true);
-        if world.store.view(id).expect("there").end != Offset(1) {
-            continue;
-        }
-        lost += 1;
         world.put(id, &of(8, 0));
         world.settle();
         let id = world.restart(true);
@@ -525,7 +491,6 @@ fn what_was_known_of_lost_batches_does_not_come_back() {
         let again = world.put(world.find("t"), &of(8, 0));
         assert!(again.duplicate, "seed {seed}: {again:?}");
     }
-    assert!(lost > 5, "{lost}");
 }
 
 /// The clean shutdown marker means that no data is missing. A last segment that is gone, or lacks entire batches, contradicts it.
@@ -587,7 +552,7 @@ fn a_recovery_point_below_the_end_is_no_fault_after_a_clean_stop() {
 
 /// A killed process may have renamed `leader-epoch-checkpoint` without syncing the directory.
 #[test]
-fn the_recovery_point_waits_for_the_name_of_the_epoch_file() {
+fn a_log_opens_only_when_the_name_of_its_epoch_file_is_synced() {
     crashes_after_renaming_epochs(Mutants::NONE);
     assert!(fails_with(
         Mutant::TrustRenamedEpochs,
@@ -607,7 +572,7 @@ fn crashes_after_renaming_epochs(mutants: Mutants) {
     world.put(id, &batch(&values(0, 2), 1000, None));
     settle_without_directory_syncs(&mut world, id);
     assert_eq!(world.durable(id), 2);
-    // A later round proves that these records were synced, so the log opens without a round of its own.
+    // A later round proves that these records were synced, so recovery changes nothing.
     let other = world.create("u", small_log());
     world.put(other, &batch(&values(0, 2), 1000, None));
     world.settle();
@@ -619,15 +584,12 @@ fn crashes_after_renaming_epochs(mutants: Mutants) {
     }
     let id = world.find("t");
     settle_without_directory_syncs(&mut world, id);
-    let recovery_point =
-        |world: &mut World| world.contents(id).recovery_point(&mut Mutants::default());
-    assert_eq!(
-        (world.durable(id), recovery_point(&mut world)),
-        (2, Offset(0))
-    );
+    assert!(!world.reported.contains(&LogEvent::Opened(id)));
     world.disk.release_late();
     world.settle();
-    assert_eq!(recovery_point(&mut world), Offset(2));
+    assert!(world.reported.contains(&LogEvent::Opened(id)));
+    let recovery_point = world.contents(id).recovery_point(&mut Mutants::default());
+    assert_eq!(recovery_point, Offset(2));
 }
 
 /// Epochs that were lost with their records are not held against what is written in their place.

@@ -3,9 +3,9 @@
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::Offset;
 
-use crate::format::checkpoint::CheckpointKind;
+use crate::config::LogConfig;
 use crate::instrumentation::Mutant;
-use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
 
 /// The records that the next pass may map.
 #[derive(Clone, Copy, Debug)]
@@ -19,33 +19,27 @@ pub struct DirtySection {
 }
 
 /// Returns `None` unless the section exceeds `min.cleanable.dirty.ratio`, or has a record older than `max.compaction.lag.ms`.
-pub fn dirty_section(data: &Contents, now_ms: i64, mutants: &mut Mutants) -> Option<DirtySection> {
-    let (config, offsets) = (&data.config, &data.offsets);
+pub fn dirty_section(
+    log: DurableLog<'_>,
+    now_ms: i64,
+    mutants: &mut Mutants,
+) -> Option<DirtySection> {
+    let config = log.config();
     if !config.compact {
         return None;
     }
-    let checkpoint = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
-    let start = checkpoint.max(data.oldest_base());
-    // With relaxed flushing, a power loss can take a committed marker. Its transaction must not have replaced any record by then.
-    let stable = data.last_stable_offset(offsets.high_watermark.min(offsets.durable));
-    let stable = mutants.instead(Mutant::CleanByUnsyncedMarker, stable, || {
-        data.last_stable_offset(offsets.high_watermark)
-            .min(offsets.durable)
-    });
+    let (start, stable) = (log.cleaned_end(), log.stable_end(mutants));
     let (mut end, mut clean_bytes, mut dirty_bytes, mut is_overdue) = (start, 0, 0, false);
-    for (segment, next) in data.segments.iter().zip(data.segments.iter().skip(1)) {
-        if !segment.sealed || !next.entry_synced || next.base > offsets.synced {
-            break;
-        }
-        if next.base <= start {
+    for (segment, next_base) in log.sealed_segments() {
+        if next_base <= start {
             clean_bytes += u64::from(segment.size);
             continue;
         }
         // After a restart the timestamps are not loaded. The estimate only delays the pass, which checks the batches themselves.
         let newest = segment.largest_timestamp().unwrap_or(segment.modified.0);
         // KAFKA-13194: an uncommitted record may be truncated after it has replaced a committed one.
-        if (next.base > stable && !mutants.has(Mutant::CleanAboveHighWatermark))
-            || is_too_young(data, newest, now_ms, mutants)
+        if (next_base > stable && !mutants.has(Mutant::CleanAboveHighWatermark))
+            || is_too_young(config, newest, now_ms, mutants)
         {
             break;
         }
@@ -54,7 +48,7 @@ pub fn dirty_section(data: &Contents, now_ms: i64, mutants: &mut Mutants) -> Opt
             None => config.max_compaction_lag_ms < i64::MAX,
         };
         dirty_bytes += u64::from(segment.size);
-        end = next.base;
+        end = next_base;
     }
     let ratio_ppm = (u128::from(dirty_bytes) * 1_000_000)
         .div_ceil(u128::from(clean_bytes + dirty_bytes).max(1)) as u32;
@@ -69,12 +63,12 @@ pub fn dirty_section(data: &Contents, now_ms: i64, mutants: &mut Mutants) -> Opt
 
 /// Whether `min.compaction.lag.ms` protects a record with this timestamp.
 pub(super) fn is_too_young(
-    data: &Contents,
+    config: &LogConfig,
     timestamp: i64,
     now_ms: i64,
     mutants: &mut Mutants,
 ) -> bool {
-    let lag_ms = data.config.min_compaction_lag_ms;
+    let lag_ms = config.min_compaction_lag_ms;
     lag_ms > 0
         && timestamp > now_ms.saturating_sub(lag_ms)
         && !mutants.has(Mutant::IgnoreMinCompactionLag)

@@ -47,7 +47,7 @@ pub(super) struct Output {
 
 #[derive(Clone, Debug)]
 enum File {
-    /// Holds the contents of an index file.
+    /// It is being created or opened. Holds the contents of an index file.
     Creating(FileId, Option<Bytes>),
     Open(FileId),
     Closed,
@@ -87,11 +87,9 @@ impl Output {
         let mut output = Output {
             offsets: base..data.end_of(last.base),
             segment: Segment {
-                file: None,
-                creating: None,
                 has_no_records: true,
                 modified: last.modified,
-                ..Segment::new(base, FileId(0), cx.now.wall)
+                ..Segment::new(base, cx.now.wall)
             },
             is_changed: last.base > base,
             file: File::Closed,
@@ -238,14 +236,35 @@ impl Output {
         self.run(cx, io, data, stages);
     }
 
-    /// Closes the current file and creates the next index file. Returns false if all files are written.
-    pub(super) fn create_index(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> bool {
-        self.close(cx, io);
-        let Some((name, content)) = self.indexes.pop() else {
+    /// Closes the current file, and creates the next index file. After the last, opens the segment
+    /// for the log's readers. Returns false once that is done.
+    pub(super) fn open_next_file(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> bool {
+        if matches!(self.file, File::Open(file) if !file.is_background()) {
             return false;
-        };
-        self.create_file(cx, io, data, name, Some(content));
+        }
+        self.close(cx, io);
+        if let Some((name, content)) = self.indexes.pop() {
+            self.create_file(cx, io, data, name, Some(content));
+        } else {
+            let file = io.ops.new_file();
+            self.file = File::Creating(file, None);
+            let open = data
+                .folder()
+                .open(temporary_name(self.offsets.start, LOG), file);
+            self.run(cx, io, data, [vec![Step::new(open)]]);
+        }
         true
+    }
+
+    /// The complete segment, with its open file and its indexes in memory.
+    pub(super) fn into_segment(self) -> Segment {
+        Segment {
+            file: Some(self.open_file()),
+            sealed: true,
+            verified: true,
+            evicted_max: self.segment.max.unwrap_or_default(),
+            ..self.segment
+        }
     }
 
     pub(super) fn write_index(

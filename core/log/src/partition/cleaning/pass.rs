@@ -21,6 +21,7 @@ use crate::disk::{DiskResult, Io, LogOp, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
 use crate::partition::segment_reader::Block;
 
 #[derive(Clone, Debug)]
@@ -57,7 +58,7 @@ enum Waiting {
     Gaps,
     /// A plan that completes the new segment or writes one of its indexes.
     Finishing,
-    /// The reads in progress must end before the swap.
+    /// The swap must wait for the log's current change, and for the reads in progress.
     Readers,
     Swap,
 }
@@ -134,20 +135,14 @@ impl Pass {
         })
     }
 
-    /// The offsets of the segments that a pending or running swap replaces. Reads of records in other segments do not wait for it.
-    /// In Kafka no read does: `LocalLog.read` takes no lock, and `LocalLog.replaceSegments` deletes the old files later.
-    pub fn swap_range(&self) -> Option<Range<Offset>> {
-        let output = self.output.as_ref().filter(|_| self.blocks_reads())?;
-        Some(output.offsets.start..self.source)
+    /// The offsets of the segments that the pass is ready to replace.
+    pub fn pending_swap(&self) -> Option<Range<Offset>> {
+        let is_ready = self.waiting == Waiting::Readers && self.outcome.is_none();
+        Some(self.output.as_ref().filter(|_| is_ready)?.offsets.clone())
     }
 
-    pub fn awaits_readers(&self) -> bool {
-        self.waiting == Waiting::Readers
-    }
-
-    /// Whether a swap is pending or running, so that new reads of its segments must wait.
-    pub fn blocks_reads(&self) -> bool {
-        matches!(self.waiting, Waiting::Readers | Waiting::Swap)
+    pub fn is_swapping(&self) -> bool {
+        self.waiting == Waiting::Swap && self.outcome.is_none()
     }
 
     /// Returns the outcome when the pass has ended. It has then released its files.
@@ -255,9 +250,10 @@ impl Pass {
             }
             (CleaningInput::GapsRecorded, Waiting::Gaps) => self.start_group(cx, io, data),
             (CleaningInput::ReadersDone, Waiting::Readers) => {
-                if let (Some(output), Some(rules)) = (&self.output, &mut self.rules) {
+                if let (Some(output), Some(rules)) = (self.output.take(), &mut self.rules) {
                     let removed_marker = std::mem::take(&mut rules.removed_marker);
-                    swap::start(cx, io, data, output, removed_marker);
+                    self.bytes.1 += u64::from(output.segment.size);
+                    self.bytes.0 += swap::start(cx, io, data, output, removed_marker);
                 }
                 self.waiting = Waiting::Swap;
                 Ok(())
@@ -351,11 +347,7 @@ impl Pass {
         result: Result<(), String>,
     ) -> Step {
         if self.waiting == Waiting::Swap {
-            // Recovery needs the temporary files of a failed swap.
-            let output = self.output.take().expect("a segment is being swapped");
             result.map_err(Outcome::SwapFailed)?;
-            self.bytes.1 += u64::from(output.segment.size);
-            self.bytes.0 += swap::finish(cx, io, data, output);
             return self.start_group(cx, io, data);
         }
         let output = self.output.as_mut().expect("a segment is being written");
@@ -365,7 +357,7 @@ impl Pass {
             output.write_index(cx, io, data, content);
         } else if self.waiting != Waiting::Finishing {
             return self.resume(cx, io, data);
-        } else if !output.create_index(cx, io, data) {
+        } else if !output.open_next_file(cx, io, data) {
             self.waiting = Waiting::Readers;
         }
         Ok(())
@@ -446,7 +438,8 @@ impl Pass {
         // After a crash, the high watermark starts at its checkpoint. It must not hide the records that have replaced earlier ones.
         let (dir, kind) = (data.folder().dir, CheckpointKind::HighWatermarks);
         io.signal(Signal::WriteCheckpoint(dir, kind, data.id()));
-        self.waiting = Waiting::Checkpoint(self.mapper.end.min(data.offsets.high_watermark));
+        self.waiting =
+            Waiting::Checkpoint(self.mapper.end.min(DurableLog::of(data).committed_end()));
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset, ProducerId};
 
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
 use crate::partition::segment_reader::Block;
 use crate::types::has_producer;
 
@@ -195,7 +196,7 @@ impl LastBatches {
         let offset = header.last_offset();
         let recent = || data.producers.recent_offsets(header.producer_id);
         let [last_data, last_marker] = self.0.get(&header.producer_id).copied().unwrap_or_default();
-        let lasting = data.offsets.high_watermark.min(data.offsets.synced);
+        let lasting = DurableLog::of(data).synced_committed_end();
         let is_superseded = last_data > offset
             || (header.is_control() && last_marker > offset)
             || recent().any(|later| offset < later && later < lasting);

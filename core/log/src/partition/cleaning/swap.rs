@@ -1,5 +1,9 @@
 //! Replaces a group of segments with the cleaned one, on disk and in memory. No read may be using the group's files.
 //!
+//! Memory changes first. From then on, reads use the new segment's open file and its indexes in
+//! memory, so they need no name and wait for no sync. A crash may bring the old segments back, which
+//! only have more records.
+//!
 //! The directory is synced after each step, and no step relies on an atomic rename:
 //!
 //! 1. The new transaction index replaces the old one. After a crash, recovery rebuilds it if it covers later segments.
@@ -18,20 +22,21 @@ use crate::format::names::{
 };
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
 use crate::partition::segment::Segment;
 
-/// Starts [`LogPlan::Swapped`].
+/// Starts [`LogPlan::Swapped`], and returns the size of the old segments.
 pub(super) fn start(
     cx: &mut Cx<'_>,
     io: &mut Io,
     data: &mut Contents,
-    output: &Output,
+    output: Output,
     removed_marker: bool,
-) {
+) -> u64 {
     let (folder, base, end) = (data.folder(), output.offsets.start, output.offsets.end);
     invariant!(
         cx.mutants,
-        end <= data.offsets.high_watermark.min(data.offsets.synced),
+        end <= DurableLog::of(data).synced_committed_end(),
         "{}: compacting the offsets below {end}, but the high watermark is {} and the log is synced to {}",
         data.identity.name(),
         data.offsets.high_watermark,
@@ -83,13 +88,12 @@ pub(super) fn start(
         folder.sync(cx.mutants),
     ]);
     data.run(cx, io, stages, LogPlan::Swapped);
+    replace_in_memory(cx, io, data, output)
 }
 
-/// The plan is complete. Drops everything in memory that refers to the old segments, and returns their size.
-pub(super) fn finish(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: Output) -> u64 {
-    let Output {
-        offsets, segment, ..
-    } = output;
+/// Drops everything in memory that refers to the old segments, and returns their size.
+fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: Output) -> u64 {
+    let offsets = output.offsets.clone();
     while data.tail.covers(Offset(offsets.end.0 - 1)) {
         data.evict_oldest(io);
     }
@@ -97,14 +101,7 @@ pub(super) fn finish(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
     if !cx.mutants.has(Mutant::KeepCacheAfterSwap) {
         io.blocks.invalidate(data.id(), offsets.clone());
     }
-    let segment = Segment {
-        entry_synced: true,
-        sealed: true,
-        verified: true,
-        index: None,
-        evicted_max: segment.max.unwrap_or_default(),
-        ..segment
-    };
+    let segment = output.into_segment();
     let index_of = |offset| data.segments.partition_point(|old| old.base < offset);
     let (group, dir) = (
         index_of(offsets.start)..index_of(offsets.end),

@@ -1,18 +1,18 @@
-//! Takes an append from accepted to written to durable.
+//! Takes an append from accepted to written, durable and acknowledged.
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
-use super::state::{Log, Maintenance, State};
-use crate::disk::{Io, Lane, LogPlan, Signal};
+use super::state::{Change, Log, State};
+use crate::disk::{Io, Lane, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
 use crate::partition::offsets::Offsets;
 use crate::partition::rolling;
-use crate::partition::writer::{WriteState, issue_write};
+use crate::partition::writer::WriteState;
 use crate::types::{Append, AppendError, Appended, LogEvent};
 
 /// When the cached batches exceed their budget by this factor, writes are reported only once they are durable. Otherwise memory would
@@ -47,7 +47,15 @@ impl Log {
         }
         let bytes = append.batch.header.size();
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
-        self.request_commit(cx, io, bytes);
+        if self.data.config.has_relaxed_flush() {
+            self.sync.note_relaxed_append(bytes);
+        }
+        if self.data.pending_rolls.is_empty() {
+            self.request_commit(cx, io, bytes);
+        } else {
+            // A roll that waits for space is tried at once, so that the producer gets a result.
+            self.retry_roll(cx, io);
+        }
         if self.data.epochs.resume_writes() || starts_epoch {
             self.write_epochs(cx, io);
         }
@@ -92,12 +100,6 @@ impl Log {
         }
     }
 
-    pub fn retry_write(&self, cx: &mut Cx<'_>, io: &mut Io, last: Offset) {
-        if self.is_serving() {
-            self.writer.retry(cx, io, &self.data, last);
-        }
-    }
-
     /// Advances the written offset over completed writes. `may_relax` decides whether a log with relaxed flushing may acknowledge them.
     pub fn advance_written(
         &mut self,
@@ -106,7 +108,7 @@ impl Log {
         may_relax: impl FnOnce(&mut Cx<'_>, &mut Io) -> bool,
     ) {
         let mut written = None;
-        while let Some(mark) = self.writer.pop_written() {
+        while let Some(mark) = self.writer.pop_written(&mut self.data) {
             written = Some(mark.end);
             self.sync.note_written(mark);
         }
@@ -140,7 +142,6 @@ impl Log {
     }
 
     pub fn schedule_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        // A recovered log is synced at once, so that its recovery point shows that its gaps are not a torn tail.
         let urgent = !self.is_serving()
             || io.stopping
             || !(self.truncations.is_empty() || self.data.offsets.is_drained());
@@ -149,7 +150,7 @@ impl Log {
 
     /// Requests a sync round, whatever the flush policy.
     pub(super) fn flush(&self, io: &mut Io) {
-        if self.data.syncable_end() > self.data.offsets.synced {
+        if self.data.offsets.filled > self.data.offsets.synced {
             io.volumes[self.dir()].queue_sync(self.data.id(), Lane::Urgent);
         }
     }
@@ -161,7 +162,16 @@ impl Log {
 
     /// How far a round that starts now syncs the log, and which files that takes.
     pub fn sync_target(&self) -> Option<(frontier::Mark, Vec<FileId>)> {
-        self.sync.target(&self.data)
+        let (mark, files) = self.sync.target(&self.data)?;
+        // A barrier also covers files without unsynced records, whose end recovery may have changed.
+        Some((
+            mark,
+            if self.is_recovering() {
+                self.data.open_files()
+            } else {
+                files
+            },
+        ))
     }
 
     /// A round has synced the log up to `mark`. Returns false if that no longer applies; otherwise call [`Log::after_sync`].
@@ -169,17 +179,17 @@ impl Log {
         let before = self.data.offsets;
         if mark.end > before.end
             || self.is_out_of_service()
-            || !self.data.offsets.apply_sync(mark, cx.mutants)
+            || !self.data.offsets.on_round_synced(mark, cx.mutants)
         {
             return false;
         }
         let Offsets {
-            synced,
             acknowledged,
             written,
             end,
             ..
         } = self.data.offsets;
+        let synced = self.data.offsets.synced;
         invariant!(
             cx.mutants,
             synced <= acknowledged && acknowledged <= written && written <= end,
@@ -187,6 +197,11 @@ impl Log {
             self.data.identity.name()
         );
         self.sync.note_synced(mark.end);
+        if let Some(Change::Recovery(recovery)) = &mut self.change
+            && mark.end == end
+        {
+            recovery.on_round_synced();
+        }
         self.mark_synced(io);
         self.report_durable(io, &before);
         true
@@ -212,6 +227,7 @@ impl Log {
 
     pub fn after_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         self.release_durable_segments(cx, io);
+        self.start_due_change(cx, io);
         if self.data.segments.len() > 1 {
             self.apply_retention(cx, io);
         }
@@ -221,70 +237,10 @@ impl Log {
     }
 
     pub(super) fn release_durable_segments(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.reads.is_empty() {
+        // The files of a swapped segment do not have their names yet.
+        if self.reads.is_empty() && !matches!(self.change, Some(Change::Swap(_))) {
             rolling::release_durable_segments(cx, io, &mut self.data, self.newly_sealed.take());
         }
-    }
-
-    /// Issues the writes that waited for the segment's file, and syncs its directory entry.
-    pub fn on_segment_created(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
-        // Only a segment of the metadata log waits for disk space, so only there can a later one overtake it.
-        let mut later = self
-            .data
-            .segments
-            .iter()
-            .filter(|segment| segment.base > base);
-        let is_late =
-            self.data.identity.is_metadata() && later.any(|segment| segment.creating.is_none());
-        let Some(segment) = self.data.segment_mut(base) else {
-            return;
-        };
-        segment.is_created_late = is_late;
-        let (queue, file) = (segment.creating.take().unwrap_or_default(), segment.file);
-        let Some(file) = file.filter(|_| !self.is_deleted()) else {
-            return;
-        };
-        for write in queue {
-            issue_write(cx, io, self.data.id(), file, write);
-        }
-        let sync = self
-            .data
-            .folder()
-            .sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
-        self.data.run(cx, io, [sync], LogPlan::EntriesSynced(base));
-        self.roll_back_if_drained(cx, io);
-    }
-
-    /// The disk had no space for the segment's file, so its appends fail with `message`.
-    pub fn on_segment_not_created(&mut self, base: Offset, message: String) {
-        if let Some(segment) = self.data.segment_mut(base) {
-            (segment.file, segment.creating) = (None, None);
-        }
-        self.writer.fail_segment(base);
-        self.writer.note_disk_full(message);
-    }
-
-    pub fn on_entries_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io, up_to: Offset) {
-        self.data.epochs.on_directory_synced();
-        self.data
-            .recovered_segment
-            .take_if(|base| *base == up_to || cx.mutants.has(Mutant::RollPastTornTail));
-        for segment in &mut self.data.segments {
-            segment.is_created_late &= segment.base != up_to;
-            segment.entry_synced |=
-                segment.base <= up_to && segment.creating.is_none() && !segment.is_created_late;
-        }
-        let before = self.data.durable_log_start();
-        if !matches!(self.maintenance, Maintenance::DeletingSegment) {
-            self.data.confirm_first_segment();
-        }
-        if self.data.durable_log_start() > before {
-            io.notify(LogEvent::StartMoved(
-                self.data.id(),
-                self.data.durable_log_start(),
-            ));
-        }
-        self.schedule_sync(cx, io);
     }
 
     pub fn on_sealed(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
@@ -292,66 +248,33 @@ impl Log {
             && let Some(segment) = self.data.segment_mut(base)
         {
             segment.sealed = true;
-            self.newly_sealed = Some(self.newly_sealed.map_or(base, |other| other.min(base)));
+            self.note_sealed(base);
         }
         self.release_durable_segments(cx, io);
         self.apply_retention(cx, io);
     }
 
-    pub fn roll_back_if_drained(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if self.writer.disk_full().is_some() {
-            self.snapshotter.discard_unsynced();
-        }
-        self.writer.roll_back_if_drained(cx, io, &mut self.data);
-    }
-
-    /// A plan of a rollback has ended. Returns true if that completes the rollback.
-    pub fn finish_rollback(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
-        if self.writer.has_lost_epochs
-            && self.is_serving()
-            && self.data.epochs.unsynced_from().is_some()
-        {
-            self.write_epochs(cx, io);
-            return false;
-        }
-        self.writer.has_lost_epochs = false;
-        if matches!(self.state, State::Closed | State::Offline { .. })
-            || !self.writer.finish_rollback(io, self.data.id())
-        {
-            return false;
-        }
-        if !self.is_deleted() {
-            let active = self.data.active();
-            active.entry_synced |= active.creating.take().is_some();
-        }
-        self.schedule_sync(cx, io);
-        true
+    pub(super) fn note_sealed(&mut self, base: Offset) {
+        self.newly_sealed = Some(self.newly_sealed.map_or(base, |other| other.min(base)));
     }
 
     /// A rollback or a journaled batch found no space, and shutdown cannot wait for any.
     pub fn close_uncleanly(&mut self) {
-        if let Some(active) = self
-            .data
-            .segments
-            .last_mut()
-            .filter(|segment| segment.creating.is_some())
-        {
-            (active.file, active.creating) = (None, None);
-        }
         if self.is_serving() {
             self.state = State::Closed;
         }
     }
 
     pub fn begin_epoch(&mut self, cx: &mut Cx<'_>, io: &mut Io, epoch: LeaderEpoch) {
+        self.reject_unexplained_gap(cx, io);
         if self.is_serving() && self.data.epochs.assign(epoch, self.data.offsets.end) {
             self.write_epochs(cx, io);
         }
     }
 
     pub fn write_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let are_loaded = match &self.maintenance {
-            Maintenance::Recovering(recovery) => recovery.is_syncing(),
+        let are_loaded = match &self.change {
+            Some(Change::Recovery(recovery)) => recovery.is_syncing(),
             _ => self.unavailable().is_none(),
         };
         if are_loaded {
@@ -363,14 +286,12 @@ impl Log {
         self.data.epochs.end_write(Some(version));
         self.write_epochs(cx, io);
         self.poll_recovery(cx, io);
-        if self.writer.has_lost_epochs {
-            self.finish_rollback(cx, io);
-        }
+        self.resume_appends(cx, io);
     }
 
     pub fn on_epochs_not_written(&mut self) {
         self.data.epochs.end_write(None);
-        if self.writer.has_lost_epochs {
+        if self.writer.disk_full().is_some() {
             self.close_uncleanly();
         }
     }

@@ -1,4 +1,4 @@
-//! Starts and ends a log's cleaning passes, and keeps reads out of their swaps.
+//! Starts and ends a log's cleaning passes. Of a pass, only each swap is a structural change.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use trialog_base::event::{CleanerEvent, Event};
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
-use super::state::{Cleanup, Log, Maintenance, State};
+use super::state::{Change, Cleanup, Log, State};
 use crate::disk::{Io, LogPlan, Purpose, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
 use crate::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section};
+use crate::partition::durable::DurableLog;
 use crate::types::LogEvent;
 
 /// A failed pass is retried after this many `log.cleaner.backoff.ms`. The disk may have space by then, or retention may have removed the damage.
@@ -18,12 +19,13 @@ const BACKOFFS_AFTER_FAILURE: u64 = 20;
 
 impl Log {
     pub fn is_cleaning(&self) -> bool {
-        matches!(self.maintenance, Maintenance::Cleaning(_))
+        self.cleaning.is_some()
     }
 
     fn may_be_cleaned(&self, cx: &mut Cx<'_>, io: &Io) -> bool {
         self.state == State::Online
-            && matches!(self.maintenance, Maintenance::Idle)
+            && !self.is_cleaning()
+            && matches!(self.change, None | Some(Change::Roll | Change::Rollback))
             && self.cleanup != Cleanup::Unconfigured
             && self.truncations.is_empty()
             && (!self.is_moving || cx.mutants.has(Mutant::CleanDuringMove))
@@ -35,51 +37,62 @@ impl Log {
     /// The dirty ratio in millionths, if the log needs a pass and could start one now.
     pub fn dirty_ratio(&self, cx: &mut Cx<'_>, io: &Io) -> Option<u32> {
         self.may_be_cleaned(cx, io)
-            .then(|| dirty_section(&self.data, cx.now.wall.0, cx.mutants))?
+            .then(|| dirty_section(DurableLog::of(&self.data), cx.now.wall.0, cx.mutants))?
             .map(|section| section.ratio_ppm)
     }
 
     /// Starts a pass, if the log still needs one. [`Signal::CleaningEnded`] follows.
     pub fn start_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, replicated: Offset) {
         if self.may_be_cleaned(cx, io)
-            && let Some(section) = dirty_section(&self.data, cx.now.wall.0, cx.mutants)
+            && let Some(section) =
+                dirty_section(DurableLog::of(&self.data), cx.now.wall.0, cx.mutants)
         {
             let pass = Pass::start(cx, io, &self.data, section, replicated);
-            self.maintenance = Maintenance::Cleaning(pass);
+            self.cleaning = Some(pass);
         }
     }
 
     pub fn advance_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: CleaningInput) {
-        let Maintenance::Cleaning(pass) = &mut self.maintenance else {
+        let Some(pass) = &mut self.cleaning else {
             return;
         };
-        let was_blocking = pass.blocks_reads();
-        match pass.advance(cx, io, &mut self.data, input) {
-            Some(outcome) => self.end_cleaning(cx, io, outcome),
-            None => self.poll_swap(cx, io),
+        let had_pending_swap = pass.pending_swap().is_some();
+        if let Some(outcome) = pass.advance(cx, io, &mut self.data, input) {
+            self.end_cleaning(cx, io, outcome);
         }
-        if was_blocking {
+        if let Some(Change::Swap(base)) = self.change
+            && !self
+                .cleaning
+                .as_ref()
+                .is_some_and(|pass| pass.is_swapping())
+        {
+            self.note_sealed(base);
+            self.end_change(cx, io);
+            self.release_durable_segments(cx, io);
+        }
+        self.start_due_change(cx, io);
+        if had_pending_swap {
             self.unpark_reads(cx, io);
         }
     }
 
-    /// Starts the swap that a pass waits for, once no read uses its segments and no rebuilt index is being written.
-    pub fn poll_swap(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+    /// Starts the swap that a pass waits for, once no read uses its segments and no rebuilt index is
+    /// being written.
+    pub(super) fn start_swap_if_ready(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let id = self.data.id();
-        let is_rebuilding =
-            |purpose| matches!(purpose, Purpose::Log(log, LogPlan::IndexRebuilt(_)) if log == id);
-        if let Maintenance::Cleaning(pass) = &self.maintenance
-            && pass.awaits_readers()
-            && let Some(swap) = pass.swap_range()
+        let is_rebuilding = |purpose| matches!(purpose, Purpose::Log(_, LogPlan::IndexRebuilt(_)));
+        if let Some(swap) = self.imminent_swap()
             && (!self.reads.conflict_with(&swap) || cx.mutants.has(Mutant::SwapUnderReaders))
-            && !io.plans().any(|plan| is_rebuilding(plan.purpose))
+            && !io.plans_of(id).any(|plan| is_rebuilding(plan.purpose))
         {
+            self.begin_change(Change::Swap(swap.start));
             self.advance_cleaning(cx, io, CleaningInput::ReadersDone);
         }
     }
 
     fn end_cleaning(&mut self, cx: &mut Cx<'_>, io: &mut Io, outcome: Outcome) {
-        self.maintenance = Maintenance::Idle;
+        self.cleaning = None;
+        self.measure_again();
         io.signal(Signal::CleaningEnded {
             dir: self.dir(),
             progressed: matches!(outcome, Outcome::Cleaned(_)),

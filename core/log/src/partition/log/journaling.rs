@@ -92,7 +92,7 @@ impl Log {
         let position = active
             .size
             .checked_sub(len)
-            .filter(|_| self.data.is_reachable_after_crash(active))?;
+            .filter(|_| self.data.pending_rolls.is_empty())?;
         Some(Entry {
             log: self.end_at(offsets.end),
             start,
@@ -116,7 +116,7 @@ impl Log {
     pub fn on_journaled(&mut self, cx: &mut Cx<'_>, io: &mut Io, entry: LogEnd) {
         let before = self.data.offsets;
         if self.is_serving() && entry.truncations == before.truncations && entry.end <= before.end {
-            self.data.offsets.advance_durable(entry.end);
+            self.data.offsets.on_journal_synced(entry.end);
             self.report_durable(io, &before);
             // A larger write would be no cheaper.
             if self.writer.buffered_bytes() >= io.config.journal_bypass_bytes {
@@ -148,8 +148,11 @@ impl Log {
     pub(super) fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if self.is_serving()
             && (!io.has_failed(self.dir()) || cx.mutants.has(Mutant::AppendToFailedDirectory))
+            && (!self.is_held()
+                || (self.writer.first_buffered().is_some()
+                    && cx.mutants.has(Mutant::WriteDuringMove)))
         {
-            self.writer.fill(cx, io, &mut self.data);
+            self.writer.fill(cx, io, &self.data);
         }
     }
 
@@ -204,9 +207,8 @@ impl Log {
 
     pub fn on_journaled_saved(&mut self, io: &mut Io) {
         let offsets = &mut self.data.offsets;
-        (offsets.synced, offsets.filled) =
-            (offsets.journaled, offsets.filled.max(offsets.journaled));
-        offsets.advance_durable(offsets.synced);
+        offsets.filled = offsets.filled.max(offsets.journaled);
+        offsets.on_segments_synced(offsets.journaled);
         if !self.is_deleted() {
             self.mark_synced(io);
         }

@@ -7,16 +7,16 @@ use trialog_base::mutant::Mutants;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{Offset, Uuid};
 
-use super::state::{Cleanup, Disposal, Log, Maintenance, State};
+use super::state::{Change, Cleanup, Disposal, Log, State};
 use crate::config::LogConfig;
 use crate::disk::{Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::names::{DELETE_SUFFIX, STRAY_SUFFIX, name, repairing_name, retired_log_name};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::contents::{Contents, Identity};
-use crate::partition::recovery::{Evidence, Recovery, RecoveryInput};
+use crate::partition::recovery::{Evidence, Recovery, RecoveryInput, describe_gap};
 use crate::partition::segment::Segment;
 use crate::partition::tier::Tier;
 use crate::partition::{creation, rolling};
@@ -46,10 +46,9 @@ impl Log {
     ) -> Log {
         let mut data = Contents::new(identity, config);
         data.offsets.truncations = truncations;
-        let first = Segment::new(Offset(0), io.ops.new_file(), cx.now.wall);
         data.segments.push(Segment {
-            creating: None,
-            ..first
+            file: Some(io.ops.new_file()),
+            ..Segment::new(Offset(0), cx.now.wall)
         });
         Log::new(
             data,
@@ -70,7 +69,6 @@ impl Log {
 
     pub fn on_created(&mut self, io: &mut Io) {
         if matches!(self.state, State::Creating { .. }) {
-            self.data.active().entry_synced = true;
             self.set_online(io);
         }
     }
@@ -109,15 +107,14 @@ impl Log {
         let mut data = Contents::new(identity, config);
         data.checkpointed = checkpointed;
         data.offsets.start = checkpointed.or_zero(CheckpointKind::StartOffsets);
-        data.offsets.durable_start = data.offsets.start;
+        data.offsets.on_start_checkpointed(data.offsets.start);
         if data.config.may_be_tiered && !cx.mutants.has(Mutant::ForgetRemoteStart) {
             data.tier = Some(Tier::new(data.offsets.start, data.offsets.start));
         }
         data.offsets.high_watermark = checkpointed.or_zero(CheckpointKind::HighWatermarks);
-        Log {
-            maintenance: Maintenance::Recovering(Recovery::new(evidence)),
-            ..Log::new(data, State::Opening, cleanup)
-        }
+        let mut log = Log::new(data, State::Opening, cleanup);
+        log.begin_change(Change::Recovery(Recovery::new(evidence)));
+        log
     }
 
     pub(super) fn set_online(&mut self, io: &mut Io) {
@@ -232,10 +229,8 @@ impl Log {
         }
         if kind == CheckpointKind::StartOffsets {
             // The start may have advanced since the file was built.
-            let offsets = &mut self.data.offsets;
-            offsets.durable_start = offsets
-                .durable_start
-                .max(self.data.checkpointed.or_zero(kind));
+            let start = self.data.checkpointed.or_zero(kind);
+            self.data.offsets.on_start_checkpointed(start);
             if let Some(tier) = &mut self.data.tier {
                 tier.durable_start = self
                     .data
@@ -288,6 +283,20 @@ impl Log {
         self.take_offline(cx, io, message);
     }
 
+    /// Takes a log offline that is about to lead with a gap, unless compaction may have made that.
+    /// Another replica then leads and repairs this one. The last replica stays offline.
+    pub(super) fn reject_unexplained_gap(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let is_serving = self.is_serving();
+        self.data
+            .unexplained_gap
+            .take_if(|_| is_serving && self.data.config.compact);
+        if let Some(gap) = self.data.unexplained_gap.as_ref().filter(|_| is_serving) {
+            let message = describe_gap(io, &self.data, gap);
+            cx.out.mark(Mark::RotDetected);
+            self.on_corruption(cx, io, message);
+        }
+    }
+
     pub fn on_access_denied(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let error = DiskError::Denied;
         let message = format!(
@@ -332,20 +341,22 @@ impl Log {
             && !io.ops.is_busy(data.id())
             && data.offsets.synced == data.offsets.end
             && !data.epochs.is_writing()
-            && !matches!(
-                self.maintenance,
-                Maintenance::DeletingSegment | Maintenance::Cleaning(_) | Maintenance::Held
-            )
-            && data
-                .segments
-                .iter()
-                .all(|segment| segment.creating.is_none() && segment.entry_synced);
+            && self.change.is_none()
+            && !self.is_cleaning()
+            && data.pending_rolls.is_empty();
         if !is_quiet {
             self.fill(cx, io);
             self.flush(io);
             return Closing::Busy;
         }
+        // After a clean shutdown, nothing would look for the gap again.
+        if self.data.unexplained_gap.is_some() && !self.data.config.compact {
+            self.state = State::Closed;
+            return Closing::Impossible;
+        }
+        self.data.unexplained_gap = None;
         self.state = State::Closed;
+        self.begin_change(Change::Close);
         rolling::close(cx, io, &mut self.data);
         Closing::Started
     }
@@ -417,13 +428,7 @@ impl Log {
             return None;
         }
         if has_handles {
-            // A segment that was still waiting for disk space has no open file.
-            let created = self
-                .data
-                .segments
-                .iter()
-                .filter(|segment| segment.creating.is_none());
-            for file in created.filter_map(|segment| segment.file) {
+            for file in self.data.open_files() {
                 io.close_segment(cx, self.dir(), file);
             }
             io.ops.detach(cx, self.data.folder().close());

@@ -1,27 +1,29 @@
-//! Starts and ends the [`Maintenance`] of a log: recovery, truncation and retention.
+//! Starts and ends the recovery of a log, its truncations, and the deletion of its segments.
 
 use trialog_base::event::Level;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
-use super::state::{Cleanup, Log, Maintenance, State};
-use crate::disk::{Io, Signal};
+use super::state::{Change, Cleanup, Log, State};
+use crate::disk::{Io, Signal, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
 use crate::partition::cleaning::CleaningInput;
-use crate::partition::offsets::Offsets;
+use crate::partition::durable::{DurableLog, Measurement};
+use crate::partition::offsets::{DurableStart, Offsets};
 use crate::partition::read::Goal;
 use crate::partition::recovery::{Recovery, RecoveryInput};
-use crate::partition::retention::{self, Decision};
+use crate::partition::retention::{self, Check, Decision};
+use crate::partition::rolling;
 use crate::types::{LogEvent, ReadError};
 
 impl Log {
     pub fn recover(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: RecoveryInput) {
         let is_obstructed = input.is_obstructed();
         if !io.has_failed(self.dir())
-            && let Maintenance::Recovering(recovery) = &mut self.maintenance
+            && let Some(Change::Recovery(recovery)) = &mut self.change
             && let Err(message) = recovery.advance(cx, io, &mut self.data, input)
         {
             self.is_corrupt |= !is_obstructed;
@@ -29,36 +31,40 @@ impl Log {
         }
     }
 
-    /// Requests the sync of the records that recovery has found.
-    pub fn sync_recovered(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if let Maintenance::Recovering(recovery) = &self.maintenance
-            && let Some(mark) = recovery.unsynced_end(&self.data)
-        {
-            self.sync.note_written(mark);
+    pub(super) fn on_barrier_directory_synced(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let before = self.data.durable_log_start();
+        self.data.confirm_first_segment();
+        let start = self.data.durable_log_start();
+        if start > before {
+            io.notify(LogEvent::StartMoved(self.data.id(), start));
         }
-        self.schedule_sync(cx, io);
+        if let Some(Change::Recovery(recovery)) = &mut self.change {
+            recovery.on_directory_synced();
+        }
+        self.poll_recovery(cx, io);
     }
 
-    /// A recovered log serves once all of it is durable.
+    /// Advances the barrier of a recovery. The log serves when that has ended.
     pub fn poll_recovery(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        if let Maintenance::Recovering(recovery) = &mut self.maintenance
-            && recovery.poll(cx, io, &mut self.data)
+        if let Some(Change::Recovery(recovery)) = &mut self.change
+            && !io.has_failed(self.data.folder().dir)
+            && recovery.poll(cx, io, &mut self.data, &mut self.sync)
         {
             self.finish_recovery(cx, io);
         }
     }
 
     pub fn finish_recovery(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let Maintenance::Recovering(recovery) = &self.maintenance else {
+        let Some(Change::Recovery(recovery)) = &self.change else {
             return;
         };
         let Offsets {
             start,
             high_watermark,
-            synced,
             end,
             ..
         } = self.data.offsets;
+        let synced = self.data.offsets.synced;
         invariant!(
             cx.mutants,
             synced == end,
@@ -71,6 +77,9 @@ impl Log {
             "{}: recovery leaves the high watermark {high_watermark} outside the log, which spans {start} to {end}",
             self.data.identity.name()
         );
+        // The checkpoint of a tiered log's start may have been the last step.
+        let start = DurableLog::of(&self.data).start();
+        self.data.epochs.trim(start, end);
         if self.state == State::Opening && !self.data.identity.is_metadata() {
             self.data.epochs.defer_writes(end);
         }
@@ -81,6 +90,7 @@ impl Log {
             self.set_online(io);
         } else {
             self.end_recovery(io);
+            self.measure_again();
             self.finish_truncation(cx, io);
         }
         self.snapshot_after_recovery(cx, io);
@@ -91,11 +101,11 @@ impl Log {
         if !self.is_recovering() {
             return;
         }
-        self.maintenance = Maintenance::Idle;
+        self.abandon_change();
         if self.state == State::Online {
             io.signal(Signal::TruncationEnded);
         } else if !self.data.identity.is_metadata() {
-            io.signal(Signal::OpeningEnded);
+            io.signal(Signal::OpeningEnded(self.data.id()));
         }
     }
 
@@ -119,7 +129,8 @@ impl Log {
         };
         let is_idle = self.writer.is_idle()
             && !self.is_cleaning()
-            && !matches!(self.maintenance, Maintenance::Held)
+            && self.change.is_none()
+            && self.data.pending_rolls.is_empty()
             && !io.ops.is_busy(self.data.id())
             && self.reads.are_all_parked()
             && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::TruncateBeforeDrain));
@@ -148,10 +159,8 @@ impl Log {
         );
         invariant!(
             cx.mutants,
-            !self.is_cleaning()
-                && !self.is_recovering()
-                && !matches!(self.maintenance, Maintenance::Held),
-            "{path}: truncating to {target:?} during a cleaning pass, a recovery or the end of a move"
+            !self.is_cleaning() && self.data.pending_rolls.is_empty(),
+            "{path}: truncating to {target:?} during a cleaning pass or before a roll"
         );
         let message = match target {
             Target::To(end) => format!("{path} is truncated to offset {end}"),
@@ -166,8 +175,8 @@ impl Log {
         self.data.epochs.resume_writes();
         self.sync.reset();
         self.snapshotter.discard_unsynced();
-        self.maintenance =
-            Maintenance::Recovering(Recovery::for_truncation(cx, io, &mut self.data, target));
+        let recovery = Recovery::for_truncation(cx, io, &mut self.data, target);
+        self.begin_change(Change::Recovery(recovery));
         self.recover(cx, io, RecoveryInput::StartTruncation);
     }
 
@@ -189,66 +198,103 @@ impl Log {
             cx.mutants,
         );
         if self.cleanup != Cleanup::Unconfigured {
-            self.cleanup = Cleanup::ExpiredBelow(self.data.offsets.high_watermark);
+            self.cleanup = Cleanup::Expired(Check {
+                high_watermark: self.data.offsets.high_watermark,
+                size: Measurement::of(&self.data),
+            });
         }
         self.apply_retention(cx, io)
     }
 
-    /// Deletes the oldest segment if it may go. Returns false if the decision waits for a read from disk.
+    /// A truncation, a rollback or a cleaning pass has made the log smaller than retention measured.
+    pub(super) fn measure_again(&mut self) {
+        if let Cleanup::Expired(check) = &mut self.cleanup {
+            check.size = Measurement::of(&self.data);
+        }
+    }
+
+    /// Deletes the oldest segment if it may go. Returns false if the decision waits for a read from
+    /// disk.
     pub fn apply_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
-        let is_free = matches!(
-            self.maintenance,
-            Maintenance::Idle | Maintenance::AwaitingReaders
-        ) && self.truncations.is_empty();
-        let expires_below = match self.cleanup {
+        let is_free = self.change.is_none() && !self.is_cleaning() && self.truncations.is_empty();
+        let check = match self.cleanup {
             _ if !is_free || self.state != State::Online || io.stopping => return true,
             // The logs of a failed directory go offline in chunks.
             _ if io.has_failed(self.dir()) => return true,
             Cleanup::Unconfigured => return true,
             Cleanup::BelowStart => None,
-            Cleanup::ExpiredBelow(offset) => Some(offset),
+            Cleanup::Expired(check) => Some(check),
         };
-        self.maintenance = Maintenance::Idle;
-        let oldest = self.data.oldest_base();
-        match retention::decide(&self.data, expires_below, cx.now.wall.0, cx.mutants) {
+        let (oldest, now_ms) = (self.data.oldest_base(), cx.now.wall.0);
+        let decision = match self.data.segments.len() {
+            1 => retention::decide_active(&self.data, check, now_ms, cx.mutants),
+            _ => retention::decide(DurableLog::of(&self.data), check, now_ms, cx.mutants),
+        };
+        match decision {
             Decision::Keep => self.cleanup = Cleanup::BelowStart,
             Decision::Wait => {}
+            Decision::Sync => {
+                self.fill(cx, io);
+                self.sync.note_writeback(self.data.offsets.end);
+                self.schedule_sync(cx, io);
+            }
             // If that fails, the next check tries again.
             Decision::AdvanceStart(to) => _ = self.delete_records(cx, io, to),
             Decision::LoadTimestamp => {
-                self.start_read(cx, io, Goal::MaxTimestamp, oldest);
+                if self.reads.for_retention().is_none() {
+                    self.start_read(cx, io, Goal::MaxTimestamp, oldest);
+                }
                 return false;
             }
-            Decision::Roll => self.writer.roll(cx, io, &mut self.data),
-            Decision::Delete if self.reads.use_segments_up_to(oldest) => {
-                self.maintenance = Maintenance::AwaitingReaders
+            // The end of the rollback, or of the read, repeats the decision.
+            Decision::Roll if self.writer.disk_full().is_some() => {}
+            Decision::Delete if self.reads.use_segments_up_to(oldest) => {}
+            Decision::Roll => {
+                rolling::roll_in_memory(cx, io, &mut self.data);
+                self.request_roll(cx, io);
             }
-            Decision::Delete => {
-                self.maintenance = Maintenance::DeletingSegment;
-                retention::delete_oldest(cx, io, &mut self.data);
-            }
+            Decision::Delete => self.delete_oldest_segment(cx, io),
         }
         true
     }
 
+    fn delete_oldest_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.begin_change(Change::Deletion(self.data.oldest_base()));
+        if let Cleanup::Expired(check) = &mut self.cleanup {
+            check.size.note_deleted(self.data.segments[0].size);
+        }
+        retention::delete_oldest(cx, io, &mut self.data);
+        let (start, pending) = (DurableLog::of(&self.data).start(), self.data.log_start());
+        let start = start.unless(Mutant::TrimEpochsBeforeDeletion, cx.mutants, pending);
+        self.trim_epochs(cx, io, start);
+    }
+
+    fn trim_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io, start: DurableStart) {
+        if self.is_serving() && self.data.epochs.trim(start, self.data.offsets.end) {
+            self.write_epochs(cx, io);
+        }
+    }
+
     pub fn on_segment_deleted(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        self.maintenance = Maintenance::Idle;
+        if let Some(Change::Deletion(base)) = self.change {
+            let delay_ms = self.data.config.file_delete_delay_ms;
+            io.schedule
+                .after(cx, delay_ms, Timer::Unlink(self.data.id(), base));
+        }
         self.data.confirm_first_segment();
         self.on_start_durable(cx, io);
+        self.end_change(cx, io);
     }
 
     pub(super) fn on_start_durable(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let (durable_start, end) = (self.data.durable_log_start(), self.data.offsets.end);
-        let start = cx
-            .mutants
-            .instead(Mutant::TellStartBeforeCheckpoint, durable_start, || {
-                self.data.log_start()
-            });
+        let durable_start = DurableLog::of(&self.data).start();
+        let start = cx.mutants.instead(
+            Mutant::TellStartBeforeCheckpoint,
+            durable_start.offset(),
+            || self.data.log_start(),
+        );
         io.notify(LogEvent::StartMoved(self.data.id(), start));
-        // Until now a power loss could bring the deleted records back, and they would need their epochs.
-        if self.is_serving() && self.data.epochs.truncate_start(durable_start, end) {
-            self.write_epochs(cx, io);
-        }
+        self.trim_epochs(cx, io, durable_start);
         self.apply_retention(cx, io);
     }
 

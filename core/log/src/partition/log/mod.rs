@@ -1,6 +1,7 @@
 //! A log's lifecycle, and the rules for which of its components may work when.
 
 mod appending;
+mod changes;
 mod cleaning;
 mod journaling;
 mod lifecycle;

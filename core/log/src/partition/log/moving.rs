@@ -1,13 +1,15 @@
 //! The part that a log plays in its move to another log directory.
 //!
-//! While its files are copied the log is not compacted. For the last copy it is *held*: it accepts appends and serves reads from memory,
-//! but issues no disk operation. The copy then equals the original, so the log keeps its state and only changes its file handles.
+//! While its files are copied the log is not compacted. For the last copy it is *held*: it accepts appends into memory and
+//! serves reads, but changes no file. The copy then equals the original, so the log keeps its state and only changes its file handles.
+
+use std::collections::BTreeMap;
 
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::{FileId, Offset};
 
-use super::state::{Log, Maintenance};
+use super::state::{Change, Log};
 use crate::disk::{Folder, Held, Io};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::names::{OFFSET_INDEX, TIME_INDEX, parse_file_name};
@@ -37,14 +39,9 @@ impl Log {
         self.truncated_from.take()
     }
 
-    /// The bytes of a segment that only a truncation can change. `None` if the log has no such segment.
+    /// The bytes of a segment that only a truncation can change. `None` if there is no such segment.
     pub fn written_bytes(&self, base: Offset) -> Option<u64> {
-        let size = self.data.segment(base)?.size;
-        Some(u64::from(match self.writer.first_in_flight() {
-            Some((segment, position)) if segment == base => position,
-            Some((segment, _)) if segment < base => 0,
-            _ => size,
-        }))
+        Some(self.data.segment(base)?.written_size().into())
     }
 
     /// Whether `file` is an index to which the log still appends.
@@ -68,11 +65,9 @@ impl Log {
 
     /// Starts to hold the log. Returns false if other work must end first.
     pub fn hold(&mut self, io: &mut Io) -> bool {
-        let is_free = self.can_be_copied()
-            && matches!(self.maintenance, Maintenance::Idle)
-            && !self.has_failed_write();
+        let is_free = self.can_be_copied() && self.change.is_none() && !self.has_failed_write();
         if is_free {
-            self.maintenance = Maintenance::Held;
+            self.begin_change(Change::Move { parks_reads: false });
             io.held.insert(self.data.id(), Held::default());
         }
         is_free
@@ -85,13 +80,24 @@ impl Log {
 
     /// Whether the files of a held log stand still and are synced. If not, requests the sync.
     pub fn drain(&self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        let offsets = &self.data.offsets;
         self.flush(io);
-        !io.ops.is_busy(self.data.id())
-            && self.reads.are_all_parked()
-// The copy ends at the first held write, and nothing would repeat a later one.
-&& !self.writer.has_overtaken_write()
-            && self.data.syncable_end() <= self.data.offsets.synced
-            && (self.data.offsets.is_drained() || cx.mutants.has(Mutant::MoveBeforeDrain))
+        self.writer.is_drained()
+            && io.plans_of(self.data.id()).next().is_none()
+            && offsets.filled <= offsets.synced
+            && (offsets.is_drained() || cx.mutants.has(Mutant::MoveBeforeDrain))
+    }
+
+    /// Parks new reads until the log has switched to its copy. Returns whether the others have ended.
+    pub fn drain_reads(&mut self, io: &Io) -> bool {
+        self.park_reads_for_move(true);
+        self.reads.are_all_parked() && !io.ops.is_busy(self.data.id())
+    }
+
+    fn park_reads_for_move(&mut self, parks: bool) {
+        if let Some(Change::Move { parks_reads }) = &mut self.change {
+            *parks_reads = parks;
+        }
     }
 
     /// The entries that checkpoint files would get now.
@@ -106,7 +112,7 @@ impl Log {
     /// The bases of the segments that have an open file.
     pub fn open_segments(&self) -> impl Iterator<Item = Offset> {
         let segments = self.data.segments.iter();
-        let open = segments.filter(|segment| segment.file.is_some() && segment.creating.is_none());
+        let open = segments.filter(|segment| segment.file.is_some());
         open.map(|segment| segment.base)
     }
 
@@ -121,23 +127,26 @@ impl Log {
         entries: Checkpointed,
     ) {
         let (id, old) = (self.data.id(), self.data.folder());
-        let mut replaced = Vec::new();
-        for (base, copy) in files {
-            let segment = self.data.segment_mut(base);
-            match segment.and_then(|segment| segment.file.as_mut()) {
-                Some(file) => {
-                    replaced.push((*file, copy));
-                    io.close_segment(cx, old.dir, std::mem::replace(file, copy));
-                }
-                None => io.ops.close(cx, copy),
+        let mut copies = BTreeMap::from_iter(files);
+        // Reads may have opened and closed rolled segments since the copies were opened.
+        for segment in &mut self.data.segments {
+            if let Some(file) = segment.file {
+                io.close_segment(cx, old.dir, file);
+                segment.file = copies.remove(&segment.base);
             }
+        }
+        for copy in copies.into_values() {
+            io.ops.close(cx, copy);
         }
         io.ops.detach(cx, old.close());
         io.volumes[old.dir].cancel_sync(id);
         if let Some(held) = io.held.get_mut(&id) {
-            held.redirect(folder, &replaced);
+            held.redirect(folder);
         }
-        (self.data.identity.folder, self.data.checkpointed) = (folder, entries);
+        self.data.identity.folder = folder;
+        self.data.checkpointed = entries;
+        self.park_reads_for_move(false);
+        self.unpark_reads(cx, io);
     }
 
     /// Ends the hold, if there is one. The operations of a log that has gone out of service are dropped.
@@ -145,11 +154,12 @@ impl Log {
         let Some(held) = io.held.remove(&self.data.id()) else {
             return;
         };
-        self.maintenance = Maintenance::Idle;
+        self.abandon_change();
         if self.is_serving() && !io.has_failed(self.dir()) {
             io.issue_held(cx, held, self.data.id(), self.dir());
+            self.write_through(cx, io);
+            self.end_change(cx, io);
             self.unpark_reads(cx, io);
-            self.apply_retention(cx, io);
         }
     }
 }

@@ -3,7 +3,7 @@
 use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
-use super::state::{Log, Maintenance};
+use super::state::{Change, Log};
 use crate::disk::{Io, Signal};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
@@ -152,10 +152,8 @@ impl Log {
         goal: Goal,
         segment: Offset,
     ) -> ReadId {
-        let parked = match &self.maintenance {
-            Maintenance::Cleaning(pass) if self.truncations.is_empty() => pass
-                .swap_range()
-                .is_some_and(|swap| goal.conflicts_with(segment, &swap)),
+        let parked = match self.imminent_swap() {
+            Some(swap) if self.truncations.is_empty() => goal.conflicts_with(segment, &swap),
             _ => self.parks_reads(),
         };
         let id = self.reads.add(io, &self.data, goal, segment, parked);
@@ -164,10 +162,7 @@ impl Log {
     }
 
     pub fn advance_read(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: ReadId, input: ReadInput) {
-        let swap = match &self.maintenance {
-            Maintenance::Cleaning(pass) => pass.swap_range(),
-            _ => None,
-        };
+        let swap = self.imminent_swap();
         match self.reads.advance(cx, io, &mut self.data, id, input, swap) {
             Progress::Nothing => {}
             Progress::Ended => self.on_read_ended(cx, io),
@@ -177,7 +172,6 @@ impl Log {
             }
             Progress::MaxTimestampLoaded => {
                 self.on_read_ended(cx, io);
-                self.apply_retention(cx, io);
                 io.signal(Signal::TimestampLoaded);
             }
             Progress::Rebuilt(waiting) => {
@@ -194,10 +188,8 @@ impl Log {
 
     fn on_read_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         self.release_durable_segments(cx, io);
-        if matches!(self.maintenance, Maintenance::AwaitingReaders) {
-            self.apply_retention(cx, io);
-        }
-        self.poll_swap(cx, io);
+        self.start_due_change(cx, io);
+        self.apply_retention(cx, io);
     }
 
     /// Starts the parked reads, unless they must still wait.
@@ -225,6 +217,7 @@ impl Log {
     /// Closes a rolled segment that was opened for reading. No read may be in progress.
     pub fn close_read_file(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
         if !self.data.is_active(base)
+            && !matches!(self.change, Some(Change::Swap(swapped)) if swapped == base)
             && let Some(segment) = self.data.segment_mut(base).filter(|segment| segment.sealed)
             && let Some(file) = segment.file.take()
         {

@@ -2,7 +2,7 @@
 
 use trialog_base::io::Cx;
 
-use super::state::{Log, Maintenance};
+use super::state::Log;
 use crate::disk::Io;
 use crate::partition::{index_flush, rolling};
 
@@ -38,8 +38,7 @@ impl Log {
         if succeeded {
             index_flush::finish(cx, &mut self.data, &flush);
         }
-        // A rollback may have undone the roll.
-        if flush.deferred_seal.is_some() && !self.data.is_active(flush.segment) {
+        if flush.deferred_seal.is_some() {
             rolling::seal(cx, io, &mut self.data, flush.segment, flush.deferred_seal);
         }
         // The snapshot comes first, or continuous flushes would starve it.
@@ -53,7 +52,7 @@ impl Log {
         self.is_serving()
             && self.truncations.is_empty()
             && self.writer.disk_full().is_none()
-            && !matches!(self.maintenance, Maintenance::Held)
+            && !self.is_held()
             && !io.stopping
     }
 }

@@ -1,6 +1,7 @@
 //! The state of a log, and read-only access to it.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use trialog_base::io::Name;
 use trialog_base::time::Instant;
@@ -12,9 +13,10 @@ use crate::format::truncation::Target;
 use crate::partition::cleaning::Pass;
 use crate::partition::contents::{Contents, Identity};
 use crate::partition::epochs::Epochs;
-use crate::partition::offsets::Offsets;
+use crate::partition::offsets::{DurableOffsets, Offsets};
 use crate::partition::read::Reads;
 use crate::partition::recovery::Recovery;
+use crate::partition::retention::Check;
 use crate::partition::snapshotter::Snapshotter;
 use crate::partition::sync::SyncState;
 use crate::partition::view::LogView;
@@ -25,7 +27,10 @@ use crate::types::ProducerState;
 #[derive(Clone, Debug)]
 pub struct Log {
     pub(super) state: State,
-    pub(super) maintenance: Maintenance,
+    /// The structural change in progress. Only `changes` assigns it.
+    pub(super) change: Option<Change>,
+    /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
+    pub(super) cleaning: Option<Box<Pass>>,
     pub(super) data: Contents,
     pub(super) writer: Writer,
     pub(super) sync: SyncState,
@@ -88,19 +93,25 @@ pub enum Disposal {
     Repair,
 }
 
-/// The work that changes a log's existing segments. At most one is in progress.
+/// The work that changes which segment files a log has, or where they end. See `changes`.
 #[derive(Clone, Debug)]
-pub(super) enum Maintenance {
-    Idle,
+pub(super) enum Change {
     /// The opening of the log or, if it is online, a truncation.
-    Recovering(Box<Recovery>),
-    /// The oldest segment is deleted once no read uses it.
-    AwaitingReaders,
-    DeletingSegment,
-    /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
-    Cleaning(Box<Pass>),
+    Recovery(Box<Recovery>),
+    /// The first pending segment gets its file.
+    Roll,
+    /// The batches that did not fit on the disk are removed from their segment.
+    Rollback,
+    /// A compacted segment with this base replaces its group.
+    Swap(Offset),
+    /// Retention removes the oldest segment, which has this base.
+    Deletion(Offset),
     /// The files stand still for the end of a move.
-    Held,
+    Move {
+        /// The log is about to switch its file handles, so no read may start.
+        parks_reads: bool,
+    },
+    Close,
 }
 
 /// Which segments may be deleted.
@@ -110,15 +121,16 @@ pub(super) enum Cleanup {
     Unconfigured,
     /// Segments below the log start.
     BelowStart,
-    /// Also expired segments below this offset: the high watermark when the periodic retention check reached the log.
-    ExpiredBelow(Offset),
+    /// Also the segments that had expired when the periodic retention check reached the log.
+    Expired(Check),
 }
 
 impl Log {
     pub(super) fn new(data: Contents, state: State, cleanup: Cleanup) -> Log {
         Log {
             state,
-            maintenance: Maintenance::Idle,
+            change: None,
+            cleaning: None,
             data,
             writer: Writer::default(),
             sync: SyncState::default(),
@@ -185,14 +197,27 @@ impl Log {
     }
 
     pub(super) fn is_recovering(&self) -> bool {
-        matches!(self.maintenance, Maintenance::Recovering(_))
+        matches!(self.change, Some(Change::Recovery(_)))
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.change, Some(Change::Move { .. }))
+    }
+
+    /// The segments that the cleaner replaces as soon as their reads have ended. While another
+    /// change runs there are none, or new reads would wait for its syncs.
+    pub(super) fn imminent_swap(&self) -> Option<Range<Offset>> {
+        self.cleaning
+            .as_ref()
+            .filter(|_| self.change.is_none())?
+            .pending_swap()
     }
 
     /// Whether new reads from disk must wait, because the files are about to change.
     pub(super) fn parks_reads(&self) -> bool {
         !self.truncations.is_empty()
-            || matches!(self.maintenance, Maintenance::Held)
-            || matches!(&self.maintenance, Maintenance::Cleaning(pass) if pass.blocks_reads())
+            || matches!(self.change, Some(Change::Move { parks_reads: true }))
+            || self.imminent_swap().is_some()
     }
 
     /// Whether the log is online and its contents are loaded.
@@ -256,6 +281,7 @@ impl Log {
             producers: self.data.producers.len(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
             is_corrupt: self.is_corrupt,
+            gap: self.data.unexplained_gap.as_ref().map(|gap| gap.start),
             online: matches!(self.state, State::Online),
             offline: if let State::Offline { message, .. } = &self.state {
                 Some(message)
@@ -275,14 +301,16 @@ impl Log {
                 assert!($rule, "{} violates `{}`: {offsets:?}", identity.name(), stringify!($rule));
             )+}};
         }
-        let Offsets {
+        let DurableOffsets {
             first_base,
             durable_start,
-            start,
             synced,
+            durable,
+        } = **offsets;
+        let Offsets {
+            start,
             filled,
             journaled,
-            durable,
             acknowledged,
             written,
             end,
@@ -311,6 +339,9 @@ impl Log {
         if let [.., previous, active] = &self.data.segments[..] {
             require!(previous.base < active.base);
         }
+        if let Some(roll) = self.data.pending_rolls.front() {
+            require!(filled <= roll.base);
+        }
         if let Some(tier) = self.data.tier {
             require!(tier.durable_start <= tier.start, tier.start <= start);
         }
@@ -336,6 +367,6 @@ impl Log {
     }
 
     pub fn is_deleting_segment(&self) -> bool {
-        matches!(self.maintenance, Maintenance::DeletingSegment)
+        matches!(self.change, Some(Change::Deletion(_)))
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::io::{Cx, DiskOp, Token};
+use trialog_base::mutant::Mutants;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned, TimestampTarget};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -76,7 +77,7 @@ pub(super) struct Cursor {
     pub(super) job: Option<Token>,
     /// The read starts when the log's maintenance has ended.
     pub(super) parked: bool,
-    /// The segments that the cleaner is replacing, as of the current input.
+    /// The segments that the cleaner is about to replace, as of the current input.
     pub(super) swap: Option<Range<Offset>>,
 }
 
@@ -311,6 +312,9 @@ impl Cursor {
         };
         if segment.max.is_none() {
             segment.load_max_timestamp(&index);
+            if cx.mutants.has(Mutant::ForgetLoadedMaxTimestamp) {
+                segment.evicted_max = Default::default();
+            }
         }
         io.blocks
             .insert_index(data.id(), self.segment, index, io.config.cold_bytes);
@@ -331,11 +335,11 @@ impl Cursor {
         let Some(segment) = data.segment(self.segment) else {
             return Status::Failed(data.out_of_range());
         };
-        let remaining = self.end_position(data).saturating_sub(position);
+        let remaining = self.end_position(data, cx.mutants).saturating_sub(position);
         if remaining == 0 {
             return self.next_segment(cx, io, data);
         }
-        let Some(file) = segment.file.filter(|_| segment.creating.is_none()) else {
+        let Some(file) = segment.file else {
             let open = data.folder().open(segment.name(LOG), new_file);
             io.ops
                 .issue_for_log(cx, data.id(), LogOp::OpenSegment(self.id, new_file), open);
@@ -361,11 +365,16 @@ impl Cursor {
         Status::Waiting
     }
 
-    /// Where the cursor's part of the segment ends.
-    fn end_position(&self, data: &Contents) -> u64 {
+    /// Where the cursor's part of the segment ends. A write in flight may be half done, so its
+    /// batches are read from memory instead.
+    fn end_position(&self, data: &Contents, mutants: &mut Mutants) -> u64 {
         u64::from(match (&self.goal, data.partial_index(self.segment)) {
             (Goal::Rebuild(rebuild), Some(index)) if rebuild.is_partial => index.first_position(),
-            _ => data.segment(self.segment).map_or(0, |segment| segment.size),
+            _ => data.segment(self.segment).map_or(0, |segment| {
+                mutants.instead(Mutant::ReadWriteInFlight, segment.written_size(), || {
+                    segment.size
+                })
+            }),
         })
     }
 
@@ -378,12 +387,11 @@ impl Cursor {
             (_, Goal::Rebuild(_)) => return Status::EndOfSegment,
             (None, Goal::Records(read)) => return Status::Records(Ok(Records::empty(read.from))),
             (None, _) => return Status::Found(None),
-            (Some(next), Goal::Records(read)) => (
-                next,
-                data.tail
-                    .read(*read)
-                    .map(|records| Status::Records(Ok(records))),
-            ),
+            (Some(next), Goal::Records(read)) => {
+                let from = read.from.max(next);
+                let records = data.tail.read(Read { from, ..*read });
+                (next, records.map(|records| Status::Records(Ok(records))))
+            }
             (Some(next), _) => (next, self.search_tail(cx, io, data, next)),
         };
         from_memory.unwrap_or_else(|| {
@@ -508,7 +516,7 @@ impl Cursor {
             }
         }
         let next = self.position + consumed as u64;
-        let size = self.end_position(data);
+        let size = self.end_position(data, cx.mutants);
         let has_shrunk = (block.len() as u64) < self.requested && consumed == 0;
         let defect = match scanned.rest {
             _ if scanned.batches.iter().any(|batch| !batch.crc_holds) => "CRC mismatch",
@@ -521,10 +529,6 @@ impl Cursor {
             ScanRest::Short { need, .. } => return self.read_block(cx, io, data, next, need),
             ScanRest::Nothing => return self.read_block(cx, io, data, next, 0),
         };
-        // A write after the first batch may have been in flight during the read, so only a second read proves the defect.
-        if consumed > 0 {
-            return self.read_block(cx, io, data, next, 0);
-        }
         Status::Invalid(next, defect)
     }
 

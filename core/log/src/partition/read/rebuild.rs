@@ -3,7 +3,7 @@
 use trialog_base::event::Level;
 use trialog_base::io::Cx;
 use trialog_base::work::Scanned;
-use trialog_wire::ids::{FileId, Offset};
+use trialog_wire::ids::Offset;
 
 use crate::disk::{Io, LogPlan, files};
 use crate::format::index::relative;
@@ -36,7 +36,7 @@ impl Rebuild {
         is_wrong: bool,
     ) -> Rebuild {
         Rebuild {
-            segment: Segment::new(base, FileId(0), cx.now.wall),
+            segment: Segment::new(base, cx.now.wall),
             expected: base,
             waiting: vec![waiting],
             is_wrong,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::io::{Entry, Name};
 use trialog_base::time::WallMs;
-use trialog_wire::ids::{FileId, Offset, Uuid};
+use trialog_wire::ids::{Offset, Uuid};
 
 use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::names::{
@@ -30,7 +30,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub(super) fn new(entries: &[Entry], clean: bool, now: WallMs) -> Listing {
+    pub(super) fn new(entries: &[Entry], now: WallMs) -> Listing {
         let mut listing = Listing::default();
         let files = listing.remove_leftovers(entries);
         listing.recovery_snapshot_len = files.get(recovery_snapshot::FILE).map(|file| file.len);
@@ -63,15 +63,13 @@ impl Listing {
                     };
                     listing.segments.push(Segment {
                         size: u32::try_from(entry.len).unwrap_or(u32::MAX),
-                        file: None,
-                        creating: None,
-                        entry_synced: clean,
+
                         sealed: has_indexes,
                         has_aborted: len_of(TRANSACTION_INDEX).is_some(),
                         index: None,
                         max: None,
                         modified: entry.modified.unwrap_or(now),
-                        ..Segment::new(offset, FileId(0), now)
+                        ..Segment::new(offset, now)
                     });
                 }
                 PRODUCER_SNAPSHOT => {

@@ -70,8 +70,8 @@ impl Loader {
                 let entries = std::mem::take(&mut self.entries);
                 self.swap = InterruptedSwap::start(cx, io, data, &entries);
                 if self.swap.is_none() {
-                    let listing = Listing::new(&entries, evidence.clean, cx.now.wall);
-                    self.apply_listing(cx, io, data, listing);
+                    let listing = Listing::new(&entries, cx.now.wall);
+                    self.apply_listing(cx, io, data, evidence, listing);
                 }
                 return;
             }
@@ -85,6 +85,7 @@ impl Loader {
         cx: &mut Cx<'_>,
         io: &mut Io,
         data: &mut Contents,
+        evidence: &Evidence,
         listing: Listing,
     ) {
         // `partition.metadata` overrides the marker, if it is readable.
@@ -108,11 +109,10 @@ impl Loader {
             .extend(listing.has_gaps_file.then_some(gaps::FILE));
         let unlink = data.folder().unlink_all(listing.unlink);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
-        let sync =
-            match unlink.is_empty() || data.segments.iter().all(|segment| segment.entry_synced) {
-                true => Vec::new(),
-                false => data.folder().sync(cx.mutants),
-            };
+        let sync = match unlink.is_empty() || evidence.clean {
+            true => Vec::new(),
+            false => data.folder().sync(cx.mutants),
+        };
         data.run(cx, io, [sync, unlink], LogPlan::LeftoversRemoved);
     }
 

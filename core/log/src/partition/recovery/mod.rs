@@ -6,6 +6,7 @@
 //!
 //! An error in this module is the message with which the log goes offline.
 
+mod barrier;
 mod evidence;
 mod listing;
 mod loader;
@@ -17,3 +18,4 @@ mod swap;
 
 pub use evidence::Evidence;
 pub use process::{Recovery, RecoveryInput};
+pub use scanner::describe_gap;

@@ -1,17 +1,16 @@
-//! Sequences a recovery: load, replay the journal, scan, remove the tail, and make the result durable before the log serves.
+//! Sequences a recovery: load, replay the journal, scan, remove the tail, and end with the barrier.
 //!
 //! A truncation is recorded in the truncation file before any segment changes, so every later startup completes it. It ends when the
 //! remaining records are durable and no checkpoint names an offset beyond them.
-
-use std::collections::BTreeSet;
 
 use trialog_base::event::Event;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
 use trialog_base::work::Scanned;
 use trialog_wire::batch::HEADER_LEN;
-use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
+use trialog_wire::ids::Offset;
 use trialog_wire::message_set;
 
+use super::barrier::Barrier;
 use super::evidence::{Evidence, Truncation};
 use super::loader::Loader;
 use super::replay::Replay;
@@ -22,16 +21,16 @@ use crate::disk::{
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
-    OFFSET_INDEX, PRODUCER_SNAPSHOT, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
+    OFFSET_INDEX, PRODUCER_SNAPSHOT, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name,
     parse_file_name,
 };
+use crate::format::recovery_snapshot;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::Target;
-use crate::format::{frontier, recovery_snapshot};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
-use crate::partition::rolling;
+use crate::partition::sync::SyncState;
 use crate::partition::tier::{RestorePoint, Tier};
 
 #[derive(Clone, Debug)]
@@ -41,7 +40,7 @@ pub struct Recovery {
     loader: Loader,
     replay: Replay,
     scanner: Scanner,
-    removed_bytes: u64,
+
     /// Checkpoint files that name an offset beyond the truncated log.
     stale_checkpoints: Vec<CheckpointKind>,
 }
@@ -53,10 +52,7 @@ enum Phase {
     Scanning,
     /// Reads the timestamp of the active segment's first batch, for `segment.ms`.
     ReadingFirstBatch,
-    /// Syncs what may only be in the page cache. `lost_epochs`: the epoch file may name epochs beyond the log end.
-    Syncing {
-        lost_epochs: bool,
-    },
+    Barrier(Barrier),
     CorrectingCheckpoints,
 }
 
@@ -98,7 +94,7 @@ impl Recovery {
             loader: Loader::default(),
             replay: Replay::default(),
             scanner: Scanner::default(),
-            removed_bytes: 0,
+
             stale_checkpoints: Vec::new(),
         })
     }
@@ -126,7 +122,6 @@ impl Recovery {
                 io.close_segment(cx, data.identity.folder.dir, file);
             }
             segment.index = None;
-            segment.entry_synced = false;
         }
         Recovery::new(evidence)
     }
@@ -258,7 +253,7 @@ impl Recovery {
                 }
                 self.adopt_findings(cx, io, data)?;
             }
-            Phase::Replaying | Phase::Syncing { .. } | Phase::CorrectingCheckpoints => {}
+            Phase::Replaying | Phase::Barrier(_) | Phase::CorrectingCheckpoints => {}
         }
         Ok(ScanStatus::Waiting)
     }
@@ -404,14 +399,17 @@ impl Recovery {
         if !unlink.is_empty() && cx.mutants.has(Mutant::LeaveSegmentsBehindCut) {
             unlink.clear();
         }
-        self.removed_bytes = size_before - data.size_bytes();
+        self.scanner.found.removed_bytes = size_before - data.size_bytes();
         // A truncation inside a batch removes the whole batch.
         self.evidence.synced = self.evidence.synced.min(end);
-        // An opening log may serve before its directory is synced, and a removed segment must not come back among its new records.
-        if !unlink.is_empty() && self.evidence.truncation.is_none() {
-            truncate.extend(folder.sync(cx.mutants));
-        }
-        self.run_removal(cx, io, data, Target::To(end), vec![unlink, truncate]);
+        // Later segments must not come back behind a shortened one, or the log would have a gap.
+        self.scanner.found.has_removed_segments = !unlink.is_empty();
+        let sync = match self.evidence.truncation {
+            _ if unlink.is_empty() => Vec::new(),
+            None => folder.sync_unless(Mutant::TrustRemovalOfTornSegments, cx.mutants),
+            Some(_) => folder.sync(cx.mutants),
+        };
+        self.run_removal(cx, io, data, Target::To(end), vec![unlink, sync, truncate]);
     }
 
     fn remove_all(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, start: Offset) {
@@ -510,7 +508,6 @@ impl Recovery {
         io: &mut Io,
         data: &mut Contents,
     ) -> Result<(), String> {
-        let new_file = io.ops.new_file();
         let (evidence, end) = (
             &mut self.evidence,
             self.scanner.found.end.unwrap_or(data.offsets.start),
@@ -557,27 +554,12 @@ impl Recovery {
             .instead(Mutant::RestoreDeletedRecords, start.max(oldest), || oldest);
         data.offsets.start = start;
         data.offsets
-            .reset_end(end, if evidence.clean { end } else { evidence.synced });
+            .on_recovered(end, if evidence.clean { end } else { evidence.synced });
         data.offsets.high_watermark = data.offsets.high_watermark.min(end).max(start);
         if evidence.clean {
             data.confirm_first_segment();
         }
-        let lost_epochs = evidence.truncation.is_some()
-            || data
-                .epochs
-                .entries()
-                .last()
-                .is_some_and(|(_, start)| *start > end);
-        self.phase = Phase::Syncing { lost_epochs };
-        data.epochs.truncate_end(end);
-        // A power loss may undo a deletion that was pending when the truncation began. Those records then need their epochs.
-        let start = match evidence.target() {
-            Some(Target::To(_)) => data.durable_log_start(),
-            _ => data.log_start(),
-        };
-        if start > Offset(0) {
-            data.epochs.truncate_start(start, end);
-        }
+        data.unexplained_gap = self.scanner.found.gap.take().filter(|gap| gap.end <= end);
         data.producers.expire(
             cx.now.wall.0,
             io.config.producer_id_expiration_ms,
@@ -587,107 +569,49 @@ impl Recovery {
             data.producers = Producers::default();
         }
         data.aborted.truncate_end(end);
-        self.persist(cx, io, data, new_file);
         io.signal(Signal::Scanned(data.id()));
+        self.phase = Phase::Barrier(Barrier::start(
+            cx,
+            io,
+            data,
+            &self.evidence,
+            &mut self.scanner.found,
+        ));
         Ok(())
     }
 
-    fn persist(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, new_file: FileId) {
-        let (folder, found) = (data.folder(), &mut self.scanner.found);
-        let mut unlink = folder.unlink_all(
-            take_stale_snapshots(data)
-                .into_iter()
-                .map(|offset| file_name(offset, PRODUCER_SNAPSHOT)),
-        );
-        if data.recovery_snapshot_len.is_some()
-            && !self.evidence.clean
-            && !found.used_recovery_snapshot
-        {
-            data.recovery_snapshot_len = None;
-            unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
-        }
-        let active = data.segments.last().map(|segment| segment.base);
-        for segment in &mut data.segments {
-            segment.verified = found.rebuilt.contains(&segment.base);
-            segment.sealed = !segment.verified && active != Some(segment.base);
-            segment.evicted_max = segment.max.unwrap_or_default();
-        }
-        match data.segments.last() {
-            None => rolling::add_segment(cx, io, data, data.offsets.start, new_file),
-            // A tail that this or a killed process removed must not come back below new records, and neither must its snapshots.
-            Some(active) if !self.evidence.clean => {
-                if !cx.mutants.has(Mutant::TrustRenamedEpochs) {
-                    data.epochs
-                        .await_directory_sync(self.evidence.recovery_point);
-                }
-                data.recovered_segment = Some(active.base);
-                let mut sync = folder.sync(cx.mutants);
-                // The log may serve meanwhile, so a later stage could find the segment rolled and its file closed.
-                let first = if unlink.is_empty() {
-                    &mut sync
-                } else {
-                    &mut unlink
-                };
-                first.extend(active.file.map(|file| folder.sync_files(vec![file])));
-                data.run(
-                    cx,
-                    io,
-                    [std::mem::take(&mut unlink), sync],
-                    LogPlan::EntriesSynced(active.base),
-                );
-            }
-            Some(_) => {}
-        }
-        for step in unlink {
-            io.ops.detach(cx, step.op);
-        }
-        for &base in found.rebuilt.iter().filter(|base| active != Some(**base)) {
-            let snapshot = data
-                .next_base(base)
-                .and_then(|next| found.snapshots.remove(&next));
-            rolling::seal(cx, io, data, base, snapshot);
-        }
-    }
-
-    /// The end of the scanned log, if it needs a sync round.
-    pub fn unsynced_end(&self, data: &Contents) -> Option<frontier::Mark> {
-        let (epoch, crc) = self
-            .scanner
-            .found
-            .last_batch
-            .unwrap_or((LeaderEpoch::NONE, 0));
-        let (truncations, end) = (data.offsets.truncations, data.offsets.end);
-        (end > data.offsets.synced).then_some(frontier::Mark {
-            truncations,
-            end,
-            epoch,
-            crc,
-        })
-    }
-
     pub fn is_syncing(&self) -> bool {
-        matches!(self.phase, Phase::Syncing { .. })
+        matches!(self.phase, Phase::Barrier(barrier) if barrier.has_final_epochs())
     }
 
-    /// Takes the next step once the log is durable. Returns true if it may serve. A truncation instead ends with [`LogPlan::TruncationEnded`].
-    pub fn poll(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> bool {
-        let Phase::Syncing { lost_epochs } = self.phase else {
+    pub fn on_directory_synced(&mut self) {
+        if let Phase::Barrier(barrier) = &mut self.phase {
+            barrier.on_directory_synced();
+        }
+    }
+
+    pub fn on_round_synced(&mut self) {
+        if let Phase::Barrier(barrier) = &mut self.phase {
+            barrier.on_round_synced();
+        }
+    }
+
+    /// Advances the barrier. Returns true if the log may serve. A truncation instead ends with
+    /// [`LogPlan::TruncationEnded`].
+    pub fn poll(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        sync: &mut SyncState,
+    ) -> bool {
+        let Phase::Barrier(barrier) = &mut self.phase else {
             return false;
         };
-        if data.offsets.synced < data.offsets.end {
+        if !barrier.poll(cx, io, data, sync, (&self.evidence, &self.scanner.found)) {
             return false;
         }
-        // While the file names lost epochs, new batches at their offsets would look corrupt.
-        if lost_epochs
-            && data.epochs.unsynced_from().is_some()
-            && !cx.mutants.has(Mutant::OpenOverLostEpochs)
-        {
-            data.write_epochs(cx, io);
-            return false;
-        }
-        if self.evidence.truncation.is_some()
-            && data.segments.iter().all(|segment| segment.entry_synced)
-        {
+        if self.evidence.truncation.is_some() {
             self.phase = Phase::CorrectingCheckpoints;
             for kind in &self.stale_checkpoints {
                 io.signal(Signal::WriteCheckpoint(data.folder().dir, *kind, data.id()));
@@ -701,12 +625,12 @@ impl Recovery {
 
     pub fn report_opened(&self, cx: &mut Cx<'_>, data: &Contents) {
         let (log, start, end) = (data.identity.name(), data.offsets.start, data.offsets.end);
-        if self.removed_bytes > 0 {
+        if self.scanner.found.removed_bytes > 0 {
             cx.out.mark(Mark::TornTailCut);
             cx.out.event(Event::TailTruncated {
                 log: log.clone(),
                 end,
-                bytes: self.removed_bytes,
+                bytes: self.scanner.found.removed_bytes,
             });
         }
         cx.out.event(Event::LogOpened {
@@ -740,20 +664,4 @@ fn corrupt_swap(cx: &mut Cx<'_>, io: &Io, data: &Contents, defect: &str) -> Stri
 fn end_truncation(cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
     let stages = data.write_truncation_file(cx, io, None, data.offsets.synced);
     data.run(cx, io, stages, LogPlan::TruncationEnded);
-}
-
-/// Like Kafka, keeps the producer snapshots at segment bases, and the latest one if it is in the active segment.
-fn take_stale_snapshots(data: &mut Contents) -> BTreeSet<Offset> {
-    let mut stale = data.snapshots.split_off(&data.offsets.end.next());
-    let latest = data
-        .snapshots
-        .last()
-        .filter(|latest| data.next_base(**latest).is_none());
-    stale.extend(
-        data.snapshots
-            .iter()
-            .filter(|offset| data.segment(**offset).is_none() && Some(*offset) != latest),
-    );
-    data.snapshots.retain(|offset| !stale.contains(offset));
-    stale
 }

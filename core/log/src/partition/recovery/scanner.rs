@@ -14,6 +14,7 @@ use super::evidence::Evidence;
 use super::snapshot;
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Step};
+use crate::format::checkpoint::CheckpointKind;
 use crate::format::index::{EntryCounts, IndexFiles, relative};
 use crate::format::names::{LOG, file_name};
 use crate::format::recovery_snapshot::RecoverySnapshot;
@@ -46,6 +47,11 @@ pub(super) struct Findings {
     /// The epoch and CRC of the last valid batch.
     pub(super) last_batch: Option<(LeaderEpoch, u32)>,
     pub(super) used_recovery_snapshot: bool,
+    /// See [`Contents::unexplained_gap`].
+    pub(super) gap: Option<Range<Offset>>,
+    /// The size of the tail that recovery has removed.
+    pub(super) removed_bytes: u64,
+    pub(super) has_removed_segments: bool,
     /// Segments whose indexes were rebuilt.
     pub(super) rebuilt: BTreeSet<Offset>,
     /// The missing producer snapshots at the ends of those segments. Retention needs them before it deletes a segment.
@@ -226,6 +232,17 @@ impl Scanner {
         {
             return ScanStatus::Truncate(end, None);
         }
+        if let Some(gap) = self.gap_before(data, evidence, base)
+            && !cx.mutants.has(Mutant::KeepUnexplainedGap)
+        {
+            // The metadata log is never compacted, and commits only what it has synced.
+            if data.identity.is_metadata() && gap.start >= evidence.synced {
+                return ScanStatus::Truncate(gap.start, None);
+            } else if data.identity.is_metadata() {
+                return ScanStatus::Corrupt(describe_gap(io, data, &gap));
+            }
+            self.found.gap.get_or_insert(gap);
+        }
         self.found.end = self.found.end.max(Some(base)).filter(|_| task.from == 0);
         let previous = data
             .segment_at(Offset(base.0 - 1))
@@ -249,6 +266,29 @@ impl Scanner {
             segment.file = Some(file);
         }
         issue(cx, io, data, data.folder().open(file_name(base, LOG), file))
+    }
+
+    /// The offsets that are missing between the segment just scanned and the next one, `base`, unless
+    /// they were deleted or are known to be compacted.
+    ///
+    /// Apache Kafka and earlier releases create a segment before its predecessor is synced, so a power
+    /// loss can take the end of that one. Below the recovery point both were synced.
+    fn gap_before(
+        &self,
+        data: &Contents,
+        evidence: &Evidence,
+        base: Offset,
+    ) -> Option<Range<Offset>> {
+        let (previous, end) = (self.scan.as_ref()?.task.base, self.found.end?);
+        let cleaned = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
+        let explained = [
+            evidence.recovery_point,
+            data.offsets.start,
+            data.gaps.limit,
+            cleaned,
+        ];
+        let is_gap = !evidence.clean && end < base && data.next_base(previous) == Some(base);
+        (is_gap && explained.iter().all(|limit| *limit < base)).then_some(end..base)
     }
 
     fn scan(&mut self) -> &mut Scan {
@@ -539,6 +579,15 @@ impl Scanner {
 
 /// The advice in the error message of a log that has lost records.
 pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
+
+/// The error message for a log that lacks the offsets in `gap`.
+pub fn describe_gap(io: &Io, data: &Contents, gap: &Range<Offset>) -> String {
+    let (path, last) = (data.identity.path(io), gap.end.0 - 1);
+    format!(
+        "{path} lacks the offsets {} to {last} between two segments, and is not compacted: records were lost in a crash or on the disk. {REMEDY}",
+        gap.start
+    )
+}
 
 fn read_index_files(
     cx: &mut Cx<'_>,

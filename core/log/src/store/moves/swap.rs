@@ -88,7 +88,10 @@ impl LogStore {
             Hold::Copying => {
                 let entries = log.checkpoint_entries(cx.mutants);
                 if cx.mutants.has(Mutant::MoveWithoutCheckpoints) {
-                    return self.promote(cx, number, entries);
+                    if log.drain_reads(io) {
+                        self.promote(cx, number, entries);
+                    }
+                    return;
                 }
                 let versions = dirs[dir].checkpoints.pin(current.key.clone(), entries);
                 current.pinned_in = Some(dir);
@@ -103,6 +106,7 @@ impl LogStore {
                 if dirs[dir].checkpoints.are_durable(versions)
                     && !is_building(dir)
                     && !is_building(source)
+                    && log.drain_reads(io)
                 {
                     self.promote(cx, number, entries);
                 }
@@ -156,7 +160,9 @@ impl LogStore {
             self.retire_original(cx, number);
         } else {
             current.phase = Phase::Stranded;
-            self.dirs[current.source].note_unclosed_log();
+            if !cx.mutants.has(Mutant::MarkStrandedMoveClean) {
+                self.dirs[current.source].note_unclosed_log();
+            }
             if let Some(moved) = self.logs.get_mut(id) {
                 let message = format!(
                     "its move to {to} could not be completed. Check that directory and restart the node"

@@ -1,0 +1,216 @@
+//! Rule A: a recovery ends with a sync barrier, and the log accepts no batch before it has ended.
+//!
+//! After a kill, what recovery has read may exist only in the page cache: a renamed file, a removed
+//! segment, a shorter length. So the barrier runs after every crash, even if recovery has changed
+//! nothing. Only the clean shutdown marker proves that there is nothing to sync.
+//!
+//! 1. The directory is synced. It comes first, because a round records in the journal how far the
+//!    log is synced, and that must not rest on a name which could still vanish.
+//! 2. The segments that recovery has opened are synced in a round, which the logs of a log directory
+//!    share.
+//! 3. The rebuilt indexes and the leader epochs are written and synced.
+
+use std::collections::BTreeSet;
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::{LeaderEpoch, Offset};
+
+use super::evidence::Evidence;
+use super::scanner::Findings;
+use crate::disk::{Io, Lane, LogPlan, Stage};
+use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
+use crate::format::truncation::Target;
+use crate::format::{frontier, recovery_snapshot};
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+use crate::partition::durable::DurableLog;
+use crate::partition::rolling;
+use crate::partition::segment::Segment;
+use crate::partition::sync::SyncState;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Barrier {
+    step: Step,
+    /// The epoch file may name epochs beyond the log end. New batches at their offsets would look
+    /// corrupt, so the log waits for that file even if the disk is full.
+    file_has_lost_epochs: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    SyncingDirectory,
+    DirectorySynced,
+    SyncingSegments,
+    WritingDerivedFiles,
+}
+
+impl Barrier {
+    /// Removes what describes lost records, and starts to make the remaining files durable.
+    pub(super) fn start(
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        found: &mut Findings,
+    ) -> Barrier {
+        let (folder, end) = (data.folder(), data.offsets.end);
+        let last_epoch = data.epochs.entries().last();
+        let mut barrier = Barrier {
+            step: Step::SyncingDirectory,
+            file_has_lost_epochs: evidence.truncation.is_some()
+                || last_epoch.is_some_and(|(_, start)| *start > end),
+        };
+        data.epochs.truncate_end(end);
+        let is_settled =
+            evidence.clean && evidence.truncation.is_none() && data.snapshots.last() <= Some(&end);
+        let unlink = remove_stale_snapshots(data, evidence, found);
+
+        if data.segments.is_empty() {
+            let base = data.offsets.start;
+            data.segments.push(Segment::new(base, cx.now.wall));
+            let preparation = vec![unlink, folder.sync(cx.mutants)];
+            rolling::create_file(cx, io, data, base, preparation);
+            return barrier;
+        }
+        if is_settled {
+            // These snapshots are only superseded, so it does no harm if they come back.
+            for step in unlink {
+                io.ops.detach(cx, step.op);
+            }
+            barrier.step = Step::DirectorySynced;
+        } else {
+            let mut sync = match (evidence.truncation, found.has_removed_segments) {
+                (Some(_), _) => folder.sync(cx.mutants),
+                (None, true) => folder.sync_unless(Mutant::TrustRemovalOfTornSegments, cx.mutants),
+                (None, false) => folder.sync_unless(Mutant::TrustRenamedEpochs, cx.mutants),
+            };
+            // A follower waits for its truncation, which therefore joins no round that it can avoid.
+            let truncated = data.active().file.filter(|_| evidence.truncation.is_some());
+            sync.extend(truncated.map(|file| folder.sync_files(vec![file])));
+            data.run(cx, io, [unlink, sync], LogPlan::DirectorySynced);
+        }
+        seal_rebuilt_segments(cx, io, data, found);
+        barrier
+    }
+
+    pub(super) fn on_directory_synced(&mut self) {
+        self.step = Step::DirectorySynced;
+    }
+
+    pub(super) fn on_round_synced(&mut self) {
+        if self.step == Step::SyncingSegments {
+            self.step = Step::WritingDerivedFiles;
+        }
+    }
+
+    /// Whether the leader epochs in memory are final, so that their file may be written.
+    pub(super) fn has_final_epochs(self) -> bool {
+        matches!(self.step, Step::SyncingSegments | Step::WritingDerivedFiles)
+    }
+
+    /// Takes the steps that are possible now, and returns whether the barrier has ended.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        sync: &mut SyncState,
+        (evidence, found): (&Evidence, &Findings),
+    ) -> bool {
+        if self.step == Step::DirectorySynced {
+            self.write_epochs(cx, io, data, evidence);
+            self.step = Step::WritingDerivedFiles;
+            if needs_round(cx, data, evidence, found) {
+                self.step = Step::SyncingSegments;
+                let (epoch, crc) = found.last_batch.unwrap_or((LeaderEpoch::NONE, 0));
+                let (truncations, end) = (data.offsets.truncations, data.offsets.end);
+                sync.note_written(frontier::Mark {
+                    truncations,
+                    end,
+                    epoch,
+                    crc,
+                });
+                io.volumes[data.folder().dir].queue_sync(data.id(), Lane::Urgent);
+            }
+        }
+        if self.step != Step::WritingDerivedFiles {
+            return evidence.truncation.is_none()
+                && data.offsets.synced == data.offsets.end
+                && cx.mutants.has(Mutant::ServeBeforeBarrier);
+        }
+        if self.file_has_lost_epochs && data.epochs.unsynced_from().is_some() {
+            return cx.mutants.has(Mutant::OpenOverLostEpochs);
+        }
+        // Retention can free space only in a log that is open. Until the other files are written,
+        // the recovery point stays below them.
+        io.plans_of(data.id()).all(|plan| plan.waits_for_space())
+    }
+
+    fn write_epochs(self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, evidence: &Evidence) {
+        let (mut start, end) = (DurableLog::of(data).start(), data.offsets.end);
+        if let Some(Target::To(_)) = evidence.target() {
+            start = start.unless(
+                Mutant::TruncateEpochsOfPendingDeletion,
+                cx.mutants,
+                data.log_start(),
+            );
+        }
+        data.epochs.trim(start, end);
+        if !self.file_has_lost_epochs && !data.identity.is_metadata() {
+            data.epochs.defer_writes(end);
+        }
+        data.write_epochs(cx, io);
+    }
+}
+
+fn needs_round(cx: &mut Cx<'_>, data: &Contents, evidence: &Evidence, found: &Findings) -> bool {
+    let has_unsynced_records = data.offsets.synced < data.offsets.end;
+    // Recovery, or the killed process, may have shortened a file that has no such record.
+    let follows_crash = !evidence.clean && evidence.truncation.is_none();
+    has_unsynced_records
+        || (follows_crash && !(found.removed_bytes > 0 && cx.mutants.has(Mutant::RollPastTornTail)))
+}
+
+fn seal_rebuilt_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, found: &mut Findings) {
+    let active = data.active().base;
+    for segment in &mut data.segments {
+        segment.verified = found.rebuilt.contains(&segment.base);
+        segment.sealed = !segment.verified && segment.base != active;
+        segment.evicted_max = segment.max.unwrap_or_default();
+    }
+    for &base in found.rebuilt.iter().filter(|base| **base != active) {
+        let snapshot = data
+            .next_base(base)
+            .and_then(|next| found.snapshots.remove(&next));
+        rolling::seal(cx, io, data, base, snapshot);
+    }
+}
+
+/// Forgets the snapshots that do not describe the recovered log, and returns the stage that removes
+/// them.
+fn remove_stale_snapshots(data: &mut Contents, evidence: &Evidence, found: &Findings) -> Stage {
+    let folder = data.folder();
+    let stale = take_stale_snapshots(data).into_iter();
+    let mut unlink = folder.unlink_all(stale.map(|offset| file_name(offset, PRODUCER_SNAPSHOT)));
+    if data.recovery_snapshot_len.is_some() && !evidence.clean && !found.used_recovery_snapshot {
+        data.recovery_snapshot_len = None;
+        unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
+    }
+    unlink
+}
+
+/// Like Kafka, keeps the producer snapshots at segment bases, and the latest one if it is in the active segment.
+fn take_stale_snapshots(data: &mut Contents) -> BTreeSet<Offset> {
+    let mut stale = data.snapshots.split_off(&data.offsets.end.next());
+    let latest = data
+        .snapshots
+        .last()
+        .filter(|latest| data.next_base(**latest).is_none());
+    stale.extend(
+        data.snapshots
+            .iter()
+            .filter(|offset| data.segment(**offset).is_none() && Some(*offset) != latest),
+    );
+    data.snapshots.retain(|offset| !stale.contains(offset));
+    stale
+}

@@ -1,0 +1,43 @@
+//! The log's three rules: the barrier of a recovery, one structural change at a time, and destroying
+//! only on durable evidence.
+
+bank! {
+    /// A recovered log accepts batches and rolls while its barrier is still syncing its files.
+    ServeBeforeBarrier: on storage [Boundary, Lost, Damaged],
+
+    /// Recovery does not sync the removal of torn segments. After a power loss they come back among
+    /// new records.
+    TrustRemovalOfTornSegments: on storage [Boundary, Lost, Damaged],
+
+    /// A segment is created before its predecessor is synced. A power loss leaves a gap between them.
+    RollBeforeSync: on storage [Boundary],
+
+    /// A log writes batches to its old files while a move copies them for the last time. The copy
+    /// lacks them.
+    WriteDuringMove: on storage [Lost, Damaged, Altered, Boundary, NodeInvariant],
+
+    /// The source of a failed move is marked clean, although its log was not closed. It comes back
+    /// offline, or without its producers.
+    MarkStrandedMoveClean: on storage [Damaged, Derived, TimestampLookup],
+
+    /// A read continues into a write that is in flight, and takes its missing bytes for corruption.
+    ReadWriteInFlight: on storage [Damaged, Boundary],
+
+    /// Retention trims the leader epochs of a segment whose removal is not durable.
+    TrimEpochsBeforeDeletion: on storage [Derived],
+
+    /// A truncation trims the leader epochs of records whose deletion is not durable.
+    TruncateEpochsOfPendingDeletion: on storage [Derived],
+
+    /// A segment's producer snapshot and transaction index are removed before its removal is durable.
+    /// After a power loss it comes back without them.
+    RemoveSnapshotBeforeSegment: on storage [Derived, Order],
+
+    /// After a restart, a lookup of the maximum timestamp skips the segments whose time index it has
+    /// just loaded.
+    ForgetLoadedMaxTimestamp: on storage [TimestampLookup],
+
+    /// Recovery takes any gap between two segments for the work of Apache Kafka's cleaner.
+    KeepUnexplainedGap: on storage [Lost, Derived]
+        missed "only Apache Kafka and earlier releases leave such a gap; a unit test covers it",
+}
