@@ -105,7 +105,7 @@ bank! {
 
     /// A segment is sealed before its roll is on disk, and again afterwards. The two seals collide, or
     /// the first one outlives a rollback.
-    SealTwiceAtOnce: on storage [NodeInvariant, Derived],
+    SealTwiceAtOnce: on storage [Damaged, NodeInvariant, Derived],
 
     /// Recovery without a snapshot forgets the producers of batches below the log start offset.
     ForgetProducersBelowStart: on storage [Duplicate, Order, Derived],
@@ -134,7 +134,7 @@ bank! {
 
     /// A segment that a full disk has rolled back gets its file all the same, in front of acknowledged
     /// records.
-    KeepRolledBackSegment: on storage [Boundary, Lost, Damaged, PollSkip, Progress, NodeInvariant],
+    KeepRolledBackSegment: on storage [Boundary, Derived,  Lost, Damaged, PollSkip, Progress, NodeInvariant],
 
     /// A journal file is reused before the recovery points that replace its marks are durable. Recovery silently truncates corruption as a
     /// torn tail.
@@ -149,7 +149,7 @@ bank! {
 
     /// A recovery that has changed nothing does not sync the directory, in which the killed process has
     /// renamed `leader-epoch-checkpoint`. A power loss then takes epochs.
-    TrustRenamedEpochs: on storage [Boundary, Derived],
+    TrustRenamedEpochs: on storage [Boundary, Lost,  Derived],
 
     /// Recovery truncates messages of versions 0 and 1 as a torn tail.
     CutOldMessages: on 1 []

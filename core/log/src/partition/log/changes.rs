@@ -163,9 +163,8 @@ impl Log {
     }
 
     pub fn on_rolled_back(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        self.abandon_change();
-        self.resume_appends(cx, io);
         self.end_change(cx, io);
+        self.resume_appends(cx, io);
     }
 
     /// Accepts appends again once a rollback is on disk, in the leader epoch file too. While that

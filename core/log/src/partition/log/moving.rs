@@ -158,8 +158,9 @@ impl Log {
         if self.is_serving() && !io.has_failed(self.dir()) {
             io.issue_held(cx, held, self.data.id(), self.dir());
             self.write_through(cx, io);
-            self.end_change(cx, io);
+            self.start_due_change(cx, io);
             self.unpark_reads(cx, io);
+            self.apply_retention(cx, io);
         }
     }
 }
