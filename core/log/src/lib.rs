@@ -3,8 +3,42 @@
 //! [`LogStore`] assigns offsets, serves reads, and tracks what is durable. It never decides who may append, what is committed, or what a
 //! record means. It calls no other module: its caller drains [`LogEvent`]s.
 //!
-//! An append is *accepted* (it has its offsets), then *written* (it survives a process crash), then *durable* (it survives power loss: it
-//! is in the journal, or in a synced segment).
+//! # How a record becomes safe
+//!
+//! These words have one meaning in all packages:
+//!
+//! | A record is | when |
+//! |---|---|
+//! | *accepted* | it has its offset, and is in memory |
+//! | *written* | it survives a process crash: it is in its segment's file, or durable |
+//! | *durable* | it survives power loss: it is synced, or in a completed write of the journal |
+//! | *synced* | a sync of its segment has covered it, so the journal no longer needs it |
+//! | *acknowledged* | the log lets it be committed: it is durable or, with relaxed flushing, written |
+//!
+//! A disk operation that is issued, or even complete, may still be undone by a power loss. Three
+//! rules keep a log from acting on one:
+//!
+//! - **A.** Recovery ends with a sync barrier (`partition/recovery/barrier`).
+//! - **B.** A log makes one structural change at a time, and each ends synced
+//!   (`partition/log/changes`). A segment is created only after its predecessor is synced.
+//! - **C.** Code that destroys data sees only durable state (`partition/durable`).
+//!
+//! For example, segment 0 holds the offsets 0 to 6, all synced, and has space for one more batch:
+//!
+//! 1. The batch 7 to 9 is accepted. A write of the journal makes it durable, written and
+//!    acknowledged. Segment 0 does not have it yet.
+//! 2. The batch 10 to 11 is accepted, and does not fit. The log rolls in memory only, and writes 7 to
+//!    9 to segment 0. A power loss now loses 10 and 11, and recovery copies 7 to 9 from the journal.
+//! 3. A round syncs segment 0, so the log is synced to 10. The roll now becomes the log's change: it
+//!    creates segment 10, and syncs the directory. By B, segment 10 never follows a short segment 0.
+//! 4. The batch 10 to 11 is written to segment 10. The next round makes it synced, durable and
+//!    acknowledged at once. Meanwhile the indexes of segment 0 are written, which seals it.
+//! 5. Segment 0 expires. By C, retention sees it only now that it is sealed and has a durable
+//!    successor. It renames the file, and the process is killed before the directory is synced.
+//! 6. Recovery finds only segment 10, although a power loss would bring segment 0 back. By A, it
+//!    syncs the directory before it drops the leader epochs below 10, or accepts a batch.
+//!
+//! # Layers
 //!
 //! Each layer imports only from those below it. A lower layer reaches a higher one through return values and `disk::Signal`s.
 //!

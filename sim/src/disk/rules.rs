@@ -4,10 +4,12 @@
 //!   and its segments is synced. So are recovery's own changes, which rule B covers.
 //! - **B.** A structural change starts only when the previous one is synced, and a segment is created
 //!   only when its predecessor is. Nothing is appended until a creation or truncation is synced.
+//!   No read overlaps a write in flight.
 //!
 //! It knows only Kafka's file names, and nothing of the node's state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use trialog_core::ids::FileId;
 use trialog_core::io::{DiskOp, Name};
@@ -47,6 +49,8 @@ enum Kind {
     Swap,
     /// The segment is unlinked. One change may remove many.
     Removal,
+    /// The same for the last segment, which must not come back among new batches.
+    TailRemoval,
 }
 
 #[derive(Clone, Debug)]
@@ -131,10 +135,15 @@ impl Disk {
             }
             DiskOp::Unlink { dir, name } if is_segment(name) => {
                 let dir = self.dirs[dir];
-                (
-                    dir,
-                    self.begin(dir, Kind::Removal, id, Target::Entry(name.clone())),
-                )
+                let last = self
+                    .dir(dir)
+                    .and_then(|dir| dir.now.keys().rfind(|name| is_segment(name)));
+                let kind = if last == Some(name) {
+                    Kind::TailRemoval
+                } else {
+                    Kind::Removal
+                };
+                (dir, self.begin(dir, kind, id, Target::Entry(name.clone())))
             }
             // A clean shutdown and a move end with this.
             DiskOp::CloseDir { dir } => {
@@ -158,6 +167,9 @@ impl Disk {
         }
         let len = self.file(segment).map_or(0, |file| file.cache.len() as u64);
         match op {
+            DiskOp::Read { at, len, .. } if self.is_written(segment, *at..at + u64::from(*len)) => {
+                Err("it reads bytes that are being written".to_owned())
+            }
             DiskOp::Truncate { .. } => self.begin(dir, Kind::Truncation, id, Target::File(segment)),
             DiskOp::Write { at, .. } if *at >= len && self.rules.scanned.contains_key(&segment) => {
                 self.check_append(dir)
@@ -166,9 +178,21 @@ impl Disk {
         }
     }
 
+    /// Whether a write to these bytes of a segment is in flight.
+    fn is_written(&self, segment: InodeId, bytes: Range<u64>) -> bool {
+        self.flight.values().any(|flight| {
+            let DiskOp::Write { file, at, data } = &flight.op else {
+                return false;
+            };
+            self.files.get(file) == Some(&segment)
+                && *at < bytes.end
+                && bytes.start < at + data.len() as u64
+        })
+    }
+
     fn check_append(&mut self, dir: InodeId) -> Result<(), Violation> {
         self.require_synced(dir, |kind| {
-            matches!(kind, Kind::Creation | Kind::Truncation)
+            matches!(kind, Kind::Creation | Kind::Truncation | Kind::TailRemoval)
         })?;
         if !self.rules.grown.insert(dir) {
             return Ok(());
@@ -206,9 +230,8 @@ impl Disk {
         let Some((previous, inode)) = previous else {
             return Ok(());
         };
-        let is_written = |op: &DiskOp| matches!(op, DiskOp::Write { file, .. } if self.files.get(file) == Some(inode));
         if self.file(*inode).is_some_and(|file| !file.dirty.is_empty())
-            || self.flight.values().any(|flight| is_written(&flight.op))
+            || self.is_written(*inode, 0..u64::MAX)
         {
             return Err(format!("it gets a new segment before {previous} is synced"));
         }
@@ -222,8 +245,8 @@ impl Disk {
         op: OpId,
         target: Target,
     ) -> Result<(), Violation> {
-        let result =
-            self.require_synced(dir, |other| (kind, other) != (Kind::Removal, Kind::Removal));
+        let removes = |kind| matches!(kind, Kind::Removal | Kind::TailRemoval);
+        let result = self.require_synced(dir, |other| !(removes(kind) && removes(other)));
         self.rules
             .recent
             .entry(dir)

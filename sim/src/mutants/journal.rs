@@ -49,6 +49,5 @@ bank! {
     RollPastTornTail: on storage [Boundary, Lost, Damaged],
 
     /// With relaxed flushing, a transaction replaces synced records before its marker is synced. A power loss then leaves neither.
-    CleanByUnsyncedMarker: on storage [Lost]
-        missed "a whole pass must run before the marker is synced; a unit test covers it",
+    CleanByUnsyncedMarker: on storage [Lost],
 }

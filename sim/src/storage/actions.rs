@@ -1,5 +1,7 @@
 //! The actions of a trace. Each seed enables a subset, so that the rare ones meet each other often.
 
+mod races;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +27,7 @@ pub const PRODUCERS: [ProducerId; 3] = [ProducerId(1), ProducerId(2), TRANSACTIO
 type Action = fn(&mut World, usize, LogId) -> Checked;
 
 /// Each action, its weight, and the share of the seeds that enable it: one in so many.
-const ACTIONS: [(Action, usize, u64); 15] = [
+const ACTIONS: [(Action, usize, u64); 16] = [
     (World::append_some, 12, 1),
     (|world, _, _| world.sleep(), 4, 1),
     (World::run_maintenance, 2, 1),
@@ -40,6 +42,7 @@ const ACTIONS: [(Action, usize, u64); 15] = [
     (World::stall_disk, 2, 2),
     (World::stall_read, 2, 3),
     (World::replace_stalled, 1, 3),
+    (World::race, 1, 1),
     (|world, _, _| world.restart(), 1, 2),
 ];
 
