@@ -247,6 +247,8 @@ catalogue! {
     DivergedUploads "diverged-uploads": Targeted, on Any, nodes 3, seeds 75 every 4, involves [LinkClog, CleanRestart];
     /// A retry of COPY_SEGMENT_FINISHED arrives after the deletion of its segment has started.
     LateCopyFinish "late-copy-finish": Targeted, on Any, nodes 1, seeds 60 every 15;
+    /// One node or all end, and files of one broker are then missing, empty, shortened, zeroed, bit-flipped or older.
+    FilesDamaged "files-damaged": Disk, on Node, nodes 3, seeds 20 every 8, involves [ProcessCrash, PowerCut, CleanRestart];
 }
 
 impl Fault {

@@ -10,6 +10,7 @@ pub mod choice;
 pub mod client;
 pub mod clock;
 pub mod coverage;
+pub mod damage;
 pub mod disk;
 pub mod faults;
 pub mod hardware;

@@ -77,7 +77,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             // The environment.
             &["machine"],
             &["disk", "hardware"],
-            &["hash"],
+            &["hash", "damage"],
             &["net"],
             &[
                 "choice",

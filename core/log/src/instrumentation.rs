@@ -136,6 +136,10 @@ trialog_base::mutants! {
     SealDuringIndexFlush = 423,
     TrustIndexFilesOfRecoverySnapshot = 424,
     TrustOmittedIndexEntries = 425,
+    ReadAcrossHole = 497,
+    TakeLostSegmentForDeleted = 498,
+    OpenWithoutEpochs = 499,
+    AdoptUnknownEpoch = 500,
 }
 
 trialog_base::marks! {

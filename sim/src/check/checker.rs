@@ -15,12 +15,14 @@ use super::ids::TopicPartition;
 use super::model::Model;
 use super::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
 use super::replica_changes::ReplicaStates;
+use super::subject::Subject;
 use super::view::NodeView;
 use super::{
     cluster, compaction, configured, coordinator, expansions, fencing, final_read, flushed, groups,
-    order, quorum, reads, registrations, replicas, responses, retained, risk, share,
+    order, protection, quorum, reads, registrations, replicas, responses, retained, risk, share,
     transaction_model, transactions, voter_changes,
 };
+use crate::damage::Damage;
 use crate::disk::Disk;
 use crate::machine::Machine;
 use crate::net::MachineId;
@@ -69,6 +71,7 @@ checkers! {
     transactions: transactions::Transactions,
     shares: share::Shares,
     risk: risk::Ledger,
+    protection: protection::Protection,
 }
 
 impl Deref for Checker {
@@ -210,6 +213,26 @@ impl Checker {
         if self.model.complete_repair(machine, tp) {
             notify!(self.on_repair(machine, tp, &mut self.model));
         }
+    }
+
+    /// Files of the log with this name are damaged on a machine that is down.
+    pub fn replica_damaged(&mut self, machine: MachineId, log: &str, damage: &Damage) {
+        self.model.note_damage(machine, log, damage);
+        // It may have missed tombstones, like a new replica.
+        if let Subject::Partition(tp, _) = self.model.subject_of_dir(log, None) {
+            notify!(self.on_repair(machine, tp, &mut self.model));
+        }
+    }
+
+    /// Whether the log with this name must keep its committed records when `machine` loses them.
+    #[must_use]
+    pub fn is_protected(&self, machine: MachineId, log: &str) -> bool {
+        self.protection.is_protected(machine, log)
+    }
+
+    /// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
+    pub fn audit_damaged(&mut self, machines: &[Machine]) -> bool {
+        protection::audit(machines, &mut self.model)
     }
 
     /// A client has received a successful Fetch response for one partition. `consumer` names it in violation messages.

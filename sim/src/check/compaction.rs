@@ -195,10 +195,11 @@ impl Compaction {
     ) {
         let (tp, view) = (replica.tp, &replica.view);
         // No swap follows, so a corrupt replica leaves the history as complete as it is.
-        if !model.is_corrupt_on(replica.host.0, tp) {
+        let is_corrupt = model.is_dir_corrupt(replica.host.0, &model.names().directory(tp));
+        if !is_corrupt {
             self.learn_committed(replica, model);
         }
-        if !model.has_history(tp) {
+        if is_corrupt || !model.has_history(tp) {
             if let Some(cleaned) = cleaned {
                 self.cleaning
                     .entry(tp)

@@ -57,7 +57,7 @@ impl Flushes {
             let dir = format!("{}-{}", replica.topic, replica.index);
             let due = end.min(now.1) - i64::from(records);
             if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
-                && !model.is_dir_corrupt(&dir)
+                && !model.is_dir_corrupt(node_view.machine, &dir)
                 && let Err(why) = match view.config.compact || model.was_compacted(&dir) {
                     true => {
                         Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)

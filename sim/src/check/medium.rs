@@ -144,7 +144,7 @@ pub fn start(disk: &Disk, (root, dir): (usize, &str)) -> i64 {
 }
 
 /// The offset of a log in a checkpoint file. If it has two lines, the later one counts.
-pub(super) fn checkpoint(disk: &Disk, (root, dir): (usize, &str), file: &str) -> Option<i64> {
+pub(crate) fn checkpoint(disk: &Disk, (root, dir): (usize, &str), file: &str) -> Option<i64> {
     let (topic, index) = dir.rsplit_once('-')?;
     let text = String::from_utf8_lossy(disk.durable_root_file(root, file)?);
     let mut offsets = text.lines().filter_map(|line| {

@@ -7,7 +7,7 @@
 mod ids;
 mod invariant;
 mod lookup;
-mod medium;
+pub(crate) mod medium;
 pub(crate) mod moves;
 mod names;
 pub mod records;
@@ -32,6 +32,7 @@ mod final_read;
 mod flushed;
 mod groups;
 mod order;
+mod protection;
 pub mod quorum;
 mod reads;
 mod registrations;

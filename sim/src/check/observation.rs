@@ -95,7 +95,7 @@ pub(super) trait Check {
     /// A broker's wall clock has jumped.
     fn on_clock_jump(&mut self, model: &mut Model) {}
 
-    /// A new log has replaced a corrupt replica, and has caught up.
+    /// A new log has replaced a corrupt replica and has caught up, or a replica is damaged and may be replaced.
     fn on_repair(&mut self, machine: MachineId, tp: TopicPartition, model: &mut Model) {}
 
     /// A client has received a successful Fetch response for one partition. `consumer` names it in violation messages.

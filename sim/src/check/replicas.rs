@@ -99,7 +99,8 @@ impl History {
         let end = self.end();
         for id in &self.electable {
             // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
-            if let Some(node) = machine_of(*id).and_then(|at| machines.get(at)?.node())
+            if let Some(at) = machine_of(*id).filter(|at| !model.is_damaged(*at, &self.name))
+                && let Some(node) = machines.get(at).and_then(Machine::node)
                 && let Some(replica) = node.partitions().find(key.0, key.1)
                 && let Some(view) = log(node, replica)
                 && (view.durable < end || !self.agrees(node, replica, end))
@@ -271,6 +272,10 @@ impl Replicas {
         }
         if high_watermark >= history.end() {
             history.unflushed.remove(&machine);
+        }
+        // It may have lost the records below its checkpointed high watermark, or have older ones.
+        if model.is_damaged(machine, &history.name) && !replica.leads() {
+            return;
         }
         let mut fail =
             |invariant, what: String| violate(model, replica, high_watermark, invariant, &what);

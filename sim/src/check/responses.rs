@@ -548,7 +548,7 @@ impl Responses {
             reached = cursor.reach(node_view.disk, (root, &dir), end);
         }
         if let Err(why) = reached
-            && !model.is_dir_corrupt(&dir)
+            && !model.is_dir_corrupt(node_view.machine, &dir)
         {
             model.violate_of(
                 model.subject_of_dir(&dir, Some(end - 1)),

@@ -275,7 +275,7 @@ impl Admin {
                 }
                 None => {
                     // A corrupt partition may never have a leader again.
-                    if cx.checker.is_corrupt(tp) {
+                    if cx.checker.may_be_unavailable(tp) {
                         self.tasks.pop_front();
                     }
                     task = Task::List;

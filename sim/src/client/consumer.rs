@@ -244,7 +244,7 @@ impl Consumer {
                     FetchOffset::Unknown => false,
                     FetchOffset::At(at) => at >= checker.committed_end(*tp),
                 };
-                (read && position.has_response) || checker.is_corrupt(*tp)
+                (read && position.has_response) || checker.may_be_unavailable(*tp)
             })
     }
 

@@ -219,7 +219,8 @@ impl Producer {
         let done =
             |partition: &PartitionState| partition.queue.is_empty() && !partition.needs_final_ack;
         let mut partitions = self.partitions.iter();
-        self.stopped && partitions.all(|(tp, partition)| done(partition) || checker.is_corrupt(*tp))
+        self.stopped
+            && partitions.all(|(tp, partition)| done(partition) || checker.may_be_unavailable(*tp))
     }
 
     /// From now on it writes only one more batch to each partition, to prove that the partition is writable.

@@ -8,6 +8,7 @@
 pub mod conformance;
 mod contract;
 mod decay;
+mod edits;
 pub(crate) mod journal;
 mod loss;
 mod misdirected;

@@ -65,6 +65,7 @@ mod authentication;
 mod authorization;
 mod compaction;
 mod controller;
+mod damage;
 mod directories;
 mod failover;
 mod groups;
@@ -91,6 +92,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         failover::ENTRIES,
         groups::ENTRIES,
         journal::ENTRIES,
+        damage::ENTRIES,
         log::ENTRIES,
         moves::ENTRIES,
         quorum::ENTRIES,

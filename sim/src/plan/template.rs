@@ -266,6 +266,7 @@ impl Template {
                 .only
                 .as_ref()
                 .is_some_and(|only| only.iter().all(|kind| kind.affects_store())),
+            needs_protection: self.only == Some([Fault::FilesDamaged].into()),
             needs_dynamic_quorum: self
                 .only
                 .as_ref()

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use trialog_core::mutant::Mutant;
 
 use crate::client::caller::{Call, Placement, Writer};
+use crate::damage::{Cell, Extent};
 use crate::disk::stall::Stall;
 use crate::disk::{KINDS, PowerLoss};
 use crate::faults::Fault;
@@ -56,6 +57,8 @@ enum Command {
     Batches(usize),
     Transaction,
     Corrupt(String, usize),
+    /// Damages a file of a machine, optionally one of the partition with this name.
+    Damage(MachineId, Cell, Option<String>, Extent),
     /// Lists the directories of the partition with this name.
     Directories(String),
     Full(bool),
@@ -171,6 +174,9 @@ impl Statement {
             Command::BypassJournal => runner.bypass_journal(machine),
             Command::Memory(hot_bytes) => runner.memory(machine, hot_bytes),
             Command::Corrupt(dir, at) => runner.corrupt(machine, &dir, at),
+            Command::Damage(machine, cell, log, extent) => {
+                runner.damage(machine, cell, log.as_deref(), extent)
+            }
             Command::Directories(dir) => runner.directories(machine, &dir),
             Command::Full(full) => runner.full(machine, full),
             Command::Stall(stall) => runner.stall(machine, stall),
@@ -250,6 +256,7 @@ impl Command {
             | Command::Heal
             | Command::Settle
             | Command::BackUp(_)
+            | Command::Damage(..)
             | Command::DestroyDisks(..)
             | Command::RemoveFile(..)
             | Command::Survivors
@@ -344,6 +351,8 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             let at = at.strip_prefix("byte=")?.parse().ok()?;
             Some(Command::Corrupt(format!("{topic}-{index}"), at))
         }
+        ["damage", node, kind, rest @ ..] => damage(machine(node, nodes)?, kind, rest),
+        ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
         ["disk", "full"] => Some(Command::Full(true)),
         ["disk", "has", "room"] => Some(Command::Full(false)),
         ["disk", "full", "to", "stay"] => Some(Command::Contended),
@@ -417,6 +426,26 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
         properties: properties.collect::<Option<_>>()?,
         off,
     })
+}
+
+/// The words after `damage NODE KIND`: `[PARTITION] HOW [COUNT]`.
+fn damage(machine: MachineId, kind: &str, words: &[&str]) -> Option<Command> {
+    let (log, words) = match words {
+        [log, words @ ..] if partition(log).is_some() => (Some((*log).to_owned()), words),
+        _ => (None, words),
+    };
+    let (how, depth) = match words {
+        [how] => (how, 1),
+        [how, count] => (how, count.parse().ok().filter(|count| *count > 0)?),
+        _ => return None,
+    };
+    let cell = format!("{kind} {how}").parse().ok()?;
+    Some(Command::Damage(
+        machine,
+        cell,
+        log,
+        Extent { depth, byte: 0 },
+    ))
 }
 
 /// Parses the operations to target: `WHAT`, or `WHAT in PATH` with the path of a log directory.
@@ -509,7 +538,6 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
             group: (*group).to_owned(),
             tp: partition(tp)?,
         }),
-        ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
         ["restore", node] => destroy(node, Fault::DisksRestored),
         ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
         [

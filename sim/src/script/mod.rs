@@ -59,6 +59,11 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
+  damage NODE KIND [TOPIC-N] HOW [COUNT]
+                                      damage the newest such file of a node that is down. KIND is a row of the table of damage, such
+                                      as journal or segment. HOW is missing, empty, shortened, zeroed-end, zeroed, flipped, or older
+                                      (from `back up`). COUNT: begin so many journal records or batches before the end; default 1
+  back up NODE                        copy its disk
   bypass journal                      from the next start on, every batch is written to its segment at once, as a large one is
 
 In a cluster only:
@@ -66,8 +71,7 @@ In a cluster only:
   crash NODE... | power cut NODE...   they stay down until `start`; without NODE, all fail and restart
   stop NODE... | start NODE... | pause NODE 5s
   boot NODE...                        start, and do not wait until they serve
-  back up NODE                        copy its disk; the next three commands need the node to be down
-  restore NODE | roll back NODE       bring the backup back as a file copy; as a block-level snapshot
+  restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level snapshot
   wipe NODE                           replace its disk with a freshly formatted one
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down
   survivors                           after the only controller has lost its disk: each broker's metadata log, and how often it exited

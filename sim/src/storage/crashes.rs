@@ -41,8 +41,8 @@ const AFTER_CRASH: [Ending; 5] = [
     World::kill_then_lose_power,
     World::crash_in_recovery,
     World::crash_and_continue,
-    World::crash_and_corrupt,
-    World::crash_and_corrupt,
+    World::crash_and_damage,
+    World::crash_and_damage,
 ];
 
 /// While the store runs, these are candidates too.
@@ -53,7 +53,7 @@ const WHILE_RUNNING: [Ending; 7] = [
     World::check_idle,
     World::stop_and_restart,
     World::stop_on_faulty_disk,
-    World::stop_and_corrupt,
+    World::stop_and_damage,
 ];
 
 impl World {

@@ -1,13 +1,20 @@
-//! Corrupts the files of a stopped store. It must then serve all durable records, or admit that it may have lost some.
+//! Damages the files of a stopped store, by the [table of damage](crate::damage). Only the logs within the scope of the damage may be
+//! affected, and only as the table says.
 
-use trialog_core::io::Name;
-use trialog_core::log::format::journal;
+use std::sync::Arc;
 
-use super::Checked;
-use super::model::State;
+use trialog_core::ids::Offset;
+
+use super::model::{Partition, State};
 use super::process::Crash;
-use super::world::World;
+use super::world::{Phase, World};
+use super::{Checked, require};
+use crate::check::medium;
+use crate::damage::{Cell, Edit, Extent, Kind, Outcome, Scope, Snapshot};
 use crate::disk::{Disk, PowerLoss};
+
+/// Older versions of files are from one of so many latest actions.
+const VERSIONS: usize = 12;
 
 /// Whether Apache Kafka and the releases without a journal reject the log directory.
 pub fn is_locked(disk: &Disk, root: usize) -> bool {
@@ -19,21 +26,28 @@ pub fn is_locked(disk: &Disk, root: usize) -> bool {
         .any(|line| line == "version=1")
 }
 
-/// A file in a log directory, or in the directory of a log.
-struct File {
-    root: usize,
-    log: Option<String>,
-    name: String,
-}
-
 impl World {
-    pub fn crash_and_corrupt(&mut self) -> Checked {
+    /// Keeps the present contents of the log directories as an older version, and checks that the table knows all their files.
+    pub fn keep_version(&mut self) -> Checked {
+        let disk = &self.process.disk;
+        let version = Vec::from_iter((0..disk.roots()).map(|root| disk.snapshot(root)));
+        version.iter().try_for_each(require_rows)?;
+        self.versions.insert(0, Arc::new(version));
+        self.versions.truncate(VERSIONS);
+        Ok(())
+    }
+
+    pub fn crash_and_damage(&mut self) -> Checked {
+        let crash = [Crash::Kill, Crash::Power(PowerLoss::Drawn)];
+        let crash = self.process.draws.pick(&crash);
+        self.crash(crash);
+        self.damage_and_recover()
+    }
+
+    pub fn stop_and_damage(&mut self) -> Checked {
+        self.stop()?;
         self.crash(Crash::Power(PowerLoss::Drawn));
-        match self.process.draws.one_in(3) {
-            true => self.corrupt_journal(),
-            false => self.corrupt_batch(),
-        }
-        self.recover_corrupted()
+        self.damage_and_recover()
     }
 
     /// Empties the journals that other software would ignore. The segments must then have everything durable.
@@ -42,81 +56,91 @@ impl World {
             if is_locked(&self.process.disk, root) {
                 continue;
             }
-            for name in self
-                .journal_files(root)
-                .into_iter()
-                .filter_map(|file| Name::new(file.name))
-            {
-                self.process.trace.note(|| {
-                    format!("/d{root}/{name} is ignored, because meta.properties has version=1")
-                });
-                self.process.disk.install(root, None, &name, &[]);
-            }
-        }
-    }
-
-    /// Flips a bit near the start of a sector, where the journal's own structures are. Damage to the last commits may pass for a torn write.
-    fn corrupt_journal(&mut self) {
-        let files = Vec::from_iter((0..self.setup.dirs).flat_map(|root| self.journal_files(root)));
-        let Some(file) = self.process.draws.choose(files) else {
-            return;
-        };
-        let sectors = self.content(&file).len() / journal::SECTOR;
-        let at =
-            self.process.draws.index(sectors) * journal::SECTOR + self.process.draws.index(130);
-        self.flip(&file, at);
-        self.is_corrupted = true;
-        for partition in &mut self.partitions {
-            partition.permit_loss_from(partition.proven);
-        }
-    }
-
-    fn journal_files(&self, root: usize) -> Vec<File> {
-        let names = self.process.disk.list(root, &[]).unwrap_or_default();
-        let names = names
-            .into_iter()
-            .filter(|name| name.starts_with(journal::NAME_PREFIX));
-        Vec::from_iter(names.map(|name| File {
-            root,
-            log: None,
-            name,
-        }))
-    }
-
-    pub fn stop_and_corrupt(&mut self) -> Checked {
-        self.stop()?;
-        self.crash(Crash::Power(PowerLoss::Drawn));
-        let index = 1 + self.process.draws.index(self.partitions.len() - 1);
-        match self.process.draws.below(3) {
-            0 => self.corrupt_batch(),
-            1 => self.remove_last_segment(index),
-            _ => {
-                if let Some(file) = self.files_of_log(index, ".snapshot").pop() {
-                    self.flip(&file, self.content(&file).len().saturating_sub(1));
-                    self.has_lost_snapshot = true;
+            for name in self.process.disk.list(root, &[]).unwrap_or_default() {
+                if Kind::of(&name) == Some(Kind::Journal) {
+                    self.process.trace.note(|| {
+                        format!("/d{root}/{name} is ignored, because meta.properties has version=1")
+                    });
+                    let edit = Edit::Write(name, Vec::new());
+                    self.process.disk.edit(root, &[edit]);
                 }
             }
         }
-        self.recover_corrupted()
     }
 
-    fn recover_corrupted(&mut self) -> Checked {
-        if !self.is_corrupted {
-            return self.recover();
+    fn damage_and_recover(&mut self) -> Checked {
+        if self.process.draws.one_in(5) {
+            self.corrupt_batch();
+        } else {
+            self.damage_file()?;
         }
         // The first recovery must not destroy the evidence.
-        if self.process.draws.one_in(3) {
+        if self.process.draws.one_in(4) {
             self.interrupt_recovery()?;
         }
         self.open()?;
-        if self.claims_completeness() {
-            self.match_logs()?;
-            self.check_logs()?;
+        if self.phase == Phase::Fatal {
+            return Ok(());
+        }
+        self.match_logs()?;
+        // Recovery skips most batches, so only a read finds their damage.
+        for index in 0..self.partitions.len() {
+            if let Some((_, view)) = self.serving(index)
+                && self.partitions[index].may_be_rejected()
+            {
+                self.read(index, view.start, view.durable)?;
+            }
+        }
+        self.wait_for("the reads", |world| world.requests.is_empty())?;
+        if self.phase == Phase::Fatal {
+            return Ok(());
+        }
+        self.check_logs()
+    }
+
+    /// Draws a cell that has a target. The files with records are as likely as all others together.
+    fn damage_file(&mut self) -> Checked {
+        let draws = &mut self.process.draws;
+        let root = draws.index(self.setup.dirs);
+        let now = self.process.disk.snapshot(root);
+        require_rows(&now)?;
+        let (version, none) = (draws.choose(&self.versions).cloned(), Snapshot::default());
+        let older = version.as_ref().map_or(&none, |version| &version[root]);
+        let has_records = draws.one_in(2);
+        let mut kinds = now.kinds();
+        kinds.retain(|kind| has_records == matches!(kind, Kind::Journal | Kind::Segment));
+        let kind = draws.choose(kinds);
+        let cells = Cell::all().filter(|cell| Some(cell.kind) == kind);
+        let Some(cell) = draws.choose(cells) else {
+            return Ok(());
+        };
+        let Some(path) = now.draw_target(cell, older, |_| true, draws) else {
+            return Ok(());
+        };
+        let damage = now.damage(cell, path, Extent::draw(draws), older);
+        self.process.disk.edit(root, &damage.edits);
+        let outcome = damage.outcome(false);
+        self.process
+            .trace
+            .note(|| format!("damage: {cell}, /d{root}/{path}; expected: {outcome:?}"));
+        if cell.kind.scope() == Scope::Directory {
+            self.damaged_dir = Some((root, outcome));
+        }
+        for partition in &mut self.partitions {
+            let folder = format!("{partition}/");
+            let is_affected = match cell.kind.scope() {
+                // A move may have switched to this directory just before the crash.
+                Scope::Directory => partition.dir == root || now.contains(&folder),
+                Scope::Partition | Scope::Metadata => path.starts_with(&folder),
+            };
+            if is_affected {
+                partition.on_damage(damage.outcome(partition.config.compact), &self.process.disk);
+            }
         }
         Ok(())
     }
 
-    /// Flips a bit in one or all copies of a batch, which it finds by their bytes.
+    /// Flips a bit in one or all copies of a batch that cannot pass for a torn write. It finds them by their bytes.
     fn corrupt_batch(&mut self) {
         let depth = self.process.draws.pick(&[1, 3, 20]);
         let logs = self
@@ -136,73 +160,72 @@ impl World {
         let Some((index, body)) = self.process.draws.choose(proven) else {
             return;
         };
-        let mut files = self.journal_files(self.partitions[index].dir);
-        match self.process.draws.below(4) {
-            0 => {}
-            1 => files = self.files_of_log(index, ".log"),
-            _ => files.extend(self.files_of_log(index, ".log")),
-        }
-        for file in files {
-            if let Some(at) = (self.content(&file).windows(body.len()))
-                .position(|bytes| bytes[..5] == body[..5] && *bytes == body)
-            {
+        let partition = &mut self.partitions[index];
+        let (root, folder) = (partition.dir, format!("{partition}/"));
+        let (in_journal, in_segment) =
+            self.process
+                .draws
+                .pick(&[(true, false), (false, true), (true, true), (true, true)]);
+        for (path, content) in self.process.disk.snapshot(root).iter() {
+            let is_target = match Kind::of(path) {
+                Some(Kind::Journal) => in_journal,
+                Some(Kind::Segment | Kind::MetadataSegment) => {
+                    in_segment && path.starts_with(&folder)
+                }
+                _ => false,
+            };
+            let mut windows = content.windows(body.len()).take_while(|_| is_target);
+            if let Some(at) = windows.position(|bytes| bytes[..5] == body[..5] && *bytes == body) {
                 let at = at + self.process.draws.index(body.len());
-                self.flip(&file, at);
-                self.is_corrupted = true;
+                let (log, name) = path.split_once('/').unzip();
+                let name = name.unwrap_or(path);
+                self.process.disk.corrupt(root, log.as_slice(), name, at);
+                self.process
+                    .trace
+                    .note(|| format!("damage: a bit flips in byte {at} of /d{root}/{path}"));
+                partition.on_damage(Outcome::Reported, &self.process.disk);
             }
         }
     }
+}
 
-    fn remove_last_segment(&mut self, index: usize) {
-        let partition = &self.partitions[index];
-        if partition.proven == partition.end
-            && partition.start < partition.end
-            && let Some(File {
-                root,
-                log: Some(log),
-                name,
-            }) = self.files_of_log(index, ".log").pop()
-        {
-            self.process
-                .trace
-                .note(|| format!("/d{root}/{log}/{name} is lost"));
-            self.is_corrupted = self.process.disk.remove(root, &log, &name);
-            self.crash(Crash::Power(PowerLoss::Keep));
+impl Partition {
+    /// Withdraws the guarantees that no local check can keep after damage with this outcome.
+    fn on_damage(&mut self, outcome: Outcome, disk: &Disk) {
+        self.damage = outcome;
+        match outcome {
+            Outcome::TornWrite | Outcome::WrongEpochs => self.permit_loss_from(self.proven),
+            Outcome::ShortTail => self.permit_loss_from(self.recovery_point(disk)),
+            Outcome::Undeleted => self.durable_start = Offset(0),
+            Outcome::Unaffected
+            | Outcome::Reported
+            | Outcome::OlderLog
+            | Outcome::Hole
+            | Outcome::WrongLookups
+            | Outcome::WrongProducers
+            | Outcome::ForgottenVote => {}
         }
     }
 
-    fn files_of_log(&self, index: usize, suffix: &str) -> Vec<File> {
-        let (root, log) = (
-            self.partitions[index].dir,
-            self.partitions[index].to_string(),
-        );
-        let names = self.process.disk.list(root, &[&log]).unwrap_or_default();
-        let names = names.into_iter().filter(|name| name.ends_with(suffix));
-        Vec::from_iter(names.map(|name| File {
-            root,
-            log: Some(log.clone()),
-            name,
-        }))
+    /// The batches below need no journal.
+    fn recovery_point(&self, disk: &Disk) -> Offset {
+        let log = (self.dir, &*self.to_string());
+        Offset(medium::checkpoint(disk, log, "recovery-point-offset-checkpoint").unwrap_or(0))
     }
 
-    fn content(&self, File { root, log, name }: &File) -> &[u8] {
-        let content = self
-            .process
-            .disk
-            .content(*root, log.as_deref().as_slice(), name);
-        content.unwrap_or_default()
+    /// Whether the store may take the log offline, or fail its reads.
+    pub fn may_be_rejected(&self) -> bool {
+        self.damage != Outcome::Unaffected
     }
+}
 
-    fn flip(&mut self, File { root, log, name }: &File, at: usize) {
-        self.process
-            .disk
-            .corrupt(*root, log.as_deref().as_slice(), name, at);
-        self.process.trace.note(|| {
-            let log = log
-                .as_ref()
-                .map(|log| format!("{log}/"))
-                .unwrap_or_default();
-            format!("a bit flips in byte {at} of /d{root}/{log}{name}")
-        });
-    }
+fn require_rows(snapshot: &Snapshot) -> Checked {
+    let unknown = snapshot.unknown_path();
+    require!(
+        unknown.is_none(),
+        Boundary,
+        "the table of damage has no row for {}",
+        unknown.unwrap_or_default()
+    );
+    Ok(())
 }

@@ -98,7 +98,10 @@ impl World {
         self.process.trace.note(|| self.setup.to_string());
         self.start()?;
         self.create_logs()?;
-        (0..ACTIONS).try_for_each(|_| self.act())?;
+        for _ in 0..ACTIONS {
+            self.keep_version()?;
+            self.act()?;
+        }
         self.check_idle()
     }
 }

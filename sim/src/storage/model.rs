@@ -8,6 +8,7 @@ use trialog_core::log::{Epochs, LogConfig, LogView};
 use trialog_core::wire::batch::BatchHeader;
 
 use super::{Checked, require};
+use crate::damage::Outcome;
 
 #[derive(Clone, Debug)]
 pub struct Batch {
@@ -57,6 +58,8 @@ pub struct Partition {
     pub dir: usize,
     /// The trace has taken the log offline in this incarnation.
     pub is_taken_offline: bool,
+    /// What the table of damage permits for this log.
+    pub damage: Outcome,
     pub epoch: LeaderEpoch,
     /// Includes deleted batches. Those from `end` on were rolled back; a crash may restore them until the next append.
     pub batches: Vec<Batch>,
@@ -85,6 +88,7 @@ impl Partition {
             id: None,
             dir: 0,
             is_taken_offline: false,
+            damage: Outcome::Unaffected,
             epoch: LeaderEpoch(0),
             batches: Vec::new(),
             truncation: None,

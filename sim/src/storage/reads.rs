@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_core::ids::{LogId, Offset};
+use trialog_core::ids::{LeaderEpoch, LogId, Offset};
 use trialog_core::io::Component;
 use trialog_core::log::{
     FoundTimestamp, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
@@ -16,6 +16,7 @@ use super::setup::RETENTION_MS;
 use super::world::{Phase, World};
 use super::{Checked, require};
 use crate::check::Invariant;
+use crate::damage::Outcome;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Request {
@@ -76,8 +77,10 @@ impl World {
         for Batch { header, .. } in partition.batches_from(partition.start) {
             let (offset, expected) = (header.last_offset(), header.leader_epoch);
             let epoch = self.process.store.epoch_at(id, offset);
+            // The epochs of deleted records are gone.
+            let is_undeleted = partition.damage == Outcome::Undeleted && epoch == LeaderEpoch::NONE;
             require!(
-                epoch == expected,
+                epoch == expected || is_undeleted || partition.damage == Outcome::WrongEpochs,
                 Derived,
                 "{partition} reports leader epoch {epoch} at offset {offset}, instead of {expected}"
             );
@@ -87,7 +90,9 @@ impl World {
 
     fn check_producers(&self, index: usize, id: LogId) -> Checked {
         let (partition, store) = (&self.partitions[index], &self.process.store);
-        if self.has_lost_snapshot && partition.start > Offset(0) {
+        // A segment whose records are all deleted is not missed, but its producers are.
+        let is_emptied = partition.may_be_rejected() && partition.start == partition.end;
+        if partition.damage == Outcome::WrongProducers || is_emptied {
             return Ok(());
         }
         for producer in PRODUCERS {
@@ -145,7 +150,7 @@ impl World {
         let partition = &self.partitions[index];
         let has_cause = match error {
             ReadError::OutOfRange { .. } => from < partition.start,
-            ReadError::Damaged(_) => self.is_corrupted || self.process.has_failed,
+            ReadError::Damaged(_) => partition.may_be_rejected() || self.process.has_failed,
             // The event that takes a log offline is checked by itself.
             ReadError::Offline(_) | ReadError::Stopping => true,
             ReadError::Remote => false,
@@ -179,8 +184,9 @@ impl World {
             let is_rewritten =
                 partition.config.compact && (found.header.count == 0 || found.header.is_control());
             let is_known = partition.batches_from(base).next().is_some_and(|batch| {
-                (batch.header.base_offset, batch.header.leader_epoch)
-                    == (base, found.header.leader_epoch)
+                batch.header.base_offset == base
+                    && (batch.header.leader_epoch == found.header.leader_epoch
+                        || partition.damage == Outcome::WrongEpochs)
                     && (batch.body == found.bytes[PREFIX_LEN..]
                         || (is_rewritten && found.crc_holds()))
             });
@@ -202,8 +208,13 @@ impl World {
         {
             let (header, base) = (&batch.header, batch.header.base_offset);
             if !served.contains(&base) {
+                // Compaction may have relied on a high watermark that a damaged checkpoint had.
+                let high_watermark = match self.damaged_dir {
+                    Some(_) => partition.high_watermark,
+                    None => view.high_watermark,
+                };
                 require!(
-                    partition.may_be_removed(batch, view.high_watermark),
+                    partition.may_be_removed(batch, high_watermark),
                     Lost,
                     "a read of {partition} from offset {from} lacks the batch at {base}; the high watermark is {}",
                     view.high_watermark
@@ -211,7 +222,7 @@ impl World {
             } else if header.is_transactional()
                 && !header.is_control()
                 && base >= view.start
-                && !self.has_lost_snapshot
+                && partition.damage != Outcome::WrongProducers
             {
                 let is_listed = self
                     .process
@@ -305,7 +316,7 @@ impl World {
             batch.is_some_and(|batch| batch.header.max_timestamp == found.timestamp)
         });
         require!(
-            exists && !has_missed,
+            (exists && !has_missed) || partition.damage == Outcome::WrongLookups,
             TimestampLookup,
             "{query:?} in {partition} finds {found:?}"
         );

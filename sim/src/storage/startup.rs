@@ -1,13 +1,14 @@
 //! Starts and stops the store, and matches the logs that it finds with the model, as a broker does with its metadata.
 
-use trialog_core::ids::{LogId, Uuid};
+use trialog_core::ids::{LogId, Offset, Uuid};
 
 use super::damage::is_locked;
-use super::model::State;
+use super::model::{Partition, State};
 use super::process::Crash;
 use super::world::{Phase, World};
 use super::{Checked, require};
 use crate::check::{Invariant, derived};
+use crate::damage::Outcome;
 
 /// The incarnation with which the broker is registered.
 const INCARNATION: Uuid = Uuid([7; 16]);
@@ -62,21 +63,14 @@ impl World {
         self.call(|store, cx| store.add_incarnation(cx, INCARNATION, None))
     }
 
-    /// Whether the broker would register as having lost nothing, with all its directories.
-    pub fn claims_completeness(&self) -> bool {
-        let store = &self.process.store;
-        self.phase == Phase::Running
-            && !store.has_failed_directory()
-            && store.found_all_synced_records(|_| false)
-            && store.has_incarnation(INCARNATION)
-    }
-
     /// Gives each partition its recovered log, and checks its bounds. Returns the other logs, with their topic ids.
     pub fn match_logs(&mut self) -> Checked<Vec<(LogId, Uuid)>> {
         let store = &self.process.store;
         let mut found = Vec::from_iter(store.logs().filter_map(|id| Some((id, store.view(id)?))));
         for partition in &mut self.partitions {
-            if matches!(partition.state, State::Absent { .. }) {
+            if matches!(partition.state, State::Absent { .. })
+                || matches!(partition.damage, Outcome::OlderLog | Outcome::Hole)
+            {
                 continue;
             }
             // An interrupted move can leave the original beside the copy.
@@ -84,8 +78,13 @@ impl World {
                 (0..found.len()).filter(|index| found[*index].1.topic_id == partition.topic_id);
             let Some(index) = copies.max_by_key(|index| found[*index].1.dir == partition.dir)
             else {
+                // An offline log may lack its topic id.
+                let is_reported = !store.directory_online(partition.dir)
+                    || !store.found_all_synced_records(|_| true)
+                    || partition.written == partition.origin();
                 require!(
-                    partition.state == State::Creating,
+                    partition.state == State::Creating
+                        || (partition.may_be_rejected() && is_reported),
                     Lost,
                     "{partition} is missing after recovery"
                 );
@@ -93,6 +92,16 @@ impl World {
                 continue;
             };
             let (id, view) = found.remove(index);
+            // The store creates a missing metadata log again. The quorum then treats the disk as a new one.
+            if partition.is_metadata() && partition.may_be_rejected() && view.end == Offset(0) {
+                continue;
+            }
+            if let Some(cause) = view.offline.filter(|_| partition.may_be_rejected()) {
+                self.process
+                    .trace
+                    .note(|| format!("  {partition} is offline: {cause}"));
+                continue;
+            }
             require!(
                 view.online,
                 Damaged,
@@ -109,9 +118,15 @@ impl World {
             partition.state = State::Exists;
             partition.on_recovered(&view)?;
         }
+        let has_older_logs = self
+            .damaged_dir
+            .is_some_and(|(_, outcome)| outcome == Outcome::OlderLog)
+            || (self.partitions.iter()).any(|partition| partition.damage == Outcome::OlderLog);
         for (_, view) in &found {
             require!(
-                !self.deleted.contains(&view.topic_id),
+                !self.deleted.contains(&view.topic_id)
+                    || has_older_logs
+                    || view.topic_id == Uuid::ZERO,
                 Undeleted,
                 "a deleted log of {}-0 is back after recovery",
                 view.topic
@@ -121,6 +136,8 @@ impl World {
             store.found_all_synced_records(|_| false)
                 || !store.has_incarnation(INCARNATION)
                 || self.has_stopped
+                || self.damaged_dir.is_some()
+                || self.partitions.iter().any(Partition::may_be_rejected)
                 || found.iter().any(|(_, view)| !view.online)
                 || self
                     .partitions
@@ -139,10 +156,10 @@ impl World {
         self.process.trace.note(|| "stop".to_owned());
         (self.phase, self.has_stopped) = (Phase::Stopping, true);
         let store = &self.process.store;
+        // The evidence of a possible loss stays until a new incarnation is listed, and this world has only one.
         let is_healthy = self.full_for == 0
-            && !self.is_corrupted
-// The evidence of a possible loss stays until a new incarnation is listed, and this world has only one.
-&& store.found_all_synced_records(|_| true) && !self
+            && store.found_all_synced_records(|_| true)
+            && !self
                 .partitions
                 .iter()
                 .any(|partition| partition.is_taken_offline)

@@ -1,6 +1,7 @@
 //! Steps the store, and keeps the model up to date with the events that it reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trialog_core::ids::{LogId, Offset, Uuid};
@@ -15,6 +16,7 @@ use super::reads::Request;
 use super::setup::Setup;
 use super::{Checked, require};
 use crate::check::Invariant;
+use crate::damage::{Outcome, Snapshot};
 
 /// A wait that takes more steps than this will never end.
 const STEPS_MAX: usize = 20_000;
@@ -44,10 +46,10 @@ pub struct World {
     pub deleted: BTreeSet<Uuid>,
     /// The reads and lookups in flight, each with the index of its partition.
     pub requests: BTreeMap<ReadId, (usize, Request)>,
-    /// A fault has corrupted durable records, so the store may reject them.
-    pub is_corrupted: bool,
-    /// A fault has corrupted a producer snapshot, which is the only evidence of deleted batches.
-    pub has_lost_snapshot: bool,
+    /// The log directory in which a file outside the logs is damaged, and what the table of damage permits.
+    pub damaged_dir: Option<(usize, Outcome)>,
+    /// The log directories before each of the latest actions, the newest first.
+    pub versions: Vec<Arc<Vec<Snapshot>>>,
     /// The trace has had a shutdown. A crash beside its marker may look like one of Apache Kafka.
     pub has_stopped: bool,
     /// The number of actions for which the disk stays full.
@@ -81,8 +83,8 @@ impl World {
             deleting: BTreeMap::new(),
             deleted: BTreeSet::new(),
             requests: BTreeMap::new(),
-            is_corrupted: false,
-            has_lost_snapshot: false,
+            damaged_dir: None,
+            versions: Vec::new(),
             has_stopped: false,
             full_for: 0,
             appends: 0,
@@ -189,15 +191,16 @@ impl World {
     }
 
     fn on_event(&mut self, event: LogEvent) -> Checked {
-        let has_cause = self.process.has_failed
-            || self.is_corrupted
-            || (self.partitions[0].id.is_none() && self.process.was_full);
+        let has_cause =
+            self.process.has_failed || (self.partitions[0].id.is_none() && self.process.was_full);
         match event {
             LogEvent::AllOpened if self.phase == Phase::Starting => self.phase = Phase::Running,
             LogEvent::Stopped => self.phase = Phase::Stopped,
             LogEvent::Fatal(message) => {
                 require!(
-                    has_cause,
+                    has_cause
+                        || self.partitions[0].may_be_rejected()
+                        || (0..self.setup.dirs).any(|dir| self.may_fail(dir)),
                     NodeInvariant,
                     "the store stops on a healthy disk: {message}"
                 );
@@ -206,7 +209,7 @@ impl World {
             }
             LogEvent::DirectoryFailed(dir) => {
                 require!(
-                    has_cause,
+                    has_cause || self.may_fail(dir) || self.partitions[0].may_be_rejected(),
                     NodeInvariant,
                     "/d{dir} fails without an I/O error"
                 );
@@ -260,7 +263,10 @@ impl World {
             LogEvent::Offline(_, message) => {
                 let lacks_space = self.process.was_full && partition.state == State::Creating;
                 require!(
-                    has_cause || lacks_space || partition.is_taken_offline,
+                    has_cause
+                        || lacks_space
+                        || partition.is_taken_offline
+                        || partition.may_be_rejected(),
                     Damaged,
                     "{partition} goes offline on a healthy disk: {message}"
                 );
@@ -292,6 +298,12 @@ impl World {
             .trace
             .note(|| format!("  {partition} {text} {offset}"));
         Ok(())
+    }
+
+    /// Whether damage permits the store to give up a log directory.
+    pub fn may_fail(&self, dir: usize) -> bool {
+        self.damaged_dir
+            .is_some_and(|(damaged, outcome)| damaged == dir && outcome != Outcome::Unaffected)
     }
 
     /// The partition that should have a log with this topic id.

@@ -16,6 +16,8 @@ pub const SEGMENT_FILES: [&str; 4] = [LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION
 
 /// Follows the suffix of a file that compaction is writing.
 pub const CLEANED: &str = ".cleaned";
+/// Follows the suffix of a file that retention is about to unlink.
+pub const DELETED: &str = ".deleted";
 /// Follows the suffix of a file whose segment compaction is replacing.
 pub const SWAP: &str = ".swap";
 
@@ -26,7 +28,7 @@ pub const STRAY_SUFFIX: &str = "-stray";
 /// Ends the name of the directory that a log is being moved to.
 pub const FUTURE_SUFFIX: &str = "-future";
 /// End the names of files that an interrupted or delayed operation has left.
-pub const LEFTOVER_SUFFIXES: [&str; 4] = [SWAP, ".deleted", CLEANED, ".tmp"];
+pub const LEFTOVER_SUFFIXES: [&str; 4] = [SWAP, DELETED, CLEANED, ".tmp"];
 
 /// Begin the tags of directories: a corrupt log during and after its repair, and a future log that Trialog created.
 const REPAIRING_TAG: &str = "repairing-";
@@ -45,7 +47,7 @@ pub fn file_name(offset: Offset, suffix: &str) -> Name {
     name(format!("{:020}{suffix}", offset.0.max(0)))
 }
 
-/// A [`file_name`] followed by [`CLEANED`] or [`SWAP`].
+/// A [`file_name`] followed by [`CLEANED`], [`SWAP`] or [`DELETED`].
 pub fn staged_name(offset: Offset, suffix: &str, stage: &str) -> Name {
     file_name(offset, &format!("{suffix}{stage}"))
 }

@@ -19,6 +19,7 @@ use super::tail::Tail;
 use super::tier::{RestorePoint, Tier};
 use crate::config::LogConfig;
 use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
+use crate::format::checkpoint::CheckpointKind;
 use crate::format::checkpoint::LEADER_EPOCHS;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
@@ -236,6 +237,13 @@ impl Contents {
             (base, read.from) = (next, next.max(read.from));
         }
         base
+    }
+
+    /// Whether offsets may be missing between the segment at `base` and its predecessor. Trialog leaves
+    /// gaps only within a segment, but Apache Kafka's compaction also leaves them between segments.
+    pub fn may_have_gap_before(&self, base: Offset) -> bool {
+        let cleaned = self.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
+        self.config.compact || base <= self.gaps.limit.max(cleaned)
     }
 
     /// The base of the first segment above `offset`.

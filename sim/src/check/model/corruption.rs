@@ -1,8 +1,11 @@
-//! The replicas whose files a fault has corrupted.
+//! The replicas whose files a fault has corrupted or damaged. Only such a replica is exempt from checks, unless no intact one can lead.
 
 use super::Model;
 use crate::check::ids::TopicPartition;
+use crate::check::image::METADATA_LOG;
 use crate::check::subject::Subject;
+use crate::damage::{Damage, Outcome, Scope};
+use crate::machine::machine_of;
 use crate::net::MachineId;
 
 impl Model {
@@ -10,6 +13,53 @@ impl Model {
     pub fn replica_corrupted(&mut self, machine: MachineId, tp: TopicPartition) {
         self.corrupt.entry(tp).or_default().insert(machine);
         self.replaced.remove(&(machine, tp));
+    }
+
+    /// The table of damage has hit the log with this name.
+    pub(in crate::check) fn note_damage(&mut self, machine: MachineId, log: &str, damage: &Damage) {
+        self.damaged.insert((machine, log.to_owned()));
+        let Subject::Partition(tp, _) = self.subject_of_dir(log, None) else {
+            return;
+        };
+        // Recovery reads only a part of a log, so damage to one of its files can outlast it.
+        let kind = damage.cell.kind;
+        if kind.scope() == Scope::Partition && !kind.is_folder() {
+            self.replica_corrupted(machine, tp);
+        }
+        match damage.outcome(false) {
+            Outcome::WrongLookups => self.time_index_corrupted(tp),
+            Outcome::Undeleted | Outcome::OlderLog => {
+                self.partitions
+                    .entry(tp)
+                    .and_modify(|partition| partition.deleted_end = 0);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the log with this name is damaged on the machine, and has not caught up since. The metadata log counts until it is replaced.
+    #[must_use]
+    pub fn is_damaged(&self, machine: MachineId, log: &str) -> bool {
+        self.damaged
+            .iter()
+            .any(|(on, name)| *on == machine && name == log)
+    }
+
+    pub(in crate::check) fn damaged_logs(&self) -> impl Iterator<Item = &str> {
+        self.damaged.iter().map(|(_, log)| log.as_str())
+    }
+
+    pub(in crate::check) fn retain_damaged(&mut self, keeps: impl Fn(MachineId, &str) -> bool) {
+        self.damaged.retain(|(machine, log)| keeps(*machine, log));
+    }
+
+    /// A machine with damaged files has got new disks. Its partitions count as damaged until they have caught up.
+    pub fn damaged_disks_replaced(&mut self, machine: MachineId) {
+        self.damaged.remove(&(machine, METADATA_LOG.to_owned()));
+        self.corrupt.retain(|_, machines| {
+            machines.remove(&machine);
+            !machines.is_empty()
+        });
     }
 
     /// A broker sets the files of a corrupt replica aside. A power loss may still bring them back.
@@ -63,8 +113,24 @@ impl Model {
         self.corrupt.contains_key(&tp)
     }
 
-    /// Whether the partition with this directory name has a corrupt file.
-    pub(in crate::check) fn is_dir_corrupt(&self, dir: &str) -> bool {
-        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.is_corrupt(tp))
+    /// Whether a machine has a replica with a corrupt file.
+    #[must_use]
+    pub fn has_corrupt_replica(&self, machine: MachineId) -> bool {
+        self.corrupt.values().any(|on| on.contains(&machine))
+    }
+
+    /// Whether a replica of this partition is corrupt, and no intact one can take over. Its records may then be unavailable for good.
+    #[must_use]
+    pub fn may_be_unavailable(&self, tp: TopicPartition) -> bool {
+        let successors = self.leaders.successors.get(&tp).into_iter().flatten();
+        let mut successors = successors.filter_map(|id| machine_of(*id));
+        self.is_corrupt(tp) && successors.all(|machine| self.is_corrupt_on(machine, tp))
+    }
+
+    /// Whether the files of the log with this name, on this machine, may differ from what its node has written.
+    #[must_use]
+    pub fn is_dir_corrupt(&self, machine: MachineId, dir: &str) -> bool {
+        self.is_damaged(machine, dir)
+            || matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.is_corrupt_on(machine, tp))
     }
 }

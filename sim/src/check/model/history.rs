@@ -231,7 +231,7 @@ impl Model {
     pub fn final_partitions(&self) -> Vec<TopicPartition> {
         self.partitions
             .keys()
-            .filter(|tp| self.topic_exists(tp.topic) && !self.is_corrupt(**tp))
+            .filter(|tp| self.topic_exists(tp.topic) && !self.may_be_unavailable(**tp))
             .copied()
             .collect()
     }

@@ -18,6 +18,8 @@ pub(super) struct Leaders {
     topics: BTreeMap<Uuid, TopicNo>,
     /// The eligible leader replicas, where there are any.
     eligible: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The ISR and ELR of each partition. Empty if a broker cannot report a corrupt replica, so that none of them would take over.
+    pub(super) successors: BTreeMap<TopicPartition, Vec<i32>>,
     /// The leaders of the offsets topic, by partition index. They are the group coordinators.
     coordinators: Vec<i32>,
 }
@@ -26,7 +28,12 @@ impl Model {
     /// Updates the leaders from `image`, the newest metadata image that any node has.
     pub(in crate::check) fn observe_metadata(&mut self, image: &Image) {
         let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
-        let mut topics = BTreeMap::new();
+        let (mut topics, mut successors) = (BTreeMap::new(), BTreeMap::new());
+        // Without directory ids (KIP-858), there is no way to report one.
+        let can_report = image
+            .brokers
+            .values()
+            .all(|broker| !broker.log_dirs.is_empty());
         for topic in image.topics.iter() {
             let Some(number) = self.topic_named(&topic.name) else {
                 continue;
@@ -37,7 +44,9 @@ impl Model {
                     topic: number,
                     index: *index,
                 };
-
+                if can_report {
+                    successors.insert(tp, [partition.isr.as_slice(), &partition.elr].concat());
+                }
                 if !partition.elr.is_empty() {
                     eligible.insert(tp, partition.elr.clone());
                 }
@@ -58,6 +67,7 @@ impl Model {
             .flat_map(|topic| topic.partitions.values());
         self.leaders = Leaders {
             partitions,
+            successors,
             topics,
             eligible,
             coordinators: offsets.map(|partition| partition.leader.0).collect(),

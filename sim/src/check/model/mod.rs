@@ -76,8 +76,10 @@ pub struct Model {
     pub(super) group_expirations: BTreeMap<GroupNo, u64>,
     /// Since when the replication throttle of each leader has had credit to spare.
     pub(super) leader_credit_since: BTreeMap<MachineId, u64>,
-    /// The machines on which a partition has a corrupt record or auxiliary file. Its records may be unavailable, but never wrong.
+    /// The machines on which a partition has a corrupt record or auxiliary file. Their records may be unavailable, but never wrong.
     corrupt: BTreeMap<TopicPartition, BTreeSet<MachineId>>,
+    /// The logs, by name, that the table of damage has hit and that have not caught up since.
+    damaged: BTreeSet<(MachineId, String)>,
     /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
     replaced: BTreeSet<(MachineId, TopicPartition)>,
     /// Partitions with a corrupt time index: a lookup by timestamp may skip a segment.

@@ -171,7 +171,7 @@ impl Responses {
                 .unwrap_or(0),
             false => medium::start(node_view.disk, (root, &dir)),
         };
-        if durable < start && !model.is_dir_corrupt(&dir) {
+        if durable < start && !model.is_dir_corrupt(node_view.machine, &dir) {
             let message = format!(
                 "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"
             );

@@ -163,8 +163,12 @@ impl GroupConsumer {
             .filter(|(_, position)| position.offset == FetchOffset::Earliest);
         let mut first: Vec<(TopicPartition, ())> = first.map(|(tp, _)| (*tp, ())).collect();
         // Resets and fetches share one rotation among the nodes, so every reset could go to a corrupt partition that never recovers.
-        if self.stopped && first.iter().any(|(tp, ())| !cx.checker.is_corrupt(*tp)) {
-            first.retain(|(tp, ())| !cx.checker.is_corrupt(*tp));
+        if self.stopped
+            && first
+                .iter()
+                .any(|(tp, ())| !cx.checker.may_be_unavailable(*tp))
+        {
+            first.retain(|(tp, ())| !cx.checker.may_be_unavailable(*tp));
         }
         // A partition without a leader does not keep the member from reading the others.
         let is_led = first.iter().any(|(tp, ())| self.leaders.knows(cx, *tp));
@@ -528,7 +532,7 @@ impl GroupConsumer {
                     }
                     // After the faults, a corrupt partition must not slow down the reading of the others.
                     ErrorCode::KAFKA_STORAGE_ERROR
-                        if self.stopped && cx.checker.is_corrupt(*tp) =>
+                        if self.stopped && cx.checker.may_be_unavailable(*tp) =>
                     {
                         continue;
                     }

@@ -297,7 +297,7 @@ impl GroupConsumer {
     /// Whether it is stable, has read and committed all committed records of its partitions, and its group has assigned every partition.
     pub(super) fn is_done(&self, checker: &Checker) -> bool {
         let settled = |(tp, position): (&TopicPartition, &Position)| {
-            checker.is_corrupt(*tp)
+            checker.may_be_unavailable(*tp)
                 || (position.has_response && position.is_committed_to(checker.committed_end(*tp)))
         };
         if self.away_until == u64::MAX {

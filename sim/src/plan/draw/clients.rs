@@ -124,7 +124,7 @@ pub(in crate::plan) fn clients(
             .or(config.set().get(broker_key::LOG_CLEANUP_POLICY.name))
             .is_none_or(|policy| policy.contains("delete"))
     };
-    let mut admin = draw_admin(cx, config, has_throttles);
+    let mut admin = draw_admin(cx, cluster, config);
     admin.trimmed_topics.retain(is_trimmable);
     let admin = field.get("admin").over(admin, &[])?;
     let all: Vec<TopicNo> = shared.iter().map(|topic| topic.id).collect();
@@ -163,7 +163,7 @@ pub(in crate::plan) fn clients(
         })?,
         pipelines: each(&pipelines, |item| {
             let id = pipeline_ids.of(item, 0);
-            pipelines::pipeline(cx, item, id, &mut ids, config, has_epoch_bumps)
+            pipelines::pipeline(cx, item, id, &mut ids, cluster, config, has_epoch_bumps)
         })?,
         fuzzers: each(&fuzzers, |item| {
             let transactions = match pipelines.is_empty() || field.is_written() {
@@ -245,7 +245,9 @@ fn each<'a, T>(
     items.iter().map(draw).collect()
 }
 
-fn draw_admin(cx: &Context<'_>, config: &Config, has_throttles: bool) -> admin::Settings {
+fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Settings {
+    // These tasks would leave partitions with fewer replicas, or a minimum ISR of 1.
+    let may_weaken = !cx.is_custom() && !cx.is_protected(cluster);
     let mut draws = cx.draws("client", 0);
     let is_active = !cx.has_clients() && !cx.root.get("topics").is_written();
     let tasks = [
@@ -254,12 +256,12 @@ fn draw_admin(cx: &Context<'_>, config: &Config, has_throttles: bool) -> admin::
         (TaskKind::AddPartitions, true),
         (TaskKind::DeleteRecords, true),
         (TaskKind::InvalidRequests, true),
-        (TaskKind::AlterConfigs, !cx.is_custom()),
-        (TaskKind::Reassign, !cx.is_custom()),
+        (TaskKind::AlterConfigs, may_weaken),
+        (TaskKind::Reassign, may_weaken),
         (TaskKind::RollOffsets, draws.one_in(2) && !cx.is_custom()),
     ];
     // A throttle limits nothing without moves.
-    let slowest = if has_throttles { 400 } else { 3000 };
+    let slowest = if cx.has_throttles(cluster) { 400 } else { 3000 };
     admin::Settings {
         interval: draws.pick(&[200, 800, slowest]) * MILLISECOND,
         tasks: BTreeSet::from_iter(

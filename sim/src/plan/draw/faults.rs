@@ -99,6 +99,7 @@ pub(in crate::plan) fn faults(
     let mut schedule = Schedule {
         plan,
         selected,
+        is_protected: cx.is_protected(&plan.cluster),
         faults: Vec::new(),
     };
     schedule.first_phase();
@@ -145,6 +146,8 @@ struct Schedule<'a> {
     plan: &'a Plan,
     /// The kinds that the user has chosen.
     selected: Option<&'a Kinds>,
+    /// See [`Context::is_protected`].
+    is_protected: bool,
     faults: Vec<PlannedFault>,
 }
 
@@ -208,6 +211,18 @@ impl Schedule<'_> {
                 Fault::ClockJump if self.plan.nodes == 1 => 45,
                 // The lost voter must be replaced.
                 Fault::DisksReplaced if self.plan.cluster.dynamic_quorum.is_some() => 60,
+                Fault::FilesDamaged if self.is_protected => 100,
+                // A corrupt replica on a second broker would rule that fault out.
+                Fault::Rot
+                | Fault::RotBeside
+                | Fault::LatentError
+                | Fault::LatentErrorBeside
+                | Fault::MisdirectedWrite
+                | Fault::CorruptReplica
+                    if self.is_protected =>
+                {
+                    0
+                }
                 _ => percent,
             };
             match self.draws("enabled", kind as u64).below(100) < percent {

@@ -43,6 +43,8 @@ pub(super) struct Context<'a> {
     pub needs_dynamic_quorum: bool,
     /// Only faults of the object store are selected.
     pub needs_tiering: bool,
+    /// Only `files-damaged` is selected.
+    pub needs_protection: bool,
 }
 
 impl Context<'_> {
@@ -67,10 +69,20 @@ impl Context<'_> {
         self.fixed.keys().any(|name| name.starts_with(prefix))
     }
 
+    /// Whether every partition of the seed has three replicas and a minimum ISR of 2, so that any file of one broker may be damaged.
+    fn is_protected(&self, cluster: &Cluster) -> bool {
+        !self.is_custom()
+            && !self.root.is_written()
+            && cluster.brokers >= 3
+            && cluster.metadata_version == MetadataVersion::Latest
+            && (self.needs_protection || self.draws("protected", 0).one_in(3))
+    }
+
     /// Whether the seed throttles replication. Such a seed has lagging replicas, so it also gets the features whose bugs need them.
     fn has_throttles(&self, cluster: &Cluster) -> bool {
         !self.is_custom()
             && cluster.brokers > 1
+            && !self.is_protected(cluster)
             && self
                 .draws("replication_admins", 0)
                 .pick(&[false, false, true])

@@ -5,6 +5,7 @@ use trialog_core::config::Config;
 use super::{Context, Ids, connection};
 use crate::client::MILLISECOND;
 use crate::client::pipeline::{Member, Pipeline, Role};
+use crate::plan::Cluster;
 use crate::plan::PlanError;
 use crate::plan::document::Field;
 use crate::text::Nanos;
@@ -24,12 +25,14 @@ pub(super) fn pipeline(
     item: &Field<'_>,
     id: u64,
     client_ids: &mut Ids,
+    cluster: &Cluster,
     config: &Config,
     has_epoch_bumps: bool,
 ) -> Result<Pipeline, PlanError> {
     let mut draws = cx.draws("pipeline", id);
     // A partition with one replica has no leader while its broker is down, although the coordinator can still end transactions.
-    let replication_factor = match cx.draws("pipeline replicas", id).one_in(4) {
+    let is_unreplicated = cx.draws("pipeline replicas", id).one_in(4) && !cx.is_protected(cluster);
+    let replication_factor = match is_unreplicated {
         true => 1,
         false => config.transaction_state_log_replication_factor() as i16,
     };

@@ -232,6 +232,9 @@ impl Drawn<'_> {
     }
 
     fn replication(&mut self, cluster: &Cluster) {
+        if self.cx.is_protected(cluster) {
+            self.set("min.insync.replicas", &[2]);
+        }
         // Few faults outlast the default session. With a short one, leaders change more often.
         if self.one_in(2, "short session") && !self.cx.fixes_any("broker.") {
             self.set("broker.session.timeout.ms", &[3000]);

@@ -25,14 +25,15 @@ pub(in crate::plan) fn topics(
     config: &Config,
 ) -> Result<Vec<NewTopic>, PlanError> {
     let field = cx.root.get("topics");
-    let has_loose = !cx.is_custom() && cx.draws("loose topic", 0).one_in(4);
+    let is_protected = cx.is_protected(cluster);
+    let has_loose = !cx.is_custom() && !is_protected && cx.draws("loose topic", 0).one_in(4);
     let items = field.items(LOOSE as usize + usize::from(has_loose))?;
     let mut ids = Ids::new(&items)?;
     let fixed = |key: BrokerKey<i64>| cx.fixed.contains_key(key.name).then(|| config.get(key));
     let topics = items.iter().map(|item| {
         let id = ids.of(item, 0);
         let mut draws = cx.draws("topic", id);
-        let replicas = if cx.is_custom() {
+        let replicas = if cx.is_custom() || is_protected {
             cx.brokers_min.max(3)
         } else {
             draws.pick(&[1, 2, 3, 3, 5])
@@ -47,6 +48,9 @@ pub(in crate::plan) fn topics(
         };
         if !field.is_written() && !cx.has_config {
             configure(cx, &mut topic);
+            if is_protected {
+                topic.configs.remove("min.insync.replicas");
+            }
             if config.remote_log_storage_system_enable() {
                 tier(cx, &mut topic, config);
             }

@@ -51,6 +51,10 @@ pub fn audit(env: &mut Env) {
 }
 
 fn audit_machine(env: &mut Env, machine: MachineId) {
+    if let Some(path) = env.machines[machine].disk.unknown_path() {
+        let message = format!("the table of damage has no row for {path}");
+        env.checker.violate(Invariant::Boundary, message);
+    }
     audit_disk(env, machine);
     audit_derived(env, machine, false);
     audit_compacted(env, machine);
@@ -60,8 +64,12 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
     let disk = &env.machines[machine].disk;
     // In the end every disk has everything.
     let lags = env.is_cluster && !matches!(env.stage, Stage::LastRead { .. });
-    let differs = image::equals_replay(disk, node.image(), lags, env.checker.names())
-        .and_then(|()| offsets_log::equals_replay(disk, node, env.checker.names()));
+    let differs = match env.checker.is_damaged(machine, image::METADATA_LOG) {
+        true => Ok(()),
+        false => image::equals_replay(disk, node.image(), lags, env.checker.names()),
+    };
+    let differs =
+        differs.and_then(|()| offsets_log::equals_replay(disk, node, env.checker.names()));
     if let Err((subject, difference)) = differs {
         env.checker
             .violate_of(subject, Invariant::Replay, difference);
@@ -77,7 +85,7 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
 fn audit_disk(env: &mut Env, machine: MachineId) {
     let (disk, checker) = (&env.machines[machine].disk, &env.checker);
     let damage = env.partitions(machine).find_map(|(root, dir, tp)| {
-        if checker.is_corrupt_on(machine, tp) {
+        if checker.is_dir_corrupt(machine, &dir) {
             return None;
         }
         let deletable = match checker.has_retention(tp) {
@@ -119,9 +127,9 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let disk = &env.machines[machine].disk;
     let expiration = env.machines[machine].property(broker_key::PRODUCER_ID_EXPIRATION_MS);
     let expired = env.machines[machine].clock.now(env.now).wall.0 - expiration;
-    let healthy = env.partitions(machine).filter(|(root, _, tp)| {
+    let healthy = env.partitions(machine).filter(|(root, dir, tp)| {
         !disk.is_marked_failed(*root)
-            && !env.checker.is_corrupt_on(machine, *tp)
+            && !env.checker.is_dir_corrupt(machine, dir)
             && !env.checker.has_corrupt_time_index(*tp)
     });
     let mut differences = healthy.filter_map(|(root, dir, tp)| {

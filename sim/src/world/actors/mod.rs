@@ -41,6 +41,7 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<inject::LostMetadata>(),
         actor::<invalid_inits::InvalidInits>(),
         actor::<tiering::Tiering>(),
+        actor::<inject::FileDamage>(),
     ]
 }
 

@@ -1,11 +1,12 @@
-//! The scenario commands that list, back up and destroy the disks of a machine.
+//! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
 use super::Runner;
 use crate::check::image::METADATA_LOG;
+use crate::damage::{Cell, Extent};
 use crate::faults::Fault;
 use crate::machine::path;
 use crate::net::MachineId;
-use crate::world::actors::inject::{Disasters, LostMetadata};
+use crate::world::actors::inject::{Disasters, LostMetadata, damage};
 
 impl Runner {
     /// The paths of a log's directories, one a line. Of a tag such as `.corrupt-…-stray`, only the words are shown.
@@ -48,6 +49,36 @@ impl Runner {
             }
         }
         "removed".to_owned()
+    }
+
+    /// Damages the newest file of a kind on a machine that is down. Older versions come from its backup.
+    pub(crate) fn damage(
+        &mut self,
+        machine: MachineId,
+        cell: Cell,
+        log: Option<&str>,
+        extent: Extent,
+    ) -> String {
+        if self.env.machines[machine].runs() {
+            return format!("node {} is running", machine + 1);
+        }
+        let prefix = log.map(|log| format!("{log}/")).unwrap_or_default();
+        for root in 0..self.env.machines[machine].disk.roots() {
+            let backup = self.env.actor::<Disasters>().backup(machine);
+            let older = backup.map(|disk| disk.snapshot(root)).unwrap_or_default();
+            let now = self.env.machines[machine].disk.snapshot(root);
+            let mut targets = now.targets(cell, &older).into_iter();
+            if let Some(path) = targets.rfind(|path| path.starts_with(&prefix)) {
+                damage::apply(
+                    &mut self.env,
+                    machine,
+                    root,
+                    &now.damage(cell, path, extent, &older),
+                );
+                return "damaged".to_owned();
+            }
+        }
+        format!("node {} has no file for {cell}", machine + 1)
     }
 
     pub(crate) fn back_up(&mut self, machine: MachineId) -> String {

@@ -8,8 +8,8 @@ use trialog_wire::ids::{Offset, Uuid};
 
 use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::names::{
-    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
-    file_name, name, parse_file_name, parse_topic_marker,
+    DELETED, LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX,
+    TRANSACTION_INDEX, file_name, name, parse_file_name, parse_topic_marker, staged_name,
 };
 use crate::format::{gaps, recovery_snapshot, truncation};
 use crate::partition::segment::Segment;
@@ -26,7 +26,11 @@ pub(super) struct Listing {
     pub(super) active_entries: EntryCounts,
     pub(super) has_truncation_file: bool,
     pub(super) has_gaps_file: bool,
+    /// A segment before the first whose indexes exist, although no deletion has renamed it.
+    pub(super) lost_segment: Option<Offset>,
     pub(super) unlink: Vec<Name>,
+    /// Renamed segments that explain such indexes, and so must outlast them.
+    pub(super) unlink_last: Vec<Name>,
 }
 
 impl Listing {
@@ -76,12 +80,29 @@ impl Listing {
                     listing.producer_snapshots.insert(offset);
                 }
                 OFFSET_INDEX | TIME_INDEX | TRANSACTION_INDEX if len_of(LOG).is_none() => {
-                    listing.unlink.push(name(*text))
+                    listing.unlink.push(name(*text));
+                    if suffix == TIME_INDEX
+                        && len_of(OFFSET_INDEX).is_some()
+                        && listing.segments.is_empty()
+                    {
+                        listing.note_orphaned_indexes(offset);
+                    }
                 }
                 _ => {}
             }
         }
         listing
+            .lost_segment
+            .take_if(|_| listing.segments.is_empty());
+        listing
+    }
+
+    fn note_orphaned_indexes(&mut self, base: Offset) {
+        let deleted = staged_name(base, LOG, DELETED);
+        match self.unlink.iter().position(|file| *file == deleted) {
+            Some(index) => self.unlink_last.push(self.unlink.remove(index)),
+            None => self.lost_segment = Some(base),
+        }
     }
 
     /// Returns the files that remain. Interrupted swaps have already been recovered.

@@ -9,11 +9,12 @@ use trialog_wire::ids::{Offset, Uuid};
 
 use super::evidence::{Evidence, Truncation};
 use super::listing::Listing;
+use super::scanner::REMEDY;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
 use crate::format::index::EntryCounts;
-use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
+use crate::format::names::{LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::format::{gaps, recovery_snapshot};
 use crate::instrumentation::Mutant;
@@ -31,6 +32,8 @@ pub(super) struct Loader {
     transaction_indexes: VecDeque<Offset>,
     /// The first segment with an unusable transaction index. Producer state is replayed from there, to rebuild it.
     replay_from: Option<Offset>,
+    /// A segment before the first, of which only the indexes are left.
+    lost_segment: Option<Offset>,
     has_corrupt_snapshot: bool,
     tried_recovery_snapshot: bool,
     /// The entries in the index files of the active segment.
@@ -88,8 +91,11 @@ impl Loader {
         evidence: &Evidence,
         listing: Listing,
     ) {
-        // `partition.metadata` overrides the marker, if it is readable.
+        // The marker names the topic even if `partition.metadata` is unreadable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
+        self.lost_segment = listing
+            .lost_segment
+            .filter(|_| !cx.mutants.has(Mutant::TakeLostSegmentForDeleted));
         data.segments = listing.segments;
         data.segments.shrink_to_fit();
         data.recovery_snapshot_len = listing.recovery_snapshot_len;
@@ -107,13 +113,24 @@ impl Loader {
             .extend(listing.has_truncation_file.then_some(truncation::FILE));
         self.small_files
             .extend(listing.has_gaps_file.then_some(gaps::FILE));
-        let unlink = data.folder().unlink_all(listing.unlink);
+        // The indexes of a lost segment are the only evidence of it.
+        let leftovers = listing
+            .unlink
+            .into_iter()
+            .filter(|_| self.lost_segment.is_none());
+        let unlink = data.folder().unlink_all(leftovers);
+        let sync_indexes = match listing.unlink_last.is_empty() {
+            true => Vec::new(),
+            false => data.folder().sync(cx.mutants),
+        };
+        let unlink_last = data.folder().unlink_all(listing.unlink_last);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
         let sync = match unlink.is_empty() || evidence.clean {
             true => Vec::new(),
             false => data.folder().sync(cx.mutants),
         };
-        data.run(cx, io, [sync, unlink], LogPlan::LeftoversRemoved);
+        let stages = [sync, unlink, sync_indexes, unlink_last];
+        data.run(cx, io, stages, LogPlan::LeftoversRemoved);
     }
 
     pub(super) fn read_small_files(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
@@ -163,17 +180,30 @@ impl Loader {
         }
         self.small_files.retain(|pending| *pending != file);
         if self.small_files.is_empty() {
+            // A pending truncation may have been removing all segments.
+            let removes_all = matches!(evidence.target(), Some(Target::All(_)));
+            if let Some(base) = self.lost_segment.filter(|_| !removes_all) {
+                let (path, file) = (data.identity.path(io), file_name(base, LOG));
+                return Err(format!(
+                    "{path}/{file} is missing, although its indexes exist: records were lost on the disk. {REMEDY}"
+                ));
+            }
             io.signal(self.identify(io, data)?);
         }
         Ok(())
     }
 
     fn identify(&self, io: &Io, data: &Contents) -> Result<Signal, String> {
-        match self.topic_id {
-            Some(topic_id) => Ok(Signal::Identified(data.id(), topic_id)),
-            None if data.identity.is_metadata() => {
+        // No checksum covers the id, so it must agree with the topic marker, if there is one.
+        let marker = data.identity.topic_id;
+        match self
+            .topic_id
+            .filter(|id| marker == Uuid::ZERO || marker == *id)
+        {
+            _ if data.identity.is_metadata() => {
                 Ok(Signal::Identified(data.id(), Uuid::METADATA_TOPIC))
             }
+            Some(topic_id) => Ok(Signal::Identified(data.id(), topic_id)),
             None if data
                 .segments
                 .iter()
@@ -194,12 +224,22 @@ impl Loader {
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
-        data: &Contents,
+        data: &mut Contents,
         evidence: &Evidence,
     ) -> Option<Offset> {
         if let Some(base) = self.transaction_indexes.pop_front() {
             read_file(cx, io, data, file_name(base, TRANSACTION_INDEX));
             return None;
+        }
+        // Without its epochs, a log cannot say where another one diverges from it.
+        if data.epochs.latest().is_none()
+            && data.segments.iter().any(|segment| segment.size > 0)
+            && !cx.mutants.has(Mutant::OpenWithoutEpochs)
+        {
+            self.tried_recovery_snapshot = true;
+            for segment in &mut data.segments {
+                segment.sealed = false;
+            }
         }
         if data.recovery_snapshot_len.is_some() && !evidence.clean && !self.tried_recovery_snapshot
         {

@@ -37,6 +37,8 @@ pub(super) struct Scanner {
     scan: Option<Scan>,
     /// The scan has stopped at the first batch that a truncation removes.
     reached_truncation: bool,
+    /// The scan began without any leader epoch, and learns them all from the batches.
+    rebuilds_epochs: bool,
     pub(super) found: Findings,
 }
 
@@ -103,6 +105,7 @@ impl Scanner {
         active_entries: EntryCounts,
     ) -> ScanStatus {
         self.producers_from = producers_from;
+        self.rebuilds_epochs = data.epochs.latest().is_none();
         let count = data.segments.len();
         let recover_from = if evidence.clean {
             count
@@ -446,6 +449,16 @@ impl Scanner {
         let expected = self.found.end.unwrap_or(base);
         // The CRC does not cover the leader epoch.
         let is_intact = batch.crc_holds && data.epochs.allows(base, header.leader_epoch);
+        // The epochs of these batches were durable before the recovery point passed them.
+        let is_checkpointed = evidence.clean || header.next_offset() <= evidence.recovery_point;
+        let has_unknown_epoch = is_checkpointed
+            && !self.rebuilds_epochs
+            && data
+                .epochs
+                .latest()
+                .is_some_and(|latest| latest < header.leader_epoch)
+            && !cx.mutants.has(Mutant::AdoptUnknownEpoch);
+        let is_intact = is_intact && !has_unknown_epoch;
         if !(is_intact || cx.mutants.has(Mutant::SkipTornTailCheck))
             || (is_old_message(batch) && cx.mutants.has(Mutant::CutOldMessages))
             || base < expected

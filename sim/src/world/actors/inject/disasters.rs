@@ -78,6 +78,11 @@ impl Disasters {
         self.backups.insert(machine, backup);
     }
 
+    /// The disks of a machine at its last backup.
+    pub fn backup(&self, machine: MachineId) -> Option<&Disk> {
+        self.backups.get(&machine)
+    }
+
     /// Wipes or restores the disks of a machine whose process has ended.
     ///
     /// # Errors

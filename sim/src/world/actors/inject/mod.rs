@@ -2,6 +2,7 @@
 
 mod cloned;
 mod corruption;
+pub mod damage;
 pub mod directories;
 mod disasters;
 mod disk;
@@ -23,6 +24,7 @@ use crate::net::{MachineId, Outcome};
 use crate::plan::{NodeTarget, Plan, PlannedFault, When};
 use crate::world::env::{Actor, Env, Stage, newest};
 use cloned::register_clone;
+pub use damage::FileDamage;
 pub use disasters::Disasters;
 pub use lost_metadata::LostMetadata;
 use network::isolate;
@@ -69,7 +71,7 @@ impl Actor for Injector {
 
     fn on_timer(&mut self, env: &mut Env) {
         let (_, fault) = self.scheduled.pop_front().expect("each timer has a fault");
-        if env.stage == Stage::Safety {
+        if env.stage == Stage::Safety && !env.actor::<FileDamage>().rules_out(&fault) {
             env.lend(self, |env| inject(env, &fault));
         }
     }
@@ -250,6 +252,7 @@ fn apply(env: &mut Env, fault: Active) {
         },
         DirectoryMove => directories::move_replicas,
         CorruptReplica => corruption::of_fetched_segment,
+        FilesDamaged => damage::begin,
         DeathInRename => targeted::rename::arm,
         DisksReplaced => targeted::new_disks::arm,
         DuplicateLog => targeted::duplicate_log::arm,

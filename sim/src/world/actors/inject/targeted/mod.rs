@@ -20,6 +20,7 @@ pub mod voter_changes;
 pub mod worst_majority;
 
 use super::Active;
+use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::world::env::{Actor, Env, Hook, Signal};
 
@@ -75,6 +76,12 @@ impl TargetedFaults {
     /// Drops the faults that have not begun.
     pub fn disarm(&mut self) {
         self.armed.retain(|armed| armed.state.has_begun());
+    }
+
+    /// Whether a machine waits for new disks.
+    pub fn replaces_disks(&self) -> bool {
+        let mut kinds = self.armed.iter().map(|armed| armed.fault.planned.kind);
+        kinds.any(|kind| matches!(kind, Fault::DisksReplaced | Fault::BlankVoter))
     }
 }
 

@@ -103,7 +103,7 @@ fn lose_partitions(env: &mut Env, fault: &Active) -> Vec<(Str, i32)> {
 /// Can the quorum spare its metadata log, and is the machine in no ISR? As a member it could be elected with its empty disks.
 ///
 /// With `force`, it may be the last replica that can lead a partition.
-fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
+pub fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
     let Some(image) = newest(&env.machines) else {
         return false;
     };

@@ -1,0 +1,16 @@
+//! Known bugs in the detection of damaged files.
+
+bank! {
+    /// A read skips the offsets of a closed segment that is missing, or has lost its last batches.
+    ReadAcrossHole: on storage [Lost],
+
+    /// A missing first segment passes for one that retention has deleted.
+    TakeLostSegmentForDeleted: on storage [Lost],
+
+    /// A log whose `leader-epoch-checkpoint` is missing or unreadable opens without its epochs.
+    OpenWithoutEpochs: on storage [Derived],
+
+    /// Recovery believes a batch whose leader epoch is later than any that was checkpointed with it.
+    AdoptUnknownEpoch: on storage [Derived, Altered]
+        missed "the table permits wrong epochs, which most flips cause anyway; a unit test covers it",
+}

@@ -1,0 +1,351 @@
+//! `files-damaged`: one node or all end, and the [table of damage](crate::damage) is applied to the files of one before it starts again.
+//!
+//! The fault stays within the guarantee for one damaged broker. It spares the partitions that have no second electable replica, and the
+//! other nodes get no further faults until the damaged replicas have caught up. If the node rejects its disk, an operator replaces it.
+
+use std::collections::BTreeSet;
+
+use trialog_core::event::Event as NodeEvent;
+
+use super::targeted::new_disks::is_dispensable;
+use super::voters::{can_lose_metadata, replace_disks};
+use super::{Active, TargetedFaults, inject, repair};
+use crate::check::image::METADATA_LOG;
+use crate::client::{MILLISECOND, SECOND, topic_number};
+use crate::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
+use crate::faults::{self, Fault};
+use crate::net::MachineId;
+use crate::plan::{NodeTarget, PlannedFault};
+use crate::text::Nanos;
+use crate::trace::Injection;
+use crate::world::actors::operator::Operator;
+use crate::world::env::{Actor, Env, Hook, Signal, Stage};
+
+/// How often the repair is checked, in nanoseconds.
+const INTERVAL: u64 = 250 * MILLISECOND;
+/// An intact node stays down for at most so many nanoseconds, which is less than a restarted leader waits for it.
+const DOWNTIME_MAX: u64 = 4 * SECOND;
+/// How many cells are drawn for one damage, until one has a target and keeps within the guarantee.
+const ATTEMPTS: usize = 40;
+
+/// Injects `files-damaged`, and acts as the operator of the damaged node.
+#[derive(Clone, Debug, Default)]
+pub struct FileDamage {
+    /// The latest fault that has begun.
+    fault: Option<Active>,
+    phase: Phase,
+    /// The node may reject its disk, now or when it reads the damaged file.
+    may_reject_disk: bool,
+    needs_new_disks: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The nodes run on, so that these contents of the log directories become an older version.
+    Aging(Vec<Snapshot>),
+    /// The victim's process is ending.
+    Down(Vec<Snapshot>),
+    Repairing,
+}
+
+pub(super) fn begin(env: &mut Env, mut fault: Active) {
+    env.with(|actor: &mut FileDamage, env| {
+        // Damage can stay hidden, so a run damages only one node.
+        fault.machine = actor.victim().unwrap_or(fault.machine);
+        let victim = &env.machines[fault.machine];
+        if matches!(actor.phase, Phase::Idle) && victim.roles().broker && victim.serves() {
+            let older = (0..victim.disk.roots()).map(|root| victim.disk.snapshot(root));
+            actor.phase = Phase::Aging(older.collect());
+            env.set_timer::<FileDamage>(env.now + fault.draws.millis(50, 2500));
+            actor.fault = Some(fault);
+        }
+    });
+}
+
+/// Applies a damage to a machine that is down, and reports it to the checkers.
+pub fn apply(env: &mut Env, machine: MachineId, root: usize, damage: &Damage) {
+    let logs = affected_logs(env, machine, root, damage);
+    if logs.iter().any(|log| log == METADATA_LOG) {
+        env.checker.metadata_log_lost(machine, &env.machines);
+    }
+    for log in logs {
+        env.checker.replica_damaged(machine, &log, damage);
+    }
+    env.machines[machine].disk.edit(root, &damage.edits);
+    env.emit_fault(machine, || Injection::Corruption {
+        fault: Fault::FilesDamaged.name(),
+        path: format!("/data/{root}/{} ({})", damage.path, damage.cell),
+        byte: None,
+    });
+}
+
+impl Actor for FileDamage {
+    fn hooks(&self) -> &'static [Hook] {
+        &[Hook::Process, Hook::Event]
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        match std::mem::take(&mut self.phase) {
+            Phase::Aging(older) => self.end_processes(env, older),
+            Phase::Repairing => self.check_repair(env),
+            phase @ (Phase::Idle | Phase::Down(_)) => self.phase = phase,
+        }
+    }
+
+    fn observe(&mut self, env: &mut Env, machine: MachineId, signal: &mut Signal<'_>) {
+        if self.victim() != Some(machine) {
+            return;
+        }
+        match signal {
+            Signal::Starting { is_held } if self.needs_new_disks => {
+                **is_held |= !self.replace_disks(env, machine);
+            }
+            Signal::Starting { .. } if let Phase::Down(older) = &mut self.phase => {
+                let older = std::mem::take(older);
+                self.damage_files(env, machine, &older);
+                self.await_repair(env);
+            }
+            Signal::Exiting { is_expected, .. } if self.may_reject_disk => {
+                **is_expected = true;
+                self.on_disk_rejected(env, machine);
+            }
+            Signal::Event(NodeEvent::DirectoryFailed { .. })
+                if self.may_reject_disk && !env.machines[machine].has_disk_failure =>
+            {
+                self.on_disk_rejected(env, machine);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl FileDamage {
+    /// Whether a fault would break the conditions of the guarantee: a second node is damaged, or does not return in time.
+    pub fn rules_out(&self, fault: &PlannedFault) -> bool {
+        let is_on_victim = self
+            .victim()
+            .is_some_and(|victim| fault.node == Some(NodeTarget::Id(victim + 1)));
+        let is_harmless = match fault.kind {
+            Fault::Reset => true,
+            Fault::ProcessCrash | Fault::PowerCut => is_on_victim && fault.trigger.is_none(),
+            kind => kind.spec().scope == faults::Scope::Client,
+        };
+        matches!(self.phase, Phase::Down(_) | Phase::Repairing) && !is_harmless
+    }
+
+    fn victim(&self) -> Option<MachineId> {
+        self.fault.as_ref().map(|fault| fault.machine)
+    }
+
+    fn end_processes(&mut self, env: &mut Env, older: Vec<Snapshot>) {
+        let Some(fault) = self.fault.as_mut() else {
+            return;
+        };
+        if env.stage != Stage::Safety || !others_are_intact(env, fault.machine) {
+            return;
+        }
+        env.with(|targeted: &mut TargetedFaults, _| targeted.disarm());
+        repair(env, false);
+        let kinds = [Fault::ProcessCrash, Fault::ProcessCrash, Fault::PowerCut];
+        let (kind, machines) = match fault.draws.below(6) {
+            0 => (Fault::CleanRestart, fault.machine..fault.machine + 1),
+            1 => (fault.draws.pick(&kinds), fault.machine..fault.machine + 1),
+            _ => (fault.draws.pick(&kinds), 0..env.machines.len()),
+        };
+        for machine in machines {
+            let mut step = fault.step(kind, machine);
+            // The first broker to return is the most likely to be elected.
+            let downtime_max = match machine == fault.machine && !fault.draws.one_in(3) {
+                true => 20 * MILLISECOND,
+                false => DOWNTIME_MAX,
+            };
+            step.duration = step.duration.min(Some(Nanos(downtime_max)));
+            inject(env, &step);
+        }
+        self.phase = Phase::Down(older);
+    }
+
+    fn damage_files(&mut self, env: &mut Env, machine: MachineId, older: &[Snapshot]) {
+        let Some(fault) = self.fault.as_mut() else {
+            return;
+        };
+        let is_replaceable = is_replaceable(env, machine);
+        for _ in 0..fault.draws.pick(&[1, 1, 2, 4]) {
+            let root = fault.draws.index(older.len());
+            let now = env.machines[machine].disk.snapshot(root);
+            let damage = (0..ATTEMPTS).find_map(|_| {
+                let cell = draw_cell(fault, &now)?;
+                let path = now.draw_target(cell, &older[root], |_| true, &mut fault.draws)?;
+                let damage = now.damage(cell, path, Extent::draw(&mut fault.draws), &older[root]);
+                is_guaranteed(env, machine, &now, &damage, is_replaceable).then_some(damage)
+            });
+            let Some(damage) = damage else { continue };
+            if damage.cell.kind == Kind::Journal {
+                spare_unprotected(env, machine, root, &now);
+            }
+            self.may_reject_disk |= may_reject_disk(&damage);
+            apply(env, machine, root, &damage);
+            env.count(fault.name());
+            if matches!(
+                damage.outcome(false),
+                Outcome::ShortTail | Outcome::OlderLog
+            ) {
+                env.count("undetectable-damage");
+            }
+        }
+    }
+
+    fn await_repair(&mut self, env: &mut Env) {
+        if !matches!(
+            std::mem::replace(&mut self.phase, Phase::Repairing),
+            Phase::Repairing
+        ) {
+            env.set_timer::<Self>(env.now + INTERVAL);
+        }
+    }
+
+    fn check_repair(&mut self, env: &mut Env) {
+        let Some(victim) = self.victim() else { return };
+        if self.needs_new_disks && env.machines[victim].runs() {
+            env.end_process(victim, Fault::ProcessCrash, SECOND);
+        }
+        let has_caught_up = env.checker.audit_damaged(&env.machines);
+        if !has_caught_up || self.needs_new_disks || !env.machines[victim].serves() {
+            self.await_repair(env);
+        }
+    }
+
+    fn on_disk_rejected(&mut self, env: &mut Env, machine: MachineId) {
+        env.machines[machine].has_disk_failure = true;
+        self.needs_new_disks = true;
+        self.await_repair(env);
+    }
+
+    /// Returns false while the other nodes have yet to take over.
+    fn replace_disks(&mut self, env: &mut Env, machine: MachineId) -> bool {
+        let is_due = is_dispensable(env, machine, false)
+            && env.actor::<Operator>().can_lose_replica(env, machine);
+        if let Some(fault) = self.fault.as_mut().filter(|_| is_due) {
+            env.emit_fault(machine, || Injection::DisksReplaced);
+            replace_disks(env, fault, machine);
+            env.checker.damaged_disks_replaced(machine);
+            env.count("rejected-disk");
+            self.may_reject_disk = false;
+            self.needs_new_disks = false;
+        }
+        is_due
+    }
+}
+
+/// Half of the cells are those that no local check can detect, and a quarter are of the other files with records.
+fn draw_cell(fault: &mut Active, now: &Snapshot) -> Option<Cell> {
+    let (class, kinds) = (fault.draws.below(4), now.kinds());
+    let cells = Cell::all().filter(|cell| {
+        kinds.contains(&cell.kind)
+            && match class {
+                0 => cell.outcome() == Outcome::ShortTail,
+                1 => matches!(cell.outcome(), Outcome::ShortTail | Outcome::OlderLog),
+                2 => matches!(cell.kind, Kind::Journal | Kind::Segment),
+                _ => true,
+            }
+    });
+    fault.draws.choose(cells)
+}
+
+/// Whether the other nodes have all their data, and will keep it.
+fn others_are_intact(env: &Env, victim: MachineId) -> bool {
+    let mut others = (0..env.machines.len()).filter(|at| *at != victim);
+    others.all(|at| {
+        let machine = &env.machines[at];
+        machine.runs()
+            && !machine.has_disk_failure
+            && machine.paused_until <= env.now + SECOND
+            && (machine.serves() || !machine.has_new_disks())
+            && !env.checker.has_corrupt_replica(at)
+    }) && !env.actor::<TargetedFaults>().replaces_disks()
+}
+
+/// Whether the cluster keeps all records and its quorum without the disks of this machine.
+fn is_replaceable(env: &Env, machine: MachineId) -> bool {
+    let disk = &env.machines[machine].disk;
+    let mut logs = (0..disk.roots()).flat_map(|root| logs(&disk.snapshot(root)));
+    logs.all(|log| log == METADATA_LOG || env.checker.is_protected(machine, &log))
+        && can_lose_metadata(env, machine)
+        && env.actor::<Operator>().can_lose_replica(env, machine)
+        && env.actor::<Operator>().changes().next().is_none()
+}
+
+fn may_reject_disk(damage: &Damage) -> bool {
+    let is_of_node =
+        damage.cell.kind.scope() == Scope::Directory || damage.folder() == METADATA_LOG;
+    is_of_node && damage.cell.kind != Kind::Journal && damage.outcome(false) != Outcome::Unaffected
+}
+
+/// Whether replication must hide this damage from the clients.
+fn is_guaranteed(
+    env: &Env,
+    machine: MachineId,
+    now: &Snapshot,
+    damage: &Damage,
+    is_replaceable: bool,
+) -> bool {
+    let (Cell { kind, how }, log) = (damage.cell, damage.folder());
+    match damage.outcome(env.checker.may_be_compacted_dir(log)) {
+        // A leader serves these without noticing, and no other replica is consulted.
+        Outcome::Hole | Outcome::WrongProducers | Outcome::ForgottenVote => false,
+        // The checkers identify a voter by its directory id, which may change.
+        _ if kind == Kind::MetaProperties && !matches!(how, How::Missing | How::Empty) => false,
+        _ if may_reject_disk(damage) => is_replaceable,
+        _ if kind.scope() == Scope::Directory || log == METADATA_LOG => true,
+        // The models of groups and transactions read their logs from the disks, so damage to those must not outlast the recovery.
+        _ if log
+            .rsplit_once('-')
+            .and_then(|(topic, _)| topic_number(topic))
+            .is_none() =>
+        {
+            let is_at_end = kind == Kind::Segment
+                && !now.is_closed_segment(&damage.path)
+                && !matches!(how, How::Zeroed | How::Flipped);
+            (is_at_end || kind.is_folder()) && env.checker.is_protected(machine, log)
+        }
+        _ => env.checker.is_protected(machine, log),
+    }
+}
+
+/// Makes the logs that have no second electable replica independent of the journal.
+fn spare_unprotected(env: &mut Env, machine: MachineId, root: usize, now: &Snapshot) {
+    for log in logs(now) {
+        if !env.checker.is_protected(machine, &log) {
+            let (disk, folder) = (&mut env.machines[machine].disk, format!("{log}/"));
+            disk.write_back(root, &log);
+            let markers = now.iter().filter(|(path, _)| {
+                path.starts_with(&folder) && Kind::of(path) == Some(Kind::JournalMarker)
+            });
+            let edits = Vec::from_iter(markers.map(|(path, _)| Edit::Remove(path.to_owned())));
+            disk.edit(root, &edits);
+        }
+    }
+}
+
+/// The names of the logs that may differ from what their node has written.
+fn affected_logs(env: &Env, machine: MachineId, root: usize, damage: &Damage) -> Vec<String> {
+    if damage.cell.kind.scope() != Scope::Directory {
+        return vec![damage.folder().to_owned()];
+    }
+    let mut logs = logs(&env.machines[machine].disk.snapshot(root));
+    // The metadata log bypasses the journal.
+    logs.retain(|log| log != METADATA_LOG || may_reject_disk(damage));
+    Vec::from_iter(logs)
+}
+
+fn logs(snapshot: &Snapshot) -> BTreeSet<String> {
+    let folders = snapshot.iter().filter(|(path, _)| {
+        matches!(
+            Kind::of(path),
+            Some(Kind::PartitionFolder | Kind::MetadataFolder)
+        )
+    });
+    BTreeSet::from_iter(folders.map(|(path, _)| path.trim_end_matches('/').to_owned()))
+}
