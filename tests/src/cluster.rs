@@ -139,21 +139,37 @@ impl Cluster {
 
     /// Starts them together: one alone cannot elect a controller or serve clients.
     pub fn start_all(&mut self) {
-        let started = thread::scope(|scope| {
-            let starts = self
-                .setups
-                .iter()
-                .map(|setup| scope.spawn(|| setup.try_start(TIMEOUT)));
-            let starts: Vec<_> = starts.collect();
-            let started = starts.into_iter().map(|start| start.join());
-            let started = started.map(|started| started.expect("no panic"));
-            started.collect::<Result<Vec<Broker>, String>>()
-        });
-        let started = started.unwrap_or_else(|why| panic!("{why}"));
-        self.brokers = started.into_iter().map(Some).collect();
+        let all = Vec::from_iter(0..self.setups.len());
+        if let Some((_, why)) = self.try_start(&all).first() {
+            panic!("{why}");
+        }
         until("all brokers are there", || {
             (0..NODES).all(|at| self.brokers_seen_by(at) == NODES)
         });
+    }
+
+    /// Starts these nodes together. Returns those that have exited or do not serve, each with the end of its log.
+    pub fn try_start(&mut self, nodes: &[usize]) -> Vec<(usize, String)> {
+        let setups = &self.setups;
+        let results = thread::scope(|scope| {
+            let starts = nodes
+                .iter()
+                .map(|at| scope.spawn(|| setups[*at].try_start(TIMEOUT)));
+            let starts = Vec::from_iter(starts);
+            Vec::from_iter(
+                starts
+                    .into_iter()
+                    .map(|start| start.join().expect("no panic")),
+            )
+        });
+        let mut failures = Vec::new();
+        for (at, result) in nodes.iter().zip(results) {
+            match result {
+                Ok(broker) => self.brokers[*at] = Some(broker),
+                Err(why) => failures.push((*at, why)),
+            }
+        }
+        failures
     }
 
     /// kill -9 of the node at this place; its id is one more.

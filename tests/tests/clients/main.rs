@@ -5,6 +5,7 @@ mod chaos;
 mod cli;
 mod cluster;
 mod compaction;
+mod damage;
 mod disk_full;
 mod groups;
 #[cfg(feature = "librdkafka")]

@@ -374,3 +374,21 @@ fn corrupts_while_journal_files_rotate(mutants: Mutants) {
     }
     assert!(corrupted > 100, "{corrupted}");
 }
+
+#[test]
+fn a_checkpointed_batch_with_an_unknown_leader_epoch_is_corrupt() {
+    fn scenario(mutants: Mutants) {
+        let mut world = world_with(3, 2);
+        world.stop();
+        // The last byte of the epoch, which the CRC does not cover.
+        world
+            .disk
+            .corrupt("t-0/00000000000000000000.log", |bytes| bytes[15] ^= 4);
+        world.mutants = mutants;
+        world.start();
+        let id = world.find("t");
+        assert!(matches!(world.read(id, 0), Err(ReadError::Offline(_))));
+    }
+    scenario(Mutants::NONE);
+    assert!(super::fails_with(Mutant::AdoptUnknownEpoch, scenario));
+}
