@@ -140,6 +140,13 @@ trialog_base::mutants! {
     TakeLostSegmentForDeleted = 498,
     OpenWithoutEpochs = 499,
     AdoptUnknownEpoch = 500,
+    TrustDamagedJournal = 450,
+    JournalWithoutMarker = 451,
+    UnmarkJournaledLog = 452,
+    KeepMarkerAtStop = 453,
+    RetireJournalBeforeMarker = 454,
+    RemoveListedJournalFile = 455,
+    WriteToDeletedJournal = 456,
 }
 
 trialog_base::marks! {
@@ -191,6 +198,10 @@ trialog_base::marks! {
     JournalReplayed = 111,
     /// The journal took a batch that was already being written to its segment.
     JournalOvertookSync = 112,
+    /// A log went offline at startup, because its journal is damaged or missing.
+    JournalLossDetected = 113,
+    /// The journal gave back a file.
+    JournalFileRemoved = 114,
     /// Index entries of an active segment moved from memory to its files.
     IndexFlushed = 120,
     /// A segment rolled while its index entries were being written.

@@ -7,6 +7,7 @@
 mod placement;
 mod removals;
 mod strays;
+mod vanished;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -164,6 +165,7 @@ impl Replicas {
                 placement::reconcile(cx, store, image, self.node, LogId(log), &mut self.strays);
                 if self.compare.is_empty() {
                     placement::remove_stray_futures(cx, store, image, self.node);
+                    vanished::forget_unassigned(store, image, self.node);
                     std::mem::take(&mut self.strays).report(cx, image.offset);
                 }
             } else if let Some(at) = self.next_changed() {
@@ -344,6 +346,18 @@ impl Replicas {
                 store.configure(log, properties);
                 store.resume_move(cx, log);
                 log
+            }
+            Source::Create(_)
+                if let Some(dir) = vanished::directory(store, self.node, id, index, state) =>
+            {
+                let new = NewLog {
+                    topic: topic.name.to_string(),
+                    topic_id: id,
+                    partition: index,
+                    config: properties,
+                    dir: Some(dir),
+                };
+                store.add_vanished(cx, new)
             }
             Source::Create(dir) => {
                 if dir.is_none_or(|dir| store.directory_online(dir)) {

@@ -267,8 +267,13 @@ impl Handle {
         let dir = self.descriptor()?;
         let open = || rustix::fs::openat(&dir, name.as_str(), flags, FILE_MODE);
         let descriptor = self.log_dir.cache.with_slot(|| retry_on_intr(open))?;
-        let device = rustix::fs::fstat(&descriptor)?.st_dev;
-        let known = self.child(&name).filter(|_| !flags.contains(NEW));
+        let stat = rustix::fs::fstat(&descriptor)?;
+        let device = stat.st_dev;
+        // Another process may have replaced the file. The earlier ids then keep the old one.
+        let known = self.child(&name).filter(|known| {
+            let old = known.cached().and_then(|old| rustix::fs::fstat(&old).ok());
+            !flags.contains(NEW) && old.is_none_or(|old| old.st_ino == stat.st_ino)
+        });
         let child = known.unwrap_or_else(|| {
             self.forget(&name);
             let parent = Some(Arc::clone(self));

@@ -135,6 +135,8 @@ struct File {
     settled: u64,
     /// Bytes that are reserved for it.
     allocated: u64,
+    /// From this position on, the file is a hole that takes no space.
+    hole: Option<u64>,
     /// The file's [`role`], which keys its random choices.
     role: String,
     /// A sync failed, so the cache holds data that no later sync writes to the medium.
@@ -200,9 +202,17 @@ impl File {
     fn change(&mut self, change: Change) {
         if let Change::Truncate { len } = change {
             self.journaled.on_truncated(index(len));
+            self.hole = Some(self.used_len()).filter(|used| *used < len);
+        }
+        if let (Change::Write { at, data }, Some(hole)) = (&change, &mut self.hole) {
+            *hole = (*hole).max(at + data.len() as u64);
         }
         change.apply(&mut self.cache);
         self.dirty.push_back(change);
+    }
+
+    fn used_len(&self) -> u64 {
+        self.hole.unwrap_or(u64::MAX).min(self.cache.len() as u64)
     }
 
     fn settle(&mut self, upto: u64) {
@@ -386,7 +396,7 @@ impl Disk {
 
     fn taken_by(&self, inode: InodeId) -> u64 {
         self.file(inode).map_or(ENTRY_BYTES, |file| {
-            ENTRY_BYTES + file.allocated.max(file.cache.len() as u64)
+            ENTRY_BYTES + file.allocated.max(file.used_len())
         })
     }
 
@@ -808,8 +818,7 @@ impl Disk {
                 Ok(DiskDone::Read(read))
             }
             DiskOp::Truncate { file, len } => {
-                let old = self.open_file(*file)?.cache.len() as u64;
-                self.take_space(len.saturating_sub(old))?;
+                let old = self.open_file(*file)?.used_len();
                 self.release_space(old.saturating_sub(*len));
                 let target = self.open_file(*file)?;
                 target.change(Change::Truncate { len: *len });
@@ -901,7 +910,7 @@ impl Disk {
     }
 
     fn write(&mut self, file: FileId, at: u64, data: &Parts) -> Result<DiskDone, DiskError> {
-        let len = self.open_file(file)?.cache.len() as u64;
+        let len = self.open_file(file)?.used_len();
         let grows = (at + data.len() as u64).saturating_sub(len);
         if let Err(full) = self.take_space(grows) {
             // Write the bytes that fit.

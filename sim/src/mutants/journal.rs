@@ -41,6 +41,27 @@ bank! {
     /// The journal takes batches while `meta.properties` lets Apache Kafka open the directory, which would ignore them.
     JournalWithoutLock: on storage [Lost],
 
+    /// A log opens although its journal is damaged or missing, and is served without its newest records.
+    TrustDamagedJournal: on storage [Lost],
+
+    /// The journal takes a log's batches before its marker is durable. Nothing then shows that the log needed a journal that is lost.
+    JournalWithoutMarker: on storage [Lost],
+
+    /// A log's marker is removed while only the journal has some of its batches, with the same result.
+    UnmarkJournaledLog: on storage [Lost],
+
+    /// A clean stop removes the journal, but leaves its markers. The logs stay offline after the next start.
+    KeepMarkerAtStop: on storage [Damaged],
+
+    /// Recovery retires a journal before the removal of its markers is durable. After a power loss, intact logs stay offline.
+    RetireJournalBeforeMarker: on storage [Damaged],
+
+    /// A journal file is removed while the manifest lists it. After a crash, intact logs stay offline.
+    RemoveListedJournalFile: on storage [Damaged],
+
+    /// The node continues to commit to a journal file that another process has deleted.
+    WriteToDeletedJournal: on storage [Damaged, Lost],
+
     /// A stop does not wait for a truncation. The directory keeps its journal, so Apache Kafka cannot take it over.
     StopDuringTruncation: on storage [Derived],
 

@@ -6,16 +6,18 @@
 
 use std::time::Duration;
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Lsn};
 
 use super::journal_files::JournalFiles;
+use super::markers::Markers;
 use crate::disk::{DirectoryOp, Folder, Io, Step, Waiter};
 use crate::format::journal::{Entry, Table};
 use crate::instrumentation::Mark;
-use crate::partition::Logs;
+use crate::partition::{Log, Logs};
 
 /// A round takes no further log once its batches have this size.
 const ROUND_BYTES: usize = 2 << 20;
@@ -35,6 +37,8 @@ pub struct Journal {
     requested: Ticket,
     /// The last round found the disk full. The next one must overwrite it, or it would pass for durable.
     has_torn_record: bool,
+    /// A round has had batches since the last [`record_progress`](Journal::record_progress).
+    has_progressed: bool,
 }
 
 /// Identifies a round to wait for.
@@ -45,6 +49,8 @@ pub struct Ticket(u64);
 struct Round {
     entries: Vec<(LogId, Entry)>,
     has_marks: bool,
+    /// The salt of its file, and its position there.
+    target: (u64, u64),
     len: u64,
     started: Instant,
 }
@@ -59,6 +65,7 @@ impl Journal {
             ended: Ticket(0),
             requested: Ticket(0),
             has_torn_record: false,
+            has_progressed: false,
         }
     }
 
@@ -75,6 +82,26 @@ impl Journal {
         ticket
     }
 
+    /// Requests a round if the current file is to be given up, because only a round switches files.
+    pub(super) fn request_switch(&mut self) {
+        if self.files.must_switch() {
+            let rounds = 1 + u64::from(self.in_flight.is_some());
+            self.requested = self.requested.max(Ticket(self.ended.0 + rounds));
+        }
+    }
+
+    /// Has the manifest record the rounds so far, so that a start notices if they are gone.
+    pub(super) fn record_progress(&mut self) {
+        if std::mem::take(&mut self.has_progressed) {
+            self.files.note_progress();
+        }
+    }
+
+    /// The last durable round.
+    pub(super) fn last_round(&self) -> Lsn {
+        self.last_record.0
+    }
+
     pub(super) fn has_ended(&self, ticket: Ticket) -> bool {
         self.ended >= ticket
     }
@@ -89,6 +116,7 @@ impl Journal {
         cx: &mut Cx<'_>,
         io: &mut Io,
         logs: &mut Logs,
+        markers: &mut Markers,
         is_locked: bool,
         has_disk_space: bool,
     ) -> bool {
@@ -104,12 +132,10 @@ impl Journal {
         }
         let has_space =
             self.files.has_space(io) && io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes;
-        let (entries, batches) = self.take_batches(
-            cx,
-            io,
-            logs,
-            is_locked && has_disk_space && !io.stopping && has_space,
-        );
+        let may_mark = has_disk_space && !io.stopping;
+        let (entries, batches) = self.take_batches(cx, io, logs, |cx, log| {
+            may_mark && markers.admit(cx, log) && is_locked && has_space
+        });
         let Some(current) = self
             .files
             .current
@@ -135,6 +161,7 @@ impl Journal {
         self.in_flight = Some(Round {
             entries,
             has_marks: !table.marks.is_empty(),
+            target: (current.salt, current.position),
             len: record.len() as u64,
             started: cx.now.mono,
         });
@@ -147,13 +174,14 @@ impl Journal {
         true
     }
 
-    /// Takes the new batches of the waiting logs, in order of arrival.
+    /// Takes the new batches of the waiting logs, in order of arrival. A log that the journal does
+    /// not `admit` writes them through.
     fn take_batches(
         &self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         logs: &mut Logs,
-        is_open: bool,
+        mut admit: impl FnMut(&mut Cx<'_>, &Log) -> bool,
     ) -> (Vec<(LogId, Entry)>, Parts) {
         let (mut entries, mut batches) = (Vec::new(), Parts::new());
         while entries.len() < Logs::CHUNK
@@ -161,7 +189,7 @@ impl Journal {
             && let Some(id) = io.volumes[self.dir].journal_queue.pop_front()
         {
             if let Some(log) = logs.get_mut(id) {
-                let record = (is_open && log.dir() == self.dir).then_some(&mut batches);
+                let record = (log.dir() == self.dir && admit(cx, log)).then_some(&mut batches);
                 entries.extend(
                     log.commit_new_batches(cx, io, record)
                         .map(|entry| (id, entry)),
@@ -187,19 +215,41 @@ impl Journal {
                 log.write_through(cx, io);
             }
         }
-        self.take_batches(cx, io, logs, false);
+        self.take_batches(cx, io, logs, |_, _| false);
     }
 
     /// The round is durable, or has found the disk full. Returns its entries.
     ///
     /// The segments are just as durable without their marks. Only corruption in them would look like a torn tail.
-    pub(super) fn end_round(&mut self, is_durable: bool) -> Vec<(LogId, Entry)> {
+    pub(super) fn end_round(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        is_durable: bool,
+    ) -> Vec<(LogId, Entry)> {
         let round = self.in_flight.take().expect("a round is in flight");
         self.ended.0 += 1;
         self.has_torn_record = !is_durable;
         if is_durable && let Some(current) = &mut self.files.current {
-            current.add_record(round.len);
+            invariant!(
+                cx.mutants,
+                round.target == (current.salt, current.position),
+                "{}: a round was written at byte {}, but journal file {} continues at {}",
+                io.path(self.dir),
+                round.target.1,
+                current.number,
+                current.position
+            );
+            invariant!(
+                cx.mutants,
+                current.is_listed || round.entries.is_empty(),
+                "{}: acknowledging batches in journal file {}, which the manifest does not list",
+                io.path(self.dir),
+                current.number
+            );
             self.last_record = (Lsn(self.last_record.0.0 + 1), current.salt);
+            current.add_record(self.last_record.0, round.len);
+            self.has_progressed |= !round.entries.is_empty();
         }
         round.entries
     }

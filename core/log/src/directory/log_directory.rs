@@ -1,7 +1,10 @@
 //! One of `log.dirs`: sequences its components through startup, sync rounds, failure and clean shutdown.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
+use trialog_base::invariant;
 use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LogId, Offset, Uuid};
@@ -11,6 +14,10 @@ use super::format_lock::FormatLock;
 use super::incarnations::{Incarnations, Missing};
 use super::index_intervals::IndexIntervals;
 use super::journal::Journal;
+use super::journal_files::file_name;
+use super::journal_watch::JournalWatch;
+use super::manifest::ManifestWriter;
+use super::markers::Markers;
 use super::reserve::Reserve;
 use super::rounds::Rounds;
 use super::startup::Startup;
@@ -20,6 +27,8 @@ use crate::disk::{
 };
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::format::frontier;
+use crate::format::journal::Entry;
+use crate::format::journal_marker::JournalId;
 use crate::format::names::{name, parse_log_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::{Evidence, Identity, Log, Logs};
@@ -34,6 +43,9 @@ pub struct Directory {
     pub clean_epoch: Option<i64>,
     pub startup: Option<Box<Startup>>,
     pub journal: Journal,
+    pub markers: Markers,
+    pub manifest: ManifestWriter,
+    watch: JournalWatch,
     pub writeback: Writeback,
     pub format_lock: FormatLock,
     pub rounds: [Rounds; Lane::ALL.len()],
@@ -57,6 +69,9 @@ impl Directory {
             clean_epoch: None,
             startup: Some(Box::default()),
             journal: Journal::new(root),
+            markers: Markers::new(root.dir),
+            manifest: ManifestWriter::new(root),
+            watch: JournalWatch::new(root),
             writeback: Writeback::default(),
             format_lock: FormatLock::default(),
             rounds: Default::default(),
@@ -141,13 +156,11 @@ impl Directory {
                     if let Err(defect) =
                         startup.add_journal_file(cx, io, self.root, number, &content)
                     {
-                        return io.fail_directory(
-                            self.root.dir,
-                            format!("acknowledged records may be lost in {defect}"),
-                        );
+                        return io.fail_directory(self.root.dir, format!("reading {defect}"));
                     }
                 }
                 StartFile::Incarnations => self.incarnations.load(cx, io, content),
+                StartFile::Manifest => startup.add_manifest(cx, io, self.root.dir, &content),
                 StartFile::IndexIntervals => self.index_intervals.load(&content),
                 StartFile::CleanShutdown => {
                     self.clean_epoch = checkpoint::decode_clean_shutdown(&content)
@@ -201,7 +214,11 @@ impl Directory {
                 .next()
                 .is_some();
         let is_foreign = !startup.had_frontier && !startup.unopened.is_empty() && !is_checkpointed;
+        let journals = startup.check_journal(cx, io, self.root.dir, self.format_lock.may_be_set());
+        let listed_logs = std::mem::take(&mut startup.check.manifest.logs);
+        self.manifest.load(journals, listed_logs);
         let mut stages = startup.remove_obsolete_journal(cx, self.root);
+        stages.extend(startup.mark_logs(cx, io, self.root.dir));
         if is_foreign {
             stages.extend(startup.mark_as_foreign(cx, io, self.root));
         }
@@ -226,6 +243,7 @@ impl Directory {
     /// Returns the directories of deleted logs, which can be removed now.
     pub fn on_ready(&mut self) -> Vec<Name> {
         self.journal.files.use_first();
+        self.markers.journal = self.journal.files.id;
         self.startup
             .as_mut()
             .map(|startup| std::mem::take(&mut startup.deleted))
@@ -278,34 +296,22 @@ impl Directory {
         logs: &mut Logs,
         new: NewLog,
     ) -> LogId {
-        let NewLog {
-            topic,
-            topic_id,
-            partition,
-            config,
-            ..
-        } = new;
-        let (id, key) = (logs.next_id(), (topic.clone(), partition));
-        let identity = Identity {
-            id,
-            topic,
-            topic_id,
-            partition,
-            folder: io.new_folder(self.root.dir),
-        };
-        let invalid = Name::new(identity.name())
+        let (id, topic_id) = (logs.next_id(), new.topic_id);
+        let key = (new.topic.clone(), new.partition);
+        let log_name = format!("{}-{}", new.topic, new.partition);
+        let invalid = Name::new(&log_name)
             .is_none()
-            .then(|| format!("'{}' is not a valid directory name", identity.name()));
+            .then(|| format!("'{log_name}' is not a valid directory name"));
         let obstacle = io.volumes[self.root.dir].failure.clone().or(invalid);
         let truncations = if obstacle.is_none() {
-            logs.take_initial_truncations(identity.key())
+            logs.take_initial_truncations((topic_id, new.partition))
         } else {
             0
         };
         let truncations = cx
             .mutants
             .instead(Mutant::ReplayIntoReturnedLog, truncations, || 0);
-        let mut log = Log::empty(cx, io, identity, config, truncations);
+        let mut log = self.empty_log(cx, io, logs, new, truncations);
         let mut stale = Vec::new();
         if let Some(message) = obstacle {
             log.take_offline(cx, io, message);
@@ -328,13 +334,39 @@ impl Directory {
         id
     }
 
-    /// Every log is open or offline: determines whether records may have been lost.
-    pub fn finish_startup(&mut self, io: &mut Io, logs: &mut Logs) {
+    /// A log without files, with the next id.
+    pub fn empty_log(
+        &self,
+        cx: &Cx<'_>,
+        io: &mut Io,
+        logs: &Logs,
+        new: NewLog,
+        truncations: u32,
+    ) -> Log {
+        let identity = Identity {
+            id: logs.next_id(),
+            topic: new.topic,
+            topic_id: new.topic_id,
+            partition: new.partition,
+            folder: io.new_folder(self.root.dir),
+        };
+        Log::empty(cx, io, identity, new.config, truncations)
+    }
+
+    /// Every log is open or offline: determines whether records may have been lost. Offline logs have
+    /// the markers of the journals in `needed`.
+    pub fn finish_startup(&mut self, io: &mut Io, logs: &mut Logs, needed: &BTreeSet<JournalId>) {
         let Some(startup) = self.startup.take() else {
             return;
         };
-        let mut missing = Vec::new();
+        self.manifest.reconcile(logs);
+        let vanished = self.manifest.vanished();
+        let mut missing = Vec::from_iter(vanished.iter().map(|key| Missing::OfTopic(key.0, key.1)));
+        // The markers of a log that was not listed are unknown, and a vanished log may be put back.
+        let markers = std::mem::take(&mut self.markers.inherited);
+        let mut needs_all = (startup.offline_logs.iter()).any(|id| !markers.contains_key(id));
         for (key, log) in startup.journal.remaining() {
+            needs_all |= vanished.contains(&key);
             logs.note_departed(key, log.truncations);
             missing.extend((log.durable > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
         }
@@ -355,7 +387,8 @@ impl Directory {
             && (startup.was_clean || startup.had_frontier);
         self.incarnations
             .assess(is_intact, startup.was_clean, missing);
-        (self.evidence, self.inherited) = startup.inherited_files();
+        (self.evidence, self.inherited) =
+            startup.inherited_files(|journal| needs_all || needed.contains(&journal));
         if !self.incarnations.is_doubted() {
             self.retire_inherited(io);
         }
@@ -437,12 +470,71 @@ impl Directory {
                 }
             }
             // A log that bypasses the round needs a sync round, and a full file needs the writeback.
+            let markers = &mut self.markers;
             if !self
                 .journal
-                .start_round(cx, io, logs, is_locked, has_disk_space)
+                .start_round(cx, io, logs, markers, is_locked, has_disk_space)
             {
-                return;
+                break;
             }
+        }
+        self.manifest.advance(cx, io, &mut self.journal.files);
+        if io.stopping {
+            return;
+        }
+        if self.format_lock.is_held() || cx.mutants.has(Mutant::JournalWithoutLock) {
+            self.markers.advance(cx, io, logs);
+        }
+        if self.markers.is_any_marked() || self.journal.files.has_surplus() {
+            self.watch.set_timer(cx, io);
+        }
+        self.reserve.fit(cx, io);
+    }
+
+    /// Checks the journal's files, records their progress, and gives back those that are not needed.
+    pub fn on_watch_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.has_failed(io) {
+            return;
+        }
+        let has_disk_space = !self.reserve.has_shortage();
+        self.journal.files.shrink(cx, io, has_disk_space);
+        self.journal.request_switch();
+        if has_disk_space {
+            self.journal.record_progress();
+        }
+        self.watch.on_timer(cx, io, self.journal.files.in_use());
+    }
+
+    /// If a journal file is damaged, starts to make its records durable in their segments.
+    pub fn on_watched(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: DiskResult) {
+        if let Some((file, damage)) = self.watch.on_disk(cx, io, result)
+            && !cx.mutants.has(Mutant::WriteToDeletedJournal)
+            && self.journal.files.replace(cx, io, file)
+        {
+            let message = format!(
+                "{}/{} was {damage} by another process. The node syncs its records to their segments and continues with a new journal file. Never change the files of a running node",
+                io.path(self.root.dir),
+                file_name(file.number)
+            );
+            io.report(cx, Level::Error, message);
+            self.writeback.on_timer();
+            self.journal.request_switch();
+        }
+    }
+
+    pub fn on_manifest_written(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let had_damage = self.journal.files.has_damage();
+        let listed = self.manifest.on_write_ended();
+        self.journal.files.on_listed(cx, io, &listed);
+        if !io.stopping {
+            self.journal.request_switch();
+        }
+        if had_damage && !self.journal.files.has_damage() {
+            let message = format!(
+                "The journal of {} is intact again, and all acknowledged records are durable",
+                io.path(self.root.dir)
+            );
+            io.report(cx, Level::Info, message);
         }
     }
 
@@ -467,15 +559,45 @@ impl Directory {
             }
             Err(error) => return io.fail_directory(self.root.dir, format!("fsync: {error}")),
         }
-        let entries = self.journal.end_round(result.is_ok());
+        let entries = self.journal.end_round(cx, io, result.is_ok());
         for (id, entry) in &entries {
             match logs.get_mut(*id) {
-                Some(log) if result.is_ok() => log.on_journaled(cx, io, entry.log),
+                Some(log) if result.is_ok() => {
+                    self.check_entry(cx, log, entry);
+                    log.on_journaled(cx, io, entry.log);
+                }
                 Some(log) => log.write_through(cx, io),
                 None => {}
             }
         }
-        self.writeback.on_round(cx, io, logs, &entries);
+        self.writeback
+            .on_round(cx, io, logs, self.root.dir, &entries);
+    }
+
+    /// Asserts that recovery would find the batches of an entry that is about to be acknowledged.
+    fn check_entry(&self, cx: &mut Cx<'_>, log: &Log, entry: &Entry) {
+        let offsets = log.offsets();
+        let is_void = !log.is_serving() || offsets.truncations != entry.log.truncations;
+        if is_void || entry.log.end <= offsets.synced {
+            return;
+        }
+        invariant!(
+            cx.mutants,
+            entry.start <= offsets.durable && entry.log.end <= offsets.journaled,
+            "{}: acknowledging offsets {} to {} from the journal, but the log is durable to {} and journaled to {}",
+            log.identity().name(),
+            entry.start,
+            entry.log.end,
+            offsets.durable,
+            offsets.journaled
+        );
+        invariant!(
+            cx.mutants,
+            self.format_lock.is_held() && self.markers.is_durable(log),
+            "{}: acknowledging offset {} from the journal without the format lock or the marker",
+            log.identity().name(),
+            entry.log.end
+        );
     }
 
     /// Takes the directory out of service. It is never written again, because a failed sync may have dropped data.
@@ -551,6 +673,8 @@ impl Directory {
                 || self.incarnations.is_busy()
                 || self.index_intervals.is_writing
                 || self.journal.is_busy()
+                || self.manifest.is_busy()
+                || self.watch.is_busy()
                 || self.format_lock.is_writing()
                 || io.volumes[self.root.dir].syncing().next().is_some())
     }
@@ -567,13 +691,23 @@ impl Directory {
     }
 
     /// Writes the clean shutdown marker. Returns false if the next startup must recover the directory instead.
-    pub fn mark_clean(&self, cx: &mut Cx<'_>, io: &mut Io, broker_epoch: i64) -> bool {
+    pub fn mark_clean(&self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs, broker_epoch: i64) -> bool {
         let is_running = self.is_ready() && self.startup.is_none() && !self.has_failed(io);
         let is_clean = is_running
             && !self.needs_recovery
             && !self.incarnations.is_doubted()
             && self.checkpoints.are_up_to_date();
         if is_clean {
+            let here = logs.in_directory(self.root.dir).iter();
+            for log in here.filter_map(|id| logs.get(*id)) {
+                invariant!(
+                    cx.mutants,
+                    log.is_deleted()
+                        || (log.offsets().is_drained() && !self.markers.is_durable(log)),
+                    "{}: removing the journal while the log needs it",
+                    log.identity().name()
+                );
+            }
             let marker = (
                 name(CLEAN_SHUTDOWN),
                 checkpoint::encode_clean_shutdown(broker_epoch).into(),
@@ -597,6 +731,7 @@ impl Directory {
         unlink.push(self.reserve.unlink());
         let mut stages = vec![close, unlink, self.root.sync(cx.mutants)];
         stages.extend(self.format_lock.release(io, self.root));
+        stages.extend(self.manifest.write_last(cx, io));
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Stopped);
     }
 }

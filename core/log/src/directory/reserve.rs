@@ -19,7 +19,7 @@ use crate::instrumentation::{Mark, Mutant};
 use crate::partition::{Log, Logs};
 use crate::types::{AppendError, Origin};
 
-const FILE: &str = "trialog-reserve";
+pub(super) const FILE: &str = "trialog-reserve";
 const RETRY_INTERVAL_MS: u64 = 1000;
 /// The reserve is exhausted if operations are waiting for space at this many retries in a row.
 const RETRIES_MAX: u8 = 2;
@@ -36,6 +36,8 @@ const BATCH_OVERHEAD: u64 = 256;
 pub struct Reserve {
     root: Folder,
     state: State,
+    /// The size of the last allocation.
+    bytes: u64,
     /// The error message for producers, from the first shortage until the reserve is back.
     rejection: Option<String>,
     /// The last resource error: `Full` or `TooManyOpen`.
@@ -64,6 +66,7 @@ impl Reserve {
         Reserve {
             root,
             state: State::Absent,
+            bytes: 0,
             rejection: None,
             shortage: DiskError::Full,
             retries: 0,
@@ -121,7 +124,7 @@ impl Reserve {
         let lent_bytes = self.lent_bytes + bytes as u64 + BATCH_OVERHEAD;
         if !(holds_state || matches!(origin, Origin::Marker { .. }))
             || self.write_failed
-            || lent_bytes > io.config.reserve_bytes / 4
+            || lent_bytes > io.space(self.root.dir).reserve_bytes / 4
         {
             return Err(AppendError::Full(message.clone()));
         }
@@ -143,11 +146,12 @@ impl Reserve {
         }
     }
 
-    pub fn on_created(&self, cx: &mut Cx<'_>, io: &mut Io) {
+    pub fn on_created(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if let State::Allocating(file) = self.state {
             // Without headroom the reserve would fit into the space that it has just released, and the next batch would fail again.
-            let reserve = io.config.reserve_bytes;
-            let len = reserve + io.backlog_bytes() + if self.is_full() { reserve / 4 } else { 0 };
+            let headroom = io.space(self.root.dir).reserve_bytes / 4;
+            self.bytes = self.normal_bytes(io);
+            let len = self.bytes + if self.is_full() { headroom } else { 0 };
             let allocate = Step::new(DiskOp::Allocate { file, len });
             io.run_for_directory(
                 cx,
@@ -156,6 +160,20 @@ impl Reserve {
                 DirectoryPlan::ReserveAllocated,
             );
         }
+    }
+
+    /// Creates the reserve again if the size of the volume has changed or has become known.
+    pub(super) fn fit(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        // The size of some volumes, such as ZFS datasets, changes all the time.
+        if self.state == State::Held && self.bytes.abs_diff(self.normal_bytes(io)) > self.bytes / 4
+        {
+            self.release(cx, io);
+        }
+    }
+
+    fn normal_bytes(&self, io: &Io) -> u64 {
+        let space = io.space(self.root.dir);
+        space.reserve_bytes + space.backlog_bytes
     }
 
     pub fn on_allocated(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {
@@ -314,7 +332,10 @@ impl Reserve {
             // These are optional, and must not use up the reserve.
             Purpose::Log(
                 _,
-                LogPlan::RecoverySnapshot | LogPlan::IndexFlushed(_) | LogPlan::Cleaned,
+                LogPlan::RecoverySnapshot
+                | LogPlan::IndexFlushed(_)
+                | LogPlan::Cleaned
+                | LogPlan::MarkerCreated,
             ) => return false,
             // A roll must not keep the log from deleting segments. It is repeated like a write.
             Purpose::Log(_, LogPlan::SegmentCreated(..)) => {

@@ -9,17 +9,26 @@ use trialog_wire::ids::LogId;
 
 use super::checkpoints::Checkpoints;
 use super::journal_files::file_name;
+use super::markers::marker_name;
+use super::reserve;
 use crate::disk::{FileUse, Folder, Io, Stage, StartFile, Step, Task};
 use crate::format::checkpoint::{self, CheckpointKind, OffsetsReader};
 use crate::format::frontier::{self, LogKey, Prover};
 use crate::format::index_intervals;
 use crate::format::journal;
+use crate::format::journal_check::{Found, JournalCheck, Verdict};
+use crate::format::journal_marker::JournalId;
 use crate::format::journal_summary::{JournalSummary, JournaledLog};
+use crate::format::manifest::{self, ListedJournal, Manifest};
 use crate::format::names::{
-    DELETE_SUFFIX, FUTURE_SUFFIX, name, parse_log_name, parse_set_aside_name, parse_tagged_name,
+    DELETE_SUFFIX, FUTURE_SUFFIX, METADATA_LOG, name, parse_log_name, parse_set_aside_name,
+    parse_tagged_name,
 };
 use crate::instrumentation::Mutant;
 use crate::partition::Logs;
+
+/// The logs that get the marker of a damaged journal at a time.
+const MARKERS_PER_STAGE: usize = 32;
 
 /// Exists until every log of the node is open or offline.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +37,11 @@ pub struct Startup {
     pub unopened: BTreeSet<String>,
     /// The marks and entries of the logs that recovery has not identified yet.
     pub journal: JournalSummary,
+    /// The comparison of the journal files with the manifest.
+    pub check: JournalCheck,
+    manifest: Manifest,
+    has_manifest: bool,
+    has_reserve: bool,
     /// For each identified log, the incarnation of its marks and entries.
     sources: BTreeMap<LogId, u64>,
     /// The logs that went offline, of this directory or with batches in its journal.
@@ -59,6 +73,8 @@ impl Startup {
         let text = entry.name.as_str();
         if !entry.dir {
             self.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
+            self.has_manifest |= text == manifest::FILE;
+            self.has_reserve |= text == reserve::FILE;
             self.has_index_intervals |= text == index_intervals::FILE;
             self.frontier_numbers.extend(frontier::number(text));
             self.journal_numbers.extend(journal::number(text));
@@ -87,6 +103,7 @@ impl Startup {
         let mut files = vec![StartFile::MetaProperties];
         files.extend(CheckpointKind::ALL.map(StartFile::Checkpoint));
         files.push(StartFile::Incarnations);
+        files.extend(self.has_manifest.then_some(StartFile::Manifest));
         files.extend(self.was_clean.then_some(StartFile::CleanShutdown));
         files.extend(frontiers.iter().copied().map(StartFile::Frontier));
         files.extend(
@@ -114,7 +131,8 @@ impl Startup {
         }
     }
 
-    /// Adds a journal file and reads the next, so that only batches that may need a replay stay in memory. The error describes damage.
+    /// Adds a journal file and reads the next, so that only batches that may need a replay stay in memory. The error names a file of a
+    /// later release.
     pub(super) fn add_journal_file(
         &mut self,
         cx: &mut Cx<'_>,
@@ -124,9 +142,10 @@ impl Startup {
         content: &Bytes,
     ) -> Result<(), String> {
         self.journal.keeps_synced_entries = cx.mutants.has(Mutant::ReplayOverCleanedSegment);
-        self.journal.add_file(number, content)?;
+        // `check_journal` reports the damage.
+        _ = self.journal.add_file(number, content);
         let Some(next) = self.journal_numbers.iter().find(|next| **next > number) else {
-            return self.journal.check_continuity();
+            return self.journal.unreadable.take().map_or(Ok(()), Err);
         };
         self.pending_files += 1;
         io.read_file(
@@ -136,6 +155,71 @@ impl Startup {
             FileUse::Startup(StartFile::Journal(*next)),
         );
         Ok(())
+    }
+
+    /// Without the manifest, fewer kinds of damage are detected. It holds no records.
+    pub(super) fn add_manifest(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize, content: &[u8]) {
+        self.manifest = Manifest::decode(content).unwrap_or_else(|| {
+            let message = format!(
+                "{}/{} is damaged: this start cannot detect a missing journal file or partition directory",
+                io.path(dir),
+                manifest::FILE
+            );
+            io.report(cx, Level::Warn, message);
+            Manifest::default()
+        });
+    }
+
+    /// Compares the journal files with the manifest, and reports their damage. Returns the journals
+    /// that the next manifest must keep, because they have files or have only now been listed.
+    pub(super) fn check_journal(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        dir: usize,
+        is_locked: bool,
+    ) -> Vec<ListedJournal> {
+        let found = Found {
+            is_clean: self.was_clean,
+            is_locked,
+            has_reserve: self.has_reserve,
+        };
+        let check = JournalCheck::new(std::mem::take(&mut self.manifest), &self.journal, found);
+        let mut journals = check.manifest.journals.clone();
+        journals.retain(|journal| {
+            check.unmarked == Some(journal.id) || check.files_of(journal.id).next().is_some()
+        });
+        if let Some(Verdict::Damaged(damage)) = check.unmarked.map(|id| check.verdict(id)) {
+            let message = format!(
+                "the journal of {} is damaged ({damage}), and nothing shows which partitions used it: all of them go offline",
+                io.path(dir)
+            );
+            io.report(cx, Level::Error, message);
+        }
+        self.check = check;
+        journals
+    }
+
+    /// The stages that give all logs the marker of a damaged journal that has none.
+    pub(super) fn mark_logs(&self, cx: &mut Cx<'_>, io: &mut Io, dir: usize) -> Vec<Stage> {
+        let Some(journal) = self.check.unmarked else {
+            return Vec::new();
+        };
+        let logs = Vec::from_iter(self.unopened.iter().filter(|log| *log != METADATA_LOG));
+        let mut stages = Vec::new();
+        for chunk in logs.chunks(MARKERS_PER_STAGE) {
+            let [mut open, mut create, mut sync, mut close] = [const { Stage::new() }; 4];
+            for log in chunk {
+                let folder = io.new_folder(dir);
+                open.push(Step::new(folder.open_as(name(*log))));
+                let marker = folder.create(marker_name(journal), io.ops.new_file());
+                create.push(marker.if_exists().scoped());
+                sync.extend(folder.sync(cx.mutants));
+                close.push(Step::new(folder.close()));
+            }
+            stages.extend([open, create, sync, close]);
+        }
+        stages
     }
 
     pub(super) fn last_journal_number(&self) -> u64 {
@@ -150,8 +234,11 @@ impl Startup {
     }
 
     /// The journal and frontier files of earlier incarnations. Returns those first that may have the batches of an offline log, or the
-    /// evidence against it, and then the others.
-    pub(super) fn inherited_files(&self) -> (Vec<Name>, Vec<Name>) {
+    /// evidence against it, and then the others. `marked` returns whether such a log may have the marker of a journal.
+    pub(super) fn inherited_files(
+        &self,
+        marked: impl Fn(JournalId) -> bool,
+    ) -> (Vec<Name>, Vec<Name>) {
         let sources = self
             .offline_logs
             .iter()
@@ -164,12 +251,19 @@ impl Startup {
                     .map(|(_, log)| Some(log.incarnation)),
             );
         }
-        let needed = BTreeSet::from_iter(
+        let mut needed = BTreeSet::from_iter(
             incarnations
                 .into_iter()
                 .flatten()
                 .flat_map(|incarnation| self.journal.files_of(incarnation)),
         );
+        // A listed journal that lacks a file counts as damaged.
+        for journal in &self.check.manifest.journals {
+            let files = || self.check.files_of(journal.id);
+            if marked(journal.id) || files().any(|number| needed.contains(&number)) {
+                needed.extend(files());
+            }
+        }
         let others = self
             .journal_numbers
             .iter()

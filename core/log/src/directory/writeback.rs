@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use trialog_base::invariant;
 use trialog_base::io::Cx;
-use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
 use super::journal::{Journal, Ticket};
@@ -32,6 +33,10 @@ pub struct Writeback {
     phase: Phase,
     /// The number of journal files that the cycle frees.
     files: usize,
+    /// The last round whose logs the cycle syncs.
+    round: Lsn,
+    /// The version of the recovery points that the cycle has requested.
+    checkpoint: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,8 +55,8 @@ enum Phase {
         group: Vec<(LogId, LogEnd)>,
         remaining: BTreeSet<LogId>,
     },
-    /// Waits for this version of the recovery points, which replace the marks in the files.
-    Checkpointing(u64),
+    /// Waits for the recovery points, which replace the marks in the files.
+    Checkpointing,
     /// Waits until the journal has repeated the marks that are above their recovery points.
     Marking(Ticket),
 }
@@ -63,6 +68,7 @@ impl Writeback {
         cx: &mut Cx<'_>,
         io: &mut Io,
         logs: &mut Logs,
+        dir: usize,
         entries: &[(LogId, Entry)],
     ) {
         for (id, entry) in entries {
@@ -71,7 +77,8 @@ impl Writeback {
             self.recent_bytes += bytes;
             self.dirty.insert(*id);
         }
-        while self.recent_bytes > io.backlog_bytes()
+        let backlog_bytes = io.space(dir).backlog_bytes;
+        while self.recent_bytes > backlog_bytes
             && let Some((id, end, bytes)) = self.recent.pop_front()
         {
             self.recent_bytes -= bytes;
@@ -102,7 +109,8 @@ impl Writeback {
                     if !self.is_due(cx, io, dir, journal) {
                         return;
                     }
-                    self.files = journal.files.full().0;
+                    self.files = journal.files.full_files();
+                    self.round = journal.last_round();
                     Phase::Syncing {
                         group: Vec::new(),
                         remaining: std::mem::take(&mut self.dirty),
@@ -116,27 +124,34 @@ impl Writeback {
                         Phase::Idle
                     } else {
                         io.schedule.resume(Task::BuildCheckpoints(dir));
-                        Phase::Checkpointing(checkpoints.request(KIND, None))
+                        self.checkpoint = checkpoints.request(KIND, None);
+                        Phase::Checkpointing
                     }
                 }
-                Phase::Checkpointing(version)
-                    if checkpoints.is_durable(KIND, *version)
+                Phase::Checkpointing
+                    if checkpoints.is_durable(KIND, self.checkpoint)
                         || cx.mutants.has(Mutant::RetireFrontierTooSoon) =>
                 {
                     Phase::Marking(journal.flush_marks(io))
                 }
                 Phase::Marking(ticket) if journal.has_ended(*ticket) => {
-                    journal.files.recycle(cx, io, self.files);
+                    invariant!(
+                        cx.mutants,
+                        checkpoints.is_durable(KIND, self.checkpoint),
+                        "{}: freeing journal files before the recovery points are durable",
+                        io.path(dir)
+                    );
+                    journal.files.recycle(cx, io, self.files, self.round);
                     Phase::Idle
                 }
-                Phase::Checkpointing(_) | Phase::Marking(_) => return,
+                Phase::Checkpointing | Phase::Marking(_) => return,
             };
         }
     }
 
-    /// A cycle begins when half of the journal is used, when it cannot grow, or after a delay.
+    /// A cycle begins when half of the journal is used, when it cannot grow or is damaged, or after a delay.
     fn is_due(&mut self, cx: &Cx<'_>, io: &mut Io, dir: usize, journal: &Journal) -> bool {
-        let (files, bytes) = journal.files.full();
+        let files = journal.files.full_files();
         match self.timer {
             TimerState::Expired => {
                 self.timer = TimerState::Unset;
@@ -149,7 +164,7 @@ impl Writeback {
             }
             TimerState::Unset | TimerState::Set => {}
         }
-        files > 0 && (bytes >= io.journal_bytes() / 2 || journal.files.is_overflowing())
+        journal.files.needs_writeback(io)
     }
 }
 
@@ -164,11 +179,21 @@ fn sync_logs(
 ) -> bool {
     loop {
         while let Some((id, end)) = group.last() {
-            if logs
-                .get(*id)
-                .is_some_and(|log| log.dir() == dir && log.needs_journal(*end, cx.mutants))
-            {
-                return false;
+            if let Some(log) = logs.get(*id) {
+                if log.dir() == dir && log.needs_journal(*end, cx.mutants) {
+                    return false;
+                }
+                let offsets = log.offsets();
+                invariant!(
+                    cx.mutants,
+                    offsets.synced >= end.end
+                        || offsets.truncations != end.truncations
+                        || log.is_deleted(),
+                    "{}: the writeback ends at offset {}, but the log is synced to {}",
+                    log.identity().name(),
+                    end.end,
+                    offsets.synced
+                );
             }
             group.pop();
         }

@@ -12,6 +12,7 @@ use super::hold::Held;
 use super::operations::Operations;
 use super::plan::Plan;
 use super::schedule::Schedule;
+use super::space::Space;
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
@@ -19,9 +20,6 @@ use super::waiter::{DirectoryPlan, DiskResult, FileUse, Lane, LogPlan, PlanId, P
 use crate::cache::{BlockCache, TailBudget};
 use crate::config::StoreConfig;
 use crate::types::LogEvent;
-
-/// A larger share of the cache does not enlarge the journal of a directory.
-const TAIL_SHARE_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Io {
@@ -131,21 +129,8 @@ impl Io {
         }
     }
 
-    /// The capacity of each directory's journal. A segment is synced once for each half of it, and recovery reads all of it into memory.
-    pub fn journal_bytes(&self) -> u64 {
-        (8 * self.tail_share()).max(self.config.journal_file_bytes.saturating_mul(4))
-    }
-
-    /// The bytes of each directory's batches that may be in its journal but not in their segments.
-    pub fn backlog_bytes(&self) -> u64 {
-        match self.config.journal_bypass_bytes {
-            0 => 0,
-            _ => self.tail_share() / 8 * 7,
-        }
-    }
-
-    fn tail_share(&self) -> u64 {
-        (self.config.hot_bytes / self.volumes.len() as u64).min(TAIL_SHARE_MAX)
+    pub fn space(&self, dir: usize) -> Space {
+        Space::new(&self.config, self.volumes.len(), self.volumes[dir].usage)
     }
 
     pub fn read_file(&mut self, cx: &mut Cx<'_>, folder: Folder, name: Name, purpose: FileUse) {

@@ -7,6 +7,7 @@ mod io;
 mod operations;
 mod plan;
 mod schedule;
+mod space;
 mod step;
 mod throttle;
 mod volume;

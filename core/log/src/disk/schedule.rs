@@ -27,6 +27,8 @@ pub enum Timer {
     Move(u64),
     /// The batches in this directory's journal are due for their segments.
     Writeback(usize),
+    /// The files of this directory's journal are checked.
+    JournalWatch(usize),
 }
 
 /// Work that is done in chunks, in order of priority. A `usize` is an index in `log.dirs`.
@@ -84,6 +86,7 @@ impl Schedule {
             | Timer::Removal(_)
             | Timer::Unlink(..)
             | Timer::Move(_)
+            | Timer::JournalWatch(_)
             | Timer::DiskSpace(_) => Wake::LogMaintenance,
         };
         Some((*deadline, wake))

@@ -6,8 +6,9 @@ use trialog_base::io::{DiskDone, DiskError, Name};
 use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
 
 use crate::format::checkpoint::{self, CheckpointKind};
+use crate::format::journal_marker::JournalId;
 use crate::format::names::name;
-use crate::format::{frontier, incarnations, index_intervals, journal};
+use crate::format::{frontier, incarnations, index_intervals, journal, manifest};
 use crate::types::ReadId;
 
 pub type DiskResult = Result<DiskDone, DiskError>;
@@ -46,6 +47,7 @@ pub enum LogOp {
 pub enum DirectoryOp {
     List,
     JournalRound,
+    JournalWatch,
     SyncRound(Lane),
     ReleaseReserve,
 }
@@ -95,6 +97,7 @@ impl fmt::Display for Purpose {
             Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
             Log(_, LeftoversRemoved | SwapRecovered | Replayed) => "recovering a log",
             Log(_, JournaledSaved) => "writing a segment",
+            Log(_, MarkerCreated | MarkerRemoved) => "changing a journal marker",
             Directory(DirectoryPlan::FormatLocked) => "writing meta.properties",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
             Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
@@ -110,6 +113,7 @@ impl fmt::Display for Purpose {
             Directory(
                 DirectoryPlan::Checkpointed(_)
                 | DirectoryPlan::IncarnationsWritten
+                | DirectoryPlan::ManifestWritten
                 | DirectoryPlan::IndexIntervalsWritten,
             ) => "writing a checkpoint",
             Directory(DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_)) => {
@@ -146,6 +150,9 @@ pub enum LogPlan {
     Replayed,
     /// The segments of a log that is out of service have all its journaled batches, durably.
     JournaledSaved,
+    /// The log durably has the marker of the journal.
+    MarkerCreated,
+    MarkerRemoved,
     /// A temporary file of a cleaning pass is created, written or synced.
     Cleaned,
     /// The new segment of a cleaning pass is synced, while it is still being written.
@@ -180,6 +187,7 @@ pub enum DirectoryPlan {
     /// The journal file with this number is spare.
     JournalFileReady(u64),
     FormatLocked,
+    ManifestWritten,
     Checkpointed(CheckpointKind),
     IncarnationsWritten,
     IndexIntervalsWritten,
@@ -220,6 +228,7 @@ pub enum StartFile {
     MetaProperties,
     Checkpoint(CheckpointKind),
     Incarnations,
+    Manifest,
     IndexIntervals,
     CleanShutdown,
     Frontier(u64),
@@ -232,6 +241,7 @@ impl StartFile {
             StartFile::MetaProperties => checkpoint::META_PROPERTIES,
             StartFile::Checkpoint(kind) => kind.file(),
             StartFile::Incarnations => incarnations::FILE,
+            StartFile::Manifest => manifest::FILE,
             StartFile::IndexIntervals => index_intervals::FILE,
             StartFile::CleanShutdown => checkpoint::CLEAN_SHUTDOWN,
             StartFile::Frontier(number) => return name(frontier::name(number)),
@@ -251,6 +261,8 @@ pub enum Signal {
     DirectoryFailed(usize, String),
     /// A log in the directory went offline.
     LogFailed(usize, LogId),
+    /// Recovery has listed the log's directory, and found the markers of these journals.
+    Listed(usize, LogId, Vec<JournalId>),
     /// Recovery has read the log's topic id, and waits for its part of the journal.
     Identified(LogId, Uuid),
     /// Recovery found a log whose creation was interrupted.

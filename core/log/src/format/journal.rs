@@ -1,6 +1,6 @@
 //! `trialog-journal-N`: the batches that a log directory has committed before their segments are synced, and how far each log is synced.
 //!
-//! A file is reused without being erased. Its header has a random *salt*, which is new in each use, and every record repeats it. So neither
+//! A file is reused without being erased. Its header has an unpredictable *salt*, which is new in each use, and every record repeats it. So neither
 //! an older record nor the contents of a batch can pass for a record.
 //!
 //! Format, big-endian. The header and each table are stored twice, at multiples of [`SECTOR`], so that corruption of one copy loses nothing.
@@ -13,6 +13,7 @@
 //! | mark | topic id, partition, truncation count, end offset |
 //! | entry | the same, then start offset, segment, position in the segment, length, [`Digest`] |
 
+use std::fmt;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -26,6 +27,8 @@ use super::frontier::LogKey;
 pub const NAME_PREFIX: &str = "trialog-journal-";
 /// The unit that a power loss leaves either old or new.
 pub const SECTOR: usize = 512;
+/// The bytes of a header or record that a running node reads back.
+pub const PROBE_LEN: usize = HEADER_LEN;
 /// The largest block size.
 const PAGE: usize = 4096;
 
@@ -246,6 +249,8 @@ pub struct File {
     pub incarnation: u64,
     pub salt: u64,
     pub records: Vec<Record>,
+    /// The position after the last record; 0 if the file has no header.
+    pub end: u64,
 }
 
 /// A record that was read from a file.
@@ -267,56 +272,112 @@ impl Record {
     }
 }
 
+/// Damage that no torn write explains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    Header,
+    /// A later release has written the file.
+    Version(u16),
+    /// The record at this position is missing, although a later one exists.
+    Record(usize),
+}
+
+impl fmt::Display for Defect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Defect::Header => f.write_str("its header is corrupt"),
+            Defect::Version(version) => write!(f, "its version {version} is unknown"),
+            Defect::Record(at) => write!(f, "the record at byte {at} is corrupt"),
+        }
+    }
+}
+
 /// Reads a file. One whose creation was interrupted has no records. The error describes damage that no torn write explains.
 pub fn decode(content: &[u8]) -> Result<File, String> {
+    match decode_prefix(content) {
+        (file, None) => Ok(file),
+        (_, Some(defect)) => Err(defect.to_string()),
+    }
+}
+
+/// Reads a file up to its first defect.
+pub fn decode_prefix(content: &[u8]) -> (File, Option<Defect>) {
     let mut copies = content.chunks(SECTOR).take(2);
     let Some(mut header) = copies.find_map(|copy| verified(copy, HEADER_MAGIC, HEADER_LEN)) else {
-        return match content
-            .chunks(SECTOR)
-            .any(|sector| sector.starts_with(&TABLE_MAGIC))
-        {
-            true => Err("its header is corrupt".to_owned()),
-            false => Ok(File::default()),
-        };
+        let mut sectors = content.chunks(SECTOR);
+        let has_records = sectors.any(|sector| sector.starts_with(&TABLE_MAGIC));
+        return (File::default(), has_records.then_some(Defect::Header));
     };
     let version = header.get_u16();
     if version != VERSION {
-        return Err(format!("its version {version} is unknown"));
+        return (File::default(), Some(Defect::Version(version)));
     }
     let mut file = File {
         incarnation: header.get_u64(),
         salt: header.get_u64(),
         records: Vec::new(),
+        end: header.get_u32().into(),
     };
-    let mut next = header.get_u32() as usize;
-    let mut at = next;
+    let mut at = file.end as usize;
     // The search goes on to the end of the file: a later record proves that an invalid one is not a torn tail.
     while at < content.len() {
         match Table::decode(&content[at..], file.salt) {
-            Some((table, _)) if table.position > next as u64 => {
-                return Err(format!("the record at byte {next} is corrupt"));
+            Some((table, _)) if table.position > file.end => {
+                let defect = Defect::Record(file.end as usize);
+                return (file, Some(defect));
             }
-            Some((table, len)) if table.position == next as u64 => {
+            Some((table, len)) if table.position == file.end => {
                 file.records.push(Record { table, len });
-                next = next.saturating_add(len);
-                at = next;
+                file.end += len as u64;
+                at = file.end as usize;
             }
             // A record that found the disk full may have left a table beyond the shorter one that replaced it.
             Some(_) | None => at += SECTOR,
         }
     }
-    Ok(file)
+    (file, None)
+}
+
+/// The salt in the first [`PROBE_LEN`] bytes of a header or record.
+pub fn probed_salt(probe: &[u8]) -> Option<u64> {
+    let at = match *probe.first_chunk()? {
+        HEADER_MAGIC => PREFIX_LEN + 10,
+        TABLE_MAGIC => PREFIX_LEN,
+        _ => return None,
+    };
+    Some(u64::from_be_bytes(*probe.get(at..)?.first_chunk()?))
+}
+
+/// A copy of a probe with the same [`probed_salt`], for a recording.
+#[must_use]
+pub fn redact_probe(probe: &[u8]) -> Bytes {
+    let mut copy = probe.to_vec();
+    if probed_salt(probe).is_none() {
+        copy.fill(0);
+    } else if probe.starts_with(&TABLE_MAGIC) {
+        copy[TABLE_MAGIC.len()..PREFIX_LEN].fill(0);
+    }
+    copy.into()
 }
 
 /// A copy of a file from which recovery takes the same decisions, for a recording. The CRC of a small batch would reveal its content.
 #[must_use]
 pub fn redact(content: &[u8], keep_batches: bool) -> Bytes {
     let mut copy = vec![0; content.len()];
-    let Ok(file) = decode(content) else {
-        // A table without a header is corrupt too.
-        copy[..TABLE_MAGIC.len()].copy_from_slice(&TABLE_MAGIC);
-        return copy.into();
-    };
+    let (file, defect) = decode_prefix(content);
+    match defect {
+        Some(Defect::Header) => copy[..TABLE_MAGIC.len()].copy_from_slice(&TABLE_MAGIC),
+        // An empty record of a later position takes the place of the corrupt one.
+        Some(Defect::Record(at)) => {
+            let later = Table {
+                salt: file.salt,
+                position: file.end + 1,
+                ..Table::default()
+            };
+            copy[at..][..TABLE_HEAD_LEN].copy_from_slice(&later.encode(SECTOR));
+        }
+        Some(Defect::Version(_)) | None => {}
+    }
     for (from, to) in content.chunks(SECTOR).zip(copy.chunks_mut(SECTOR)).take(2) {
         if verified(from, HEADER_MAGIC, HEADER_LEN).is_some() {
             to[..HEADER_LEN].copy_from_slice(&from[..HEADER_LEN]);

@@ -6,18 +6,35 @@ use bytes::Bytes;
 use trialog_wire::ids::{Lsn, Offset};
 
 use super::frontier::{LogKey, Mark};
-use super::journal::{self, Entry, LogEnd};
+use super::journal::{self, Defect, Entry, LogEnd};
+
+const DISCONTINUED: &str = "its last record is corrupt";
 
 /// The files that have been read so far.
 #[derive(Clone, Debug, Default)]
 pub struct JournalSummary {
     logs: BTreeMap<LogKey, LogState>,
-    /// By salt.
+    /// By number.
+    found: BTreeMap<u64, FoundFile>,
+    /// The files with records, by salt.
     files: BTreeMap<u64, FileRounds>,
     /// By incarnation. Only this round can be torn.
     last_rounds: BTreeMap<u64, Lsn>,
+    /// The first file that a later release has written, and its defect.
+    pub(crate) unreadable: Option<String>,
     /// Set only by a mutant.
     pub(crate) keeps_synced_entries: bool,
+}
+
+/// The extent and the damage of a file.
+#[derive(Clone, Debug)]
+pub struct FoundFile {
+    /// `None` if it has no header.
+    pub salt: Option<u64>,
+    pub len: u64,
+    /// The position after the last record that can be used.
+    pub end: u64,
+    pub defect: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,12 +72,30 @@ pub struct JournaledLog {
 }
 
 impl JournalSummary {
-    /// Adds the journal file with this number. The error describes its damage.
+    /// Adds the journal file with this number, up to its first defect. The error describes that.
     pub fn add_file(&mut self, number: u64, content: &Bytes) -> Result<(), String> {
-        let file = journal::decode(content)
-            .map_err(|defect| format!("{}: {defect}", journal::name(number)))?;
-        let Some((first, last)) = file.records.first().zip(file.records.last()) else {
+        let (file, defect) = journal::decode_prefix(content);
+        let found = FoundFile {
+            salt: (file.end > 0).then_some(file.salt),
+            len: content.len() as u64,
+            end: file.end,
+            defect: defect.map(|defect| defect.to_string()),
+        };
+        self.found.insert(number, found);
+        self.add_records(number, &file, content);
+        let Some(defect) = defect else {
             return Ok(());
+        };
+        let message = format!("{}: {defect}", journal::name(number));
+        if matches!(defect, Defect::Version(_)) {
+            self.unreadable.get_or_insert_with(|| message.clone());
+        }
+        Err(message)
+    }
+
+    fn add_records(&mut self, number: u64, file: &journal::File, content: &Bytes) {
+        let Some((first, last)) = file.records.first().zip(file.records.last()) else {
+            return;
         };
         let rounds = FileRounds {
             number,
@@ -90,7 +125,6 @@ impl JournalSummary {
                 }
             }
         }
-        Ok(())
     }
 
     /// Adds the marks of the frontier files, which precede all incarnations of the journal.
@@ -144,17 +178,28 @@ impl JournalSummary {
 
     /// Call after the last file. The error names a file that ends before its successor begins.
     pub fn check_continuity(&self) -> Result<(), String> {
-        for file in self.files.values() {
-            if let Some(previous) = self.files.get(&file.previous_salt)
-                && previous.last.0.saturating_add(1) < file.first.0
-            {
-                return Err(format!(
-                    "{}: its last record is corrupt",
-                    journal::name(previous.number)
-                ));
+        match self.discontinued_files().next() {
+            Some(number) => Err(format!("{}: {DISCONTINUED}", journal::name(number))),
+            None => Ok(()),
+        }
+    }
+
+    /// All files by number. Call after the last one.
+    pub fn found_files(&self) -> BTreeMap<u64, FoundFile> {
+        let mut files = self.found.clone();
+        for number in self.discontinued_files() {
+            if let Some(file) = files.get_mut(&number) {
+                file.defect.get_or_insert_with(|| DISCONTINUED.to_owned());
             }
         }
-        Ok(())
+        files
+    }
+
+    fn discontinued_files(&self) -> impl Iterator<Item = u64> {
+        self.files.values().filter_map(|file| {
+            let previous = self.files.get(&file.previous_salt)?;
+            (previous.last.0.saturating_add(1) < file.first.0).then_some(previous.number)
+        })
     }
 
     /// The state of a log, if the journal mentions it.

@@ -222,6 +222,7 @@ impl LogStore {
         {
             let dir = log.dir();
             self.dirs[dir].checkpoints.orphan(log);
+            self.dirs[dir].manifest.remove_log(log.identity().key());
             self.logs.unclaim(id);
             if self.io.has_failed(dir) {
                 self.logs.remove(&mut self.io, id);

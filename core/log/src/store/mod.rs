@@ -2,6 +2,7 @@
 
 mod cleaner;
 mod commands;
+mod completeness;
 mod copier;
 mod move_state;
 mod moves;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
+use super::completeness::finish_startup;
 use crate::directory::{Directory, FormatLock};
 use crate::disk::{Io, Task, Timer};
 use crate::format::checkpoint::decode_meta_properties;
@@ -136,11 +137,8 @@ impl Opener {
             scanning.insert(logs.next_id());
             dirs[dir].open_log(cx, io, logs, &entry);
         }
-        if *count == 0 {
+        if *count == 0 && finish_startup(cx, io, logs, dirs) {
             *self = Opener::Done;
-            for directory in dirs.iter_mut() {
-                directory.finish_startup(io, logs);
-            }
             for directory in dirs {
                 directory.reserve.acquire(cx, io);
             }

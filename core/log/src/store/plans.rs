@@ -8,7 +8,7 @@ use trialog_base::io::{Cx, DiskError};
 use trialog_wire::ids::{LogId, Offset};
 
 use super::state::LogStore;
-use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose};
+use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose, Task};
 use crate::instrumentation::Mutant;
 use crate::partition::{CleaningInput, RecoveryInput};
 use crate::types::LogEvent;
@@ -60,6 +60,15 @@ impl LogStore {
         {
             self.on_indexes_replaced(cx, id, base);
         }
+        if let Purpose::Log(id, LogPlan::MarkerCreated | LogPlan::MarkerRemoved) = purpose {
+            let directory = &mut self.dirs[dir];
+            directory
+                .markers
+                .on_changed(self.logs.get(id), result.is_ok());
+            if directory.startup.is_some() {
+                self.io.schedule.resume(Task::OpenLogs);
+            }
+        }
         match (purpose, result) {
             _ if self.io.has_failed(dir) => {}
             (Purpose::Log(id, plan), Ok(())) => self.on_log_plan_done(cx, id, plan),
@@ -107,7 +116,12 @@ impl LogStore {
             return;
         };
         match plan {
-            LogPlan::Created => log.on_created(io),
+            LogPlan::Created => {
+                log.on_created(io);
+                if !log.is_deleted() {
+                    self.dirs[log.dir()].manifest.add_log(log);
+                }
+            }
             LogPlan::SegmentCreated(base, file) => log.on_segment_created(cx, io, base, file),
             LogPlan::DirectorySynced => log.on_directory_synced(cx, io),
             LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
@@ -129,6 +143,8 @@ impl LogStore {
             LogPlan::RolledBack => log.on_rolled_back(cx, io),
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed
+            | LogPlan::MarkerCreated
+            | LogPlan::MarkerRemoved
             | LogPlan::Cleaned
             | LogPlan::CleanedSynced
             | LogPlan::Swapped
@@ -152,7 +168,7 @@ impl LogStore {
                 is_serving && !cx.mutants.has(Mutant::MarkCleanWithoutEpochs)
             }
             LogPlan::RolledBack => is_serving,
-            _ => plan == LogPlan::Closed,
+            _ => plan == LogPlan::Closed || plan == LogPlan::MarkerRemoved,
         };
         if leaves_stale_files {
             directory.require_recovery(cx, io);
@@ -181,6 +197,7 @@ impl LogStore {
             }
             (LogPlan::IndexFlushed(_), DiskError::Full) => log.on_index_flush_ended(cx, io, false),
             (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
+            (LogPlan::MarkerCreated | LogPlan::MarkerRemoved, DiskError::Full) => {}
             (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
             (LogPlan::RolledBack, DiskError::Full) => log.close_uncleanly(),
             (LogPlan::EpochsSynced(_), DiskError::Full) => log.on_epochs_not_written(),
@@ -238,6 +255,7 @@ impl LogStore {
                 directory.journal.files.on_prepared(number, true)
             }
             DirectoryPlan::FormatLocked => directory.format_lock.on_write_ended(true),
+            DirectoryPlan::ManifestWritten => directory.on_manifest_written(cx, io),
             DirectoryPlan::Checkpointed(kind) => {
                 for id in directory.checkpoints.on_written(cx, io, kind) {
                     self.with_log(cx, id, |log, cx, io| log.on_checkpointed(cx, io, kind));
@@ -275,6 +293,7 @@ impl LogStore {
                 directory.journal.files.on_prepared(number, false)
             }
             DirectoryPlan::FormatLocked => directory.format_lock.on_write_ended(false),
+            DirectoryPlan::ManifestWritten => _ = directory.manifest.on_write_ended(),
             DirectoryPlan::Checkpointed(kind) => {
                 let message = format!(
                     "{}: {} could not be written",

@@ -4,6 +4,7 @@ use trialog_base::io::{Cx, DiskDone, DiskError, Token};
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{LogId, Offset};
 
+use super::completeness::reject_if_journal_is_lost;
 use super::opener::{adopt_meta_properties, reject_if_moved_by_hand};
 use super::state::LogStore;
 use crate::disk::{
@@ -127,19 +128,23 @@ impl LogStore {
                 }
                 self.shutdown.note_unclosable_log(dir);
             }
+            Signal::Listed(dir, id, markers) => {
+                dirs[dir].markers.inherited.insert(id, markers);
+            }
             Signal::Identified(id, topic_id) => {
-                let Some((key, log)) = logs.identify(id, topic_id).zip(logs.get_mut(id)) else {
+                let key = logs.identify(id, topic_id);
+                let is_rejected = reject_if_journal_is_lost(cx, io, logs, dirs, id);
+                let Some((key, log)) = key.zip(logs.get_mut(id)) else {
                     return;
                 };
                 let journaled = dirs[log.dir()]
                     .startup
                     .as_mut()
                     .map(|startup| startup.take_journaled(id, key));
-                log.recover(
-                    cx,
-                    io,
-                    RecoveryInput::Journal(journaled.unwrap_or_default()),
-                );
+                if !is_rejected {
+                    let input = RecoveryInput::Journal(journaled.unwrap_or_default());
+                    log.recover(cx, io, input);
+                }
             }
             Signal::NeverCreated(id) => {
                 let Some(log) = logs.get(id) else { return };
@@ -200,12 +205,14 @@ impl LogStore {
                 self.with_log(cx, id, Log::on_flush_timer);
             }
             Timer::Writeback(dir) => dirs[dir].writeback.on_timer(),
+            Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {
                 for directory in dirs {
                     directory.write_all_checkpoints(cx, io, logs);
+                    directory.markers.expire(logs);
                 }
                 io.schedule
                     .after(cx, io.config.checkpoint_interval_ms, Timer::Checkpoint);
@@ -264,6 +271,7 @@ impl LogStore {
                 directory.on_journal_round(cx, io, logs, &result);
                 self.end_sync_rounds(cx, dir);
             }
+            (DirectoryOp::JournalWatch, result) => directory.on_watched(cx, io, result),
             (DirectoryOp::SyncRound(_), Err(error)) => {
                 io.fail_directory(dir, format!("fsync: {error}"))
             }
@@ -403,6 +411,9 @@ impl LogStore {
     pub(super) fn drop_if_deleted(&mut self, cx: &mut Cx<'_>, id: LogId) {
         let io = &mut self.io;
         let Some(log) = self.logs.get(id) else { return };
+        if log.is_set_aside() {
+            self.dirs[log.dir()].markers.remove_from_stray(cx, io, log);
+        }
         let Some(disposal) = log.release_if_deleted(cx, io) else {
             return;
         };

@@ -95,7 +95,7 @@ impl Shutdown {
         logs: &mut Logs,
         dirs: &mut [Directory],
     ) {
-        if self.phase == Phase::ClosingLogs && self.close_logs(cx, io, logs) {
+        if self.phase == Phase::ClosingLogs && self.close_logs(cx, io, logs, dirs) {
             self.phase = Phase::Checkpointing;
             for directory in dirs
                 .iter_mut()
@@ -111,7 +111,7 @@ impl Shutdown {
             self.phase = Phase::Marking;
             let candidates = (0..dirs.len()).filter(|dir| !self.unclean.contains(dir));
             self.marking = candidates
-                .filter(|dir| dirs[*dir].mark_clean(cx, io, self.broker_epoch))
+                .filter(|dir| dirs[*dir].mark_clean(cx, io, logs, self.broker_epoch))
                 .collect();
             for dir in (0..dirs.len()).filter(|dir| !self.marking.contains(dir)) {
                 dirs[dir].warn_of_journal(cx, io);
@@ -124,7 +124,13 @@ impl Shutdown {
     }
 
     /// Visits the next logs. Returns true when all are closed.
-    fn close_logs(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) -> bool {
+    fn close_logs(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        logs: &mut Logs,
+        dirs: &mut [Directory],
+    ) -> bool {
         let mut found_busy = 0;
         for _ in 0..LOGS_PER_STEP {
             if self.closing >= io.config.concurrency.max(1) {
@@ -146,6 +152,7 @@ impl Shutdown {
             });
             let Some(log) = log else { continue };
             let dir = log.dir();
+            dirs[dir].markers.remove(cx, io, log);
             match log.close(cx, io) {
                 Closing::Started => self.closing += 1,
                 Closing::Changing

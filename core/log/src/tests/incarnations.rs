@@ -133,6 +133,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
             }
         }
         world.start();
+        world.store.retain_vanished(|_, _| false);
         world.remember(TWO, None);
         world.crash(false);
         world.start();

@@ -6,16 +6,16 @@ use trialog_wire::ids::{LogId, Offset};
 use super::world::{META, World, batch};
 use super::{small, values, world_with_two_directories};
 use crate::format::journal;
-use crate::{LogConfig, LogEvent, Mark, StoreConfig};
+use crate::{LogConfig, Mark, StoreConfig};
 
 const SEGMENT: &str = "t-0/00000000000000000000.log";
 
-fn append(world: &mut World, id: LogId, n: usize) {
+pub(super) fn append(world: &mut World, id: LogId, n: usize) {
     world.put(id, &batch(&values(n, 1), 1000, None));
 }
 
 /// A world whose log `t` has ten durable records, all but the first only in the journal.
-fn journaled(config: StoreConfig) -> (World, LogId) {
+pub(super) fn journaled(config: StoreConfig) -> (World, LogId) {
     let mut world = World::new(1, config);
     world.start();
     let id = world.create("t", LogConfig::default());
@@ -56,8 +56,8 @@ fn restart_with_damage(offset: i64, damage: impl FnOnce(&mut [u8], usize)) -> Wo
     world
 }
 
-fn has_failed(world: &World) -> bool {
-    world.reported.contains(&LogEvent::DirectoryFailed(0))
+fn is_corrupt(world: &World) -> bool {
+    world.store.view(world.find("t")).expect("found").is_corrupt
 }
 
 #[test]
@@ -83,7 +83,8 @@ fn a_large_batch_bypasses_the_journal() {
     world.put(id, &batch(&["x".repeat(300_000)], 1000, None));
     world.settle();
     assert_eq!((world.durable(id), records_in(&world, SEGMENT)), (11, 11));
-    assert!(world.disk.tree()[&journal::name(1)].len() < 100_000);
+    let file = journal::decode(&world.disk.tree()[&journal::name(1)]);
+    assert!(file.expect("intact").end < 100_000);
 }
 
 #[test]
@@ -185,11 +186,11 @@ fn a_corrupt_batch_takes_its_log_offline_unless_it_is_in_the_last_round() {
 }
 
 #[test]
-fn a_lost_record_fails_the_directory() {
-    assert!(has_failed(
+fn a_lost_record_takes_the_journaled_logs_offline() {
+    assert!(is_corrupt(
         &restart_with_damage(5, |record, _| record.fill(0))
     ));
-    assert!(!has_failed(
+    assert!(!is_corrupt(
         &restart_with_damage(9, |record, _| record.fill(0))
     ));
 
@@ -203,7 +204,7 @@ fn a_lost_record_fails_the_directory() {
     });
     world.start();
     assert!(
-        has_failed(&world),
+        is_corrupt(&world),
         "the next file shows that the last record is missing"
     );
 }

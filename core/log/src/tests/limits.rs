@@ -69,6 +69,7 @@ fn a_batch_without_a_valid_offset_range_is_rejected() {
 fn world_with_producers(file_max: u64) -> (World, LogId) {
     let config = StoreConfig {
         file_max,
+        journal_file_bytes: 2048,
         ..small()
     };
     let mut world = World::new(1, config);

@@ -11,6 +11,7 @@ mod gaps;
 mod held;
 mod incarnations;
 mod journal;
+mod journal_loss;
 mod limits;
 mod moved;
 mod old_formats;

@@ -718,10 +718,11 @@ fn gaps_of_compaction_survive_an_interrupted_first_start() {
             _ => world.crash(true),
         }
         for file in world.disk.tree().into_keys() {
-            if file.contains("journal") || file.starts_with("recovery-point") {
+            if file.starts_with("recovery-point") {
                 world.disk.remove("", &file);
             }
         }
+        world.remove_journal_as_if_unused();
         let log = "t-0/00000000000000000000.log";
         // The second batch's offset.
         world

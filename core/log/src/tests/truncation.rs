@@ -433,14 +433,8 @@ fn vouches(mutants: Mutants) {
 #[test]
 fn frontier_files_of_version_1_still_prove() {
     let mut world = world_with(3, 60);
-    let tree = world.disk.tree();
-    let is_journal = |name: &&String| name.starts_with("trialog-journal-");
-    let names: Vec<String> = tree.keys().filter(is_journal).cloned().collect();
-    assert!(!names.is_empty());
     world.crash(false);
-    for name in names {
-        world.disk.remove("", &name);
-    }
+    world.remove_journal_as_if_unused();
     // Incarnation 3: round 2 with round 1 durable, then the record that proves round 2. Both list 60 records of `t`.
     let file: Vec<u8> = [
         &b"TLFR\x00\x01"[..],
@@ -463,10 +457,7 @@ fn frontier_files_of_version_1_still_prove() {
     let tree = world.disk.tree();
     let last = tree.keys().rfind(is_log).expect("a segment").clone();
     world.disk.corrupt(&last, |bytes| bytes[100] ^= 1);
-    let names: Vec<String> = tree.keys().filter(is_journal).cloned().collect();
-    for name in names {
-        world.disk.remove("", &name);
-    }
+    world.remove_journal_as_if_unused();
     world
         .disk
         .put("trialog-frontier-00000000000000000003", &file);

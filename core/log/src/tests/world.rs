@@ -140,6 +140,18 @@ impl World {
         self.sleep(self.config.checkpoint_interval_ms);
     }
 
+    /// Leaves the directory as software without a journal would have left it.
+    pub(super) fn remove_journal_as_if_unused(&mut self) {
+        for path in self.disk.tree().into_keys() {
+            let (dir, name) = path.rsplit_once('/').unwrap_or(("", &path));
+            let kinds = ["trialog-journal-", "trialog-unsynced-", "trialog-manifest"];
+            if kinds.iter().any(|kind| name.starts_with(kind)) {
+                self.disk.remove(dir, name);
+            }
+        }
+        self.disk.put("meta.properties", META);
+    }
+
     /// Time passes.
     pub(super) fn sleep(&mut self, ms: u64) {
         self.now.mono = self.now.mono + Duration::from_millis(ms);

@@ -144,6 +144,10 @@ impl Operation {
             }
             Kind::Segment => zeros(bytes.len()),
             Kind::MetadataSegment => metadata::redact(bytes),
+            // A running node reads back the salts of its journal.
+            Kind::ReadFully(Source::Journal { .. }) if bytes.len() == journal::PROBE_LEN => {
+                journal::redact_probe(bytes)
+            }
             Kind::ReadFully(source) => {
                 fragment = Some(Fragment {
                     source,

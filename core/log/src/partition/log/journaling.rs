@@ -8,7 +8,7 @@ use trialog_base::mutant::Mutants;
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
 
-use super::state::{Log, State};
+use super::state::{Disposal, Log, State};
 use crate::disk::{Io, LogPlan};
 use crate::format::journal::{Digest, Entry, LogEnd};
 use crate::instrumentation::{Mark, Mutant};
@@ -174,6 +174,11 @@ impl Log {
             && offsets.truncations == end.truncations
             && offsets.synced < end.end.min(offsets.journaled)
             && !(offsets.filled >= end.end && mutants.has(Mutant::ReuseJournalBeforeSync))
+    }
+
+    /// Whether the log's directory is renamed to `-stray`, and an operator may put it back.
+    pub fn is_set_aside(&self) -> bool {
+        matches!(self.state, State::Deleted { disposal, .. } if disposal == Disposal::Keep)
     }
 
     /// Repeats the latest mark in the journal, because the file that has it may be recycled.

@@ -7,6 +7,7 @@ use trialog_base::time::WallMs;
 use trialog_wire::ids::{Offset, Uuid};
 
 use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
+use crate::format::journal_marker::{self, JournalId};
 use crate::format::names::{
     DELETED, LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX,
     TRANSACTION_INDEX, file_name, name, parse_file_name, parse_topic_marker, staged_name,
@@ -21,6 +22,7 @@ pub(super) struct Listing {
     /// Metadata snapshots, including incomplete ones. The quorum owns these files.
     pub(super) metadata_snapshots: Vec<Name>,
     pub(super) topic_marker: Option<Uuid>,
+    pub(super) journal_markers: Vec<JournalId>,
     pub(super) recovery_snapshot_len: Option<u64>,
     /// The entries in the index files of the last segment.
     pub(super) active_entries: EntryCounts,
@@ -111,7 +113,9 @@ impl Listing {
         for entry in entries.iter().filter(|entry| !entry.dir) {
             let text = entry.name.as_str();
             self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
-            if text.contains(".checkpoint") {
+            if let Some(journal) = journal_marker::parse(text) {
+                self.journal_markers.push(journal);
+            } else if text.contains(".checkpoint") {
                 self.metadata_snapshots.push(entry.name.clone());
             } else if LEFTOVER_SUFFIXES
                 .iter()

@@ -91,6 +91,8 @@ impl Loader {
         evidence: &Evidence,
         listing: Listing,
     ) {
+        let (dir, markers) = (data.folder().dir, listing.journal_markers);
+        io.signal(Signal::Listed(dir, data.id(), markers));
         // The marker names the topic even if `partition.metadata` is unreadable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
         self.lost_segment = listing

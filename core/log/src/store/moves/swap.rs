@@ -154,6 +154,11 @@ impl LogStore {
         let (id, log) = (current.log, current.log_name());
         let to = self.io.path(current.copier.future.dir).to_owned();
         if succeeded {
+            if let Some(moved) = self.logs.get(id).filter(|log| !log.is_deleted()) {
+                let key = moved.identity().key();
+                self.dirs[current.source].manifest.remove_log(key);
+                self.dirs[moved.dir()].manifest.add_log(moved);
+            }
             cx.out.mark(Mark::LogMoved);
             cx.out
                 .event(Event::Storage(StorageEvent::Moved { log, to }));

@@ -1,0 +1,51 @@
+//! Sizes a log directory's journal and reserve from the cache and from its volume.
+
+use crate::config::StoreConfig;
+use crate::types::DiskUsage;
+
+/// A larger share of the cache does not enlarge the journal of a directory.
+const TAIL_SHARE_MAX: u64 = 256 << 20;
+/// A small volume does not lower a journal file or the reserve below these sizes.
+const FILE_BYTES_MIN: u64 = 256 << 10;
+const RESERVE_BYTES_MIN: u64 = 1 << 20;
+
+/// The disk space that a log directory may use besides its logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// The capacity of the journal. A segment is synced once for each half of it, and recovery
+    /// reads all of it into memory.
+    pub journal_bytes: u64,
+    /// A journal file is full when it has so many bytes.
+    pub journal_file_bytes: u64,
+    /// The bytes of batches that may be in the journal but not in their segments.
+    pub backlog_bytes: u64,
+    /// The reserve, without the part for the backlog.
+    pub reserve_bytes: u64,
+}
+
+impl Space {
+    /// The space for one of `dirs` log directories.
+    pub fn new(config: &StoreConfig, dirs: usize, usage: Option<DiskUsage>) -> Space {
+        // Some FUSE file systems report a size of 0.
+        let (total, usable) = usage
+            .filter(|usage| usage.total_bytes > 0)
+            .map_or((u64::MAX, u64::MAX), |usage| {
+                (usage.total_bytes, usage.usable_bytes)
+            });
+        let tail_share = (config.hot_bytes / dirs as u64).min(TAIL_SHARE_MAX);
+        let file_bytes = (total / 128).max(FILE_BYTES_MIN);
+        let journal_file_bytes = config.journal_file_bytes.min(file_bytes);
+        let journal_bytes = (8 * tail_share).min(total / 16).min(usable / 2);
+        let backlog_bytes = match config.journal_bypass_bytes {
+            0 => 0,
+            _ => (tail_share / 8 * 7).min(total / 64),
+        };
+        let reserve_bytes = (total / 32).max(RESERVE_BYTES_MIN);
+        Space {
+            journal_bytes: journal_bytes.max(journal_file_bytes.saturating_mul(4)),
+            journal_file_bytes,
+            backlog_bytes,
+            reserve_bytes: config.reserve_bytes.min(reserve_bytes),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Keeps a log offline if it may lack acknowledged records: its journal is damaged or missing, or
+//! its directory has vanished. Such a log counts as corrupt, so its replica is repaired.
+//!
+//! Nothing here changes a file. The evidence stays on disk, so each start reaches the same result
+//! until the replica is repaired, the missing files are put back, or an operator accepts the loss.
+
+use std::collections::BTreeSet;
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
+
+use super::state::LogStore;
+use crate::directory::Directory;
+use crate::disk::Io;
+use crate::format::journal_check::{REMEDY, Verdict};
+use crate::format::journal_marker::JournalId;
+use crate::instrumentation::{Mark, Mutant};
+use crate::partition::Logs;
+use crate::types::NewLog;
+
+impl LogStore {
+    /// The log directory that lists a partition whose log startup has not found anywhere.
+    #[must_use]
+    pub fn vanished_from(&self, topic_id: Uuid, partition: PartitionIndex) -> Option<usize> {
+        let mut dirs = self.dirs.iter();
+        dirs.position(|dir| dir.manifest.vanished().contains(&(topic_id, partition)))
+    }
+
+    /// Adds an offline log without files in the place of one that has vanished from `new.dir`.
+    pub fn add_vanished(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
+        let dir = new.dir.unwrap_or(0);
+        let message = format!(
+            "{}/{}-{} is missing: it was deleted or moved away. If you have the directory, put it back and restart the node. {REMEDY}",
+            self.io.path(dir),
+            new.topic,
+            new.partition
+        );
+        let mut log = self.dirs[dir].empty_log(cx, &mut self.io, &self.logs, new, 0);
+        let (id, topic_id) = (log.identity().id, log.identity().topic_id);
+        log.on_corruption(cx, &mut self.io, message);
+        self.logs.insert(log);
+        self.logs.claim(id, topic_id);
+        self.dispatch_signals(cx);
+        id
+    }
+
+    /// Forgets the vanished logs that `is_assigned` rejects.
+    pub fn retain_vanished(&mut self, is_assigned: impl Fn(Uuid, PartitionIndex) -> bool) {
+        for directory in &mut self.dirs {
+            for key in directory.manifest.vanished().clone() {
+                if !is_assigned(key.0, key.1) {
+                    directory.manifest.remove_log(key);
+                }
+            }
+        }
+    }
+}
+
+/// Takes an identified log offline if it has the marker of a journal that is not intact. Returns
+/// whether it did. That precedes the replay, whose marks would void a journal that is put back.
+pub(super) fn reject_if_journal_is_lost(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    logs: &mut Logs,
+    dirs: &[Directory],
+    id: LogId,
+) -> bool {
+    let Some(log) = logs.get_mut(id) else {
+        return false;
+    };
+    let mut markers = dirs[log.dir()]
+        .markers
+        .inherited
+        .get(&id)
+        .into_iter()
+        .flatten();
+    let Some(cause) = markers.find_map(|journal| cause_of_loss(io, dirs, *journal)) else {
+        return false;
+    };
+    if cx.mutants.has(Mutant::TrustDamagedJournal) {
+        return false;
+    }
+    cx.out.mark(Mark::JournalLossDetected);
+    let path = log.identity().path(io);
+    let message = format!("{path} may lack acknowledged records, because {cause}. {REMEDY}");
+    log.on_corruption(cx, io, message);
+    true
+}
+
+/// Why a journal cannot be trusted; `None` if some log directory has it intact.
+fn cause_of_loss(io: &Io, dirs: &[Directory], journal: JournalId) -> Option<String> {
+    for (dir, directory) in dirs.iter().enumerate() {
+        let startup = directory.startup.as_ref().filter(|_| !io.has_failed(dir));
+        match startup.map(|startup| startup.check.verdict(journal)) {
+            Some(Verdict::Intact) => return None,
+            Some(Verdict::Damaged(damage)) => {
+                let path = io.path(dir);
+                return Some(format!("the journal of {path} is damaged ({damage})"));
+            }
+            Some(Verdict::Absent) | None => {}
+        }
+    }
+    Some("no log directory has the journal that it used before a crash: the journal was deleted, or the partition was moved away from it. If you have that log directory, move the partition back, list the directory in log.dirs and restart the node".to_owned())
+}
+
+/// Ends the startup of all directories, once every log is open or offline. Returns false while the
+/// markers of the recovered logs are being removed: no journal may be retired before them.
+pub(super) fn finish_startup(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    logs: &mut Logs,
+    dirs: &mut [Directory],
+) -> bool {
+    let mut is_done = true;
+    for directory in dirs.iter_mut() {
+        is_done &= directory.markers.remove_inherited(cx, io, logs);
+    }
+    if !is_done {
+        return false;
+    }
+    let markers = dirs.iter().flat_map(|dir| dir.markers.inherited.values());
+    let needed = BTreeSet::from_iter(markers.flatten().copied());
+    for directory in dirs {
+        directory.finish_startup(io, logs, &needed);
+    }
+    true
+}
