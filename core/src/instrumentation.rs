@@ -2,6 +2,7 @@
 
 trialog_base::mutants! {
     StopFailsWithoutRoom = 12,
+    WaitForSpaceToProduce = 457,
     DropRequestInWork = 67,
     AppendBehindLostAnswer = 68,
     TellLogEnd = 69,

@@ -347,6 +347,9 @@ pub enum LogEvent {
     Durable(LogId, Offset),
     /// The appends from this offset on were rolled back, for the given reason.
     AppendsLost(LogId, Offset, String),
+    /// A write waits for space in a full log directory whose reserve is gone. So may any append
+    /// there that is not acknowledged yet. The event is repeated while the retries fail.
+    WritesBlocked,
     /// A truncation is durable, and the log ends here. If it removed anything, all remaining records are durable, without a
     /// [`LogEvent::Durable`].
     Truncated(LogId, Offset),

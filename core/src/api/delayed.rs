@@ -55,6 +55,8 @@ pub enum Progress<'a> {
     Reached(Key),
     /// A partition has lost the appends from this offset on, for the given reason. The watches on them have ended.
     AppendsLost(LogId, Offset, &'a str),
+    /// The writes in a full log directory wait until an operator frees space.
+    WritesBlocked,
     /// The result of [`Key::Read`], for records.
     Read(ReadId, Result<Records, ReadError>),
     /// The result of [`Key::Read`], for a lookup by timestamp.
@@ -244,6 +246,19 @@ impl DelayedOperations {
             if self.watchers.contains(&(key, id)) {
                 self.notify(cx, env, id, progress(key));
             }
+        }
+    }
+
+    /// Reports progress to all operations of one type.
+    pub fn notify_each<T: DelayedOperation>(
+        &mut self,
+        cx: &mut Cx,
+        env: &mut Env,
+        progress: fn() -> Progress<'static>,
+    ) {
+        let ids = self.operations.keys().copied();
+        for id in Vec::from_iter(ids.filter(|id| self.get::<T>(*id).is_some())) {
+            self.notify(cx, env, id, progress());
         }
     }
 

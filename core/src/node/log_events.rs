@@ -13,6 +13,7 @@ use super::{Node, Phase};
 use crate::api::connection::Serving;
 use crate::api::delayed::{Key, Progress};
 
+use crate::api::records::produce;
 use crate::instrumentation::Mutant;
 
 impl Node {
@@ -76,6 +77,9 @@ impl Node {
                     level: Level::Error,
                     message,
                 });
+            }
+            LogEvent::WritesBlocked => {
+                produce::on_writes_blocked(cx, &mut handler_env!(self), &mut self.delayed)
             }
             LogEvent::ReadDone(read, outcome) => match read.component {
                 Component::Share => self.api.share.leaders.on_read(cx, read, outcome),

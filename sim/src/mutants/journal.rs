@@ -62,6 +62,9 @@ bank! {
     /// The node continues to commit to a journal file that another process has deleted.
     WriteToDeletedJournal: on storage [Damaged, Lost],
 
+    /// A Produce whose batch waits for space gets no response until it times out.
+    WaitForSpaceToProduce: on 1 [Late],
+
     /// A stop does not wait for a truncation. The directory keeps its journal, so Apache Kafka cannot take it over.
     StopDuringTruncation: on storage [Derived],
 

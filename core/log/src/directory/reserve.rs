@@ -17,7 +17,7 @@ use crate::disk::{
 use crate::format::names::name;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::{Log, Logs};
-use crate::types::{AppendError, Origin};
+use crate::types::{AppendError, LogEvent, Origin};
 
 pub(super) const FILE: &str = "trialog-reserve";
 const RETRY_INTERVAL_MS: u64 = 1000;
@@ -301,11 +301,19 @@ impl Reserve {
     }
 
     /// The write of a batch found the disk full. Returns true if it will be retried, as journaled batches and those of the metadata log are.
-    pub fn defer_write(&mut self, io: &Io, log: &Log, last: Offset, is_journaled: bool) -> bool {
+    pub fn defer_write(
+        &mut self,
+        io: &mut Io,
+        log: &Log,
+        last: Offset,
+        is_journaled: bool,
+    ) -> bool {
         self.write_failed |= self.state == State::Absent;
         let defers = (is_journaled || log.identity().is_metadata()) && self.may_defer(io);
-        self.deferred_writes
-            .extend(defers.then_some((log.identity().id, last)));
+        if defers {
+            self.report_if_blocked(io);
+            self.deferred_writes.push((log.identity().id, last));
+        }
         defers
     }
 
@@ -344,12 +352,25 @@ impl Reserve {
             purpose => is_obsolete(purpose, logs),
         };
         let defers = !fails_fast && self.may_defer(io);
-        self.deferred_steps.extend(defers.then_some((id, step)));
+        let has_failed = plan.has_failed();
+        if defers {
+            self.report_if_blocked(io);
+            self.deferred_steps.push((id, step));
+        }
         // After another failure the directory may be about to go out of service, and must not be written.
-        if !plan.has_failed() {
+        if !has_failed {
             self.on_shortage(cx, io, logs, shortage);
         }
         defers
+    }
+
+    /// Call before an operation is deferred. The first one of each attempt is reported, unless the
+    /// release of the reserve is about to make space for it.
+    fn report_if_blocked(&self, io: &mut Io) {
+        let is_first = self.deferred_steps.is_empty() && self.deferred_writes.is_empty();
+        if is_first && matches!(self.state, State::Absent | State::Allocating(_)) {
+            io.notify(LogEvent::WritesBlocked);
+        }
     }
 
     pub fn retry_deferred(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &Logs) {

@@ -38,13 +38,19 @@ pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
     ms.try_into().unwrap_or(0).saturating_mul(MILLISECOND)
 }
 
+/// The longest wait of a transactional write for its coordinator.
+fn verification(node_view: &NodeView<'_>) -> u64 {
+    let backoff = node_view.property(broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS);
+    let commit = node_view.property(broker_key::OFFSETS_COMMIT_TIMEOUT_MS);
+    VERIFICATIONS * (nanos(backoff) + nanos(commit) + SECOND)
+}
+
 fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model: &Model) -> Wait {
     let commit = || nanos(node_view.property(broker_key::OFFSETS_COMMIT_TIMEOUT_MS));
     // The transaction coordinator first waits for the markers of the previous transaction.
     let decision = || {
         nanos(node_view.property(broker_key::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)) + commit()
     };
-    let verification = || VERIFICATIONS * (decision() + SECOND);
     match (&request.kind, request.api) {
         (RequestKind::Fetch(fetch), _) if fetch.may_read_remote(node_view, model) => {
             Wait::Timeout(fetch.max_wait().max(nanos(
@@ -80,13 +86,13 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
             node_view.property(broker_key::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
         )),
         (RequestKind::Produce(produce), _) if produce.is_transactional => {
-            Wait::Timeout(produce.timeout.max(DISK_TIMEOUT + verification()))
+            Wait::Timeout(produce.timeout.max(DISK_TIMEOUT + verification(node_view)))
         }
         (RequestKind::InitTransactions, _) | (_, ApiKey::EndTxn) => {
             Wait::Timeout(PRODUCER_IDS_TIMEOUT + decision())
         }
         (_, ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn) => Wait::Timeout(decision()),
-        (_, ApiKey::TxnOffsetCommit) => Wait::Timeout(verification() + commit()),
+        (_, ApiKey::TxnOffsetCommit) => Wait::Timeout(verification(node_view) + commit()),
         (RequestKind::Produce(produce), _) if produce.awaits_commit => {
             Wait::Timeout(produce.timeout)
         }
@@ -132,7 +138,8 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
     }
 }
 
-/// Until when a request of a single node may wait for a write, because not even the reserve has space. Its timeout applies as in a cluster.
+/// Until when a single node may wait for a coordinator's or the controller's write, because not even the reserve has space. Their timeouts
+/// apply as in a cluster. A Produce never waits for its own batch.
 /// Kafka sends no response at all: `LogManager.handleLogDirFailure` halts a broker whose only directory has failed a write.
 fn awaits_space_until(
     request: &InFlight,
@@ -146,7 +153,8 @@ fn awaits_space_until(
     let retried_at =
         (machine.contended_until > 0).then_some(machine.contended_until + FULL_DISK_RETRY)?;
     let timeout = match (&request.kind, wait_of(request, true, node_view, model)) {
-        (RequestKind::Produce(produce), Wait::Timeout(timeout)) => timeout.max(produce.timeout),
+        (RequestKind::Produce(produce), _) if produce.is_transactional => verification(node_view),
+        (RequestKind::Produce(_), _) => return None,
         (_, Wait::Timeout(timeout)) => timeout,
         (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,
     };

@@ -23,6 +23,7 @@ use trialog_wire::ProduceRequest;
 use trialog_wire::ids::{ConnId, RequestId};
 
 use append::State;
+pub use operation::on_writes_blocked;
 use producer_limits::ProducerLimits;
 use request::{PendingProduce, Validation};
 

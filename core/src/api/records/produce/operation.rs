@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trialog_base::io::Cx;
+use trialog_partition::LocalLogs;
 use trialog_wire::ErrorCode;
 
 use super::append::{Outcome, State};
@@ -10,9 +11,32 @@ use super::request::PendingProduce;
 use super::response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
+use crate::instrumentation::Mutant;
 
 /// How often an overdue `acks=1` request checks whether it waits for a full disk.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Such a batch cannot be rolled back, because a replay of the journal may restore it.
+const BLOCKED: &str = "the disk is full: the batch may still be written once there is space";
+
+/// Fails the batches that wait for space in a full log directory.
+pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    delayed.notify_each::<PendingProduce>(cx, env, || Progress::WritesBlocked);
+}
+
+impl PendingProduce {
+    /// Returns true if that completes the request.
+    fn fail_blocked(&mut self, logs: &LocalLogs) -> bool {
+        let awaited = self.awaiting.keys().copied();
+        let views = awaited.filter_map(|log| Some((log, logs.store.view(log)?)));
+        let full = Vec::from_iter(views.filter(|(_, view)| logs.store.is_full(view.dir)));
+        for (log, view) in full {
+            let error = || Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, BLOCKED);
+            self.resolve(log, |end, _| (end > view.durable).then(error));
+        }
+        self.is_complete()
+    }
+}
 
 impl DelayedOperation for PendingProduce {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
@@ -39,6 +63,9 @@ impl DelayedOperation for PendingProduce {
             Progress::AppendsLost(log, from, why) => self.resolve(log, |end, _| {
                 (end > from).then(|| Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, why))
             }),
+            Progress::WritesBlocked => {
+                !cx.mutants.has(Mutant::WaitForSpaceToProduce) && self.fail_blocked(&env.logs)
+            }
             Progress::Reached(Key::LogOpened(_)) => true,
             Progress::Verified(rejections) => {
                 self.on_verified(&mut env.logs, rejections);

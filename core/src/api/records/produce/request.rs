@@ -209,8 +209,8 @@ impl PendingProduce {
         (self.acks != Acks::None).then_some(self.deadline)
     }
 
-    /// As in Kafka, `acks=1` waits for a slow disk: the batch is appended, so a retry would duplicate it. But a batch whose journal
-    /// write has found the disk full can be neither written nor rolled back until an operator frees some space.
+    /// As in Kafka, `acks=1` waits for a slow disk: the batch is appended, so a retry would duplicate it. But a full disk
+    /// may stay full.
     pub fn may_time_out(&self, logs: &LocalLogs) -> bool {
         let mut awaited = self.awaiting.keys().filter_map(|log| logs.store.view(*log));
         self.acks == Acks::All || awaited.any(|log| logs.store.is_full(log.dir))
