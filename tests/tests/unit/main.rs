@@ -24,6 +24,7 @@ mod image_variables;
 mod incident_commands;
 mod initial_controllers;
 mod joining;
+mod journal_damage;
 mod logs;
 mod lost_quorum_files;
 mod many_partitions;
