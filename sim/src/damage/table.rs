@@ -46,9 +46,9 @@ table! {
     LogDirectory "log-directory" in Directory []: Reported, Older => OlderLog;
     /// The ids of the cluster, the node and the directory, and the lock against older software.
     MetaProperties "meta-properties" in Directory ["meta.properties"]: Reported;
-    /// The newest batches. Nothing else records where its last file ends.
+    /// The newest batches. The manifest records where its last file ends only once a second.
     Journal "journal" in Directory ["trialog-journal-*"]:
-        Reported, Zeroed | Flipped => TornWrite, Missing | Empty | Shortened | ZeroedEnd | Older => ShortTail;
+        Reported, Zeroed | Flipped => TornWrite, ZeroedEnd | Older => ShortTail;
     /// The journal's files with their recent lengths, and the logs of the directory.
     Manifest "manifest" in Directory ["trialog-manifest"]: Unaffected, Older => Reported;
     /// What releases before 0.4.0 had instead of a journal.

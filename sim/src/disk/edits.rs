@@ -56,6 +56,15 @@ impl Disk {
         }
     }
 
+    /// Durably removes a file of a log directory. A running process keeps its ids of the file.
+    pub fn unlink_while_open(&mut self, root: usize, name: &str) {
+        let name = Name::new(name).expect("a name from a listing");
+        if let Some(Inode::Dir(dir)) = self.inodes.get_mut(&self.roots[root]) {
+            dir.set(&name, None);
+            dir.settle(dir.version());
+        }
+    }
+
     /// Writes the batches that only the journal has to the segments of a log, as the node's writeback could have done before its crash.
     pub fn write_back(&mut self, root: usize, folder: &str) {
         let Some(dir) = self.walk(root, &[folder]) else {

@@ -46,7 +46,8 @@ const AFTER_CRASH: [Ending; 5] = [
 ];
 
 /// While the store runs, these are candidates too.
-const WHILE_RUNNING: [Ending; 7] = [
+const WHILE_RUNNING: [Ending; 8] = [
+    World::delete_journal_then_crash,
     World::stall_then_lose_power,
     World::stall_then_lose_power,
     World::stop_on_faulty_disk,
@@ -192,7 +193,7 @@ impl World {
         self.lose_power()
     }
 
-    fn append_to_all(&mut self) -> Checked {
+    pub fn append_to_all(&mut self) -> Checked {
         (1..self.partitions.len()).try_for_each(|index| self.append(index))
     }
 

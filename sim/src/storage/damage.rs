@@ -2,6 +2,7 @@
 //! affected, and only as the table says.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use trialog_core::ids::Offset;
 
@@ -48,6 +49,30 @@ impl World {
         self.stop()?;
         self.crash(Crash::Power(PowerLoss::Drawn));
         self.damage_and_recover()
+    }
+
+    /// A journal file is deleted under the running store, which has a few seconds to notice.
+    pub fn delete_journal_then_crash(&mut self) -> Checked {
+        self.free_disk();
+        self.process.next_failure = None;
+        let root = self.process.draws.index(self.setup.dirs);
+        let mut names = self.process.disk.list(root, &[]).unwrap_or_default();
+        names.retain(|name| Kind::of(name) == Some(Kind::Journal));
+        let name = self.process.draws.choose(names);
+        let Some(name) = name.filter(|_| !self.process.has_failed) else {
+            return Ok(());
+        };
+        self.process
+            .trace
+            .note(|| format!("/d{root}/{name} is deleted"));
+        self.process.disk.unlink_while_open(root, &name);
+        self.append_to_all()?;
+        for _ in 0..3 {
+            let until = self.process.now.mono + Duration::from_secs(1);
+            self.wait_for("a second to pass", |world| world.process.now.mono > until)?;
+        }
+        self.crash(Crash::Power(PowerLoss::Drawn));
+        self.recover()
     }
 
     /// Empties the journals that other software would ignore. The segments must then have everything durable.

@@ -77,12 +77,12 @@ pub(super) struct JournalFile {
     pub(super) len: u64,
     /// A durable manifest has it with this salt.
     pub(super) is_listed: bool,
-    fate: Fate,
+    outcome: Outcome,
 }
 
 /// What happens to a file once the segments have its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Reuse,
     /// It is too large, and is given back.
     Discard,
@@ -184,7 +184,7 @@ impl JournalFiles {
                 records: 0,
                 len,
                 is_listed: false,
-                fate: Fate::Reuse,
+                outcome: Outcome::Reuse,
             },
         );
         header
@@ -205,7 +205,7 @@ impl JournalFiles {
     pub(super) fn has_space(&self, io: &Io) -> bool {
         self.current.is_some_and(|current| {
             current.is_listed
-                && current.fate != Fate::Replace
+                && current.outcome != Outcome::Replace
                 && self.full_bytes + current.position < io.space(self.root.dir).journal_bytes
         })
     }
@@ -215,7 +215,10 @@ impl JournalFiles {
         !self.full.is_empty()
             && (self.is_overflowing
                 || self.full_bytes >= io.space(self.root.dir).journal_bytes / 2
-                || self.full.iter().any(|file| file.fate == Fate::Replace))
+                || self
+                    .full
+                    .iter()
+                    .any(|file| file.outcome == Outcome::Replace))
     }
 
     pub(super) fn full_files(&self) -> usize {
@@ -230,7 +233,8 @@ impl JournalFiles {
 
     /// Whether the current file is to be given up before it is full.
     pub(super) fn must_switch(&self) -> bool {
-        self.current.is_some_and(|file| file.fate != Fate::Reuse)
+        self.current
+            .is_some_and(|file| file.outcome != Outcome::Reuse)
     }
 
     /// Whether the ring has files to give back or to replace.
@@ -241,7 +245,7 @@ impl JournalFiles {
     /// Whether a damaged file is still listed.
     pub(super) fn has_damage(&self) -> bool {
         let mut files = self.in_use().chain(self.discarded.iter().copied());
-        files.any(|file| file.fate == Fate::Replace)
+        files.any(|file| file.outcome == Outcome::Replace)
     }
 
     /// Call between rounds. Switches to a spare file if the current one is full, and creates one in time.
@@ -253,7 +257,7 @@ impl JournalFiles {
         let file_bytes = space.journal_file_bytes;
         // A file that has grown is used nearly to its end. The margin keeps it from growing in every use.
         let is_full = current.position >= file_bytes.max(current.len.saturating_sub(file_bytes));
-        if (is_full || current.fate != Fate::Reuse)
+        if (is_full || current.outcome != Outcome::Reuse)
             && let Some(next) = self.spare.pop_front_if(|next| next.is_listed)
         {
             self.full_bytes += current.len;
@@ -261,7 +265,7 @@ impl JournalFiles {
             self.period.1 = self.period.1.min(self.spare.len());
             cx.out.mark(Mark::FrontierRotated);
         }
-        let needs_spare = (current.position > file_bytes / 4 || current.fate != Fate::Reuse)
+        let needs_spare = (current.position > file_bytes / 4 || current.outcome != Outcome::Reuse)
             && self.spare.is_empty()
             && self.preparing.is_empty();
         self.is_overflowing = needs_spare && !has_disk_space;
@@ -270,7 +274,7 @@ impl JournalFiles {
             || (has_disk_space && self.full_bytes + file_bytes < space.journal_bytes);
         if needs_spare && may_grow && !io.stopping {
             let has_small_rounds = current.position < current.records * LARGE_ROUND_BYTES;
-            let fill = if has_disk_space && has_small_rounds && current.fate == Fate::Reuse {
+            let fill = if has_disk_space && has_small_rounds && current.outcome == Outcome::Reuse {
                 Fill::Zeros
             } else {
                 Fill::Sparse
@@ -294,7 +298,7 @@ impl JournalFiles {
                 synced.0
             );
             self.full_bytes -= old.len;
-            if old.fate != Fate::Reuse {
+            if old.outcome != Outcome::Reuse {
                 self.discard(cx, io, old);
                 continue;
             }
@@ -327,7 +331,8 @@ impl JournalFiles {
         if has_period_ended {
             self.period = (0, self.spare.len());
             let is_oversize = |file: &mut JournalFile| {
-                file.fate == Fate::Reuse && file.len > OVERSIZE_FACTOR * space.journal_file_bytes
+                file.outcome == Outcome::Reuse
+                    && file.len > OVERSIZE_FACTOR * space.journal_file_bytes
             };
             if let Some(file) = self.spare.pop_back_if(is_oversize) {
                 self.discard(cx, io, file);
@@ -335,7 +340,7 @@ impl JournalFiles {
             if let Some(current) = &mut self.current
                 && is_oversize(current)
             {
-                current.fate = Fate::Discard;
+                current.outcome = Outcome::Discard;
             }
         }
     }
@@ -345,11 +350,12 @@ impl JournalFiles {
     pub(super) fn replace(&mut self, cx: &mut Cx<'_>, io: &mut Io, checked: JournalFile) -> bool {
         let files = self.full.iter_mut().chain(&mut self.current);
         let mut files = files.chain(&mut self.spare);
-        let Some(file) = files.find(|file| file.salt == checked.salt && file.fate != Fate::Replace)
+        let Some(file) =
+            files.find(|file| file.salt == checked.salt && file.outcome != Outcome::Replace)
         else {
             return false;
         };
-        file.fate = Fate::Replace;
+        file.outcome = Outcome::Replace;
         let index = self.spare.iter().position(|file| file.salt == checked.salt);
         if let Some(file) = index.and_then(|index| self.spare.remove(index)) {
             self.discard(cx, io, file);

@@ -1,60 +1,20 @@
-//! Keeps a log offline if it may lack acknowledged records: its journal is damaged or missing, or
-//! its directory has vanished. Such a log counts as corrupt, so its replica is repaired.
+//! Keeps a log offline if it may lack acknowledged records, because its journal is damaged or
+//! missing. Such a log counts as corrupt, so its replica is repaired.
 //!
-//! Nothing here changes a file. The evidence stays on disk, so each start reaches the same result
+//! Its files are not changed. The evidence stays on disk, so each start reaches the same result
 //! until the replica is repaired, the missing files are put back, or an operator accepts the loss.
 
 use std::collections::BTreeSet;
 
 use trialog_base::io::Cx;
-use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
+use trialog_wire::ids::LogId;
 
-use super::state::LogStore;
 use crate::directory::Directory;
 use crate::disk::Io;
 use crate::format::journal_check::{REMEDY, Verdict};
 use crate::format::journal_marker::JournalId;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::Logs;
-use crate::types::NewLog;
-
-impl LogStore {
-    /// The log directory that lists a partition whose log startup has not found anywhere.
-    #[must_use]
-    pub fn vanished_from(&self, topic_id: Uuid, partition: PartitionIndex) -> Option<usize> {
-        let mut dirs = self.dirs.iter();
-        dirs.position(|dir| dir.manifest.vanished().contains(&(topic_id, partition)))
-    }
-
-    /// Adds an offline log without files in the place of one that has vanished from `new.dir`.
-    pub fn add_vanished(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
-        let dir = new.dir.unwrap_or(0);
-        let message = format!(
-            "{}/{}-{} is missing: it was deleted or moved away. If you have the directory, put it back and restart the node. {REMEDY}",
-            self.io.path(dir),
-            new.topic,
-            new.partition
-        );
-        let mut log = self.dirs[dir].empty_log(cx, &mut self.io, &self.logs, new, 0);
-        let (id, topic_id) = (log.identity().id, log.identity().topic_id);
-        log.on_corruption(cx, &mut self.io, message);
-        self.logs.insert(log);
-        self.logs.claim(id, topic_id);
-        self.dispatch_signals(cx);
-        id
-    }
-
-    /// Forgets the vanished logs that `is_assigned` rejects.
-    pub fn retain_vanished(&mut self, is_assigned: impl Fn(Uuid, PartitionIndex) -> bool) {
-        for directory in &mut self.dirs {
-            for key in directory.manifest.vanished().clone() {
-                if !is_assigned(key.0, key.1) {
-                    directory.manifest.remove_log(key);
-                }
-            }
-        }
-    }
-}
 
 /// Takes an identified log offline if it has the marker of a journal that is not intact. Returns
 /// whether it did. That precedes the replay, whose marks would void a journal that is put back.

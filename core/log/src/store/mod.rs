@@ -20,6 +20,7 @@ mod stalls;
 mod state;
 mod tiering;
 mod truncations;
+mod vanished;
 
 pub use move_state::{IdleFuture, MoveView};
 pub use remote_cache::{RemoteBlock, RemoteCache, RemoteRequest};
