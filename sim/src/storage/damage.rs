@@ -59,7 +59,13 @@ impl World {
         let mut names = self.process.disk.list(root, &[]).unwrap_or_default();
         names.retain(|name| Kind::of(name) == Some(Kind::Journal));
         let name = self.process.draws.choose(names);
-        let Some(name) = name.filter(|_| !self.process.has_failed) else {
+        // The store watches its journal only while a log needs it.
+        let is_watched = self.partitions.iter().any(|partition| {
+            let files = self.process.disk.list(root, &[&partition.to_string()]);
+            let is_marker = |file: &String| file.starts_with("trialog-unsynced-");
+            partition.id.is_some() && files.unwrap_or_default().iter().any(is_marker)
+        });
+        let Some(name) = name.filter(|_| is_watched && !self.process.has_failed) else {
             return Ok(());
         };
         self.process

@@ -56,10 +56,11 @@ impl JournalWatch {
         files: impl Iterator<Item = JournalFile>,
     ) {
         self.is_timer_set = false;
-        if !self.is_busy() {
-            self.remaining.extend(files);
-            self.open_next(cx, io);
+        if self.is_busy() {
+            return self.set_timer(cx, io);
         }
+        self.remaining.extend(files);
+        self.open_next(cx, io);
     }
 
     pub(super) fn is_busy(&self) -> bool {
