@@ -76,6 +76,14 @@ groups:
           summary: "A replica outside the ISR became a leader."
           description: "Committed records may be lost. The log of {{ $labels.instance }} names the partition."
 
+      - alert: TrialogCommittedRecordsMissing
+        # A broker finds them right after its start, usually before the first scrape, so increase() would miss them.
+        expr: trialog_committed_records_missing_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A leader lacks committed records that {{ $labels.instance }} has."
+          description: "The log of that broker names the partition and the kept records. The alert lasts until that broker restarts."
+
       - alert: TrialogOfflineReplicas
         expr: kafka_server_replicamanager_offlinereplicacount > 0
         for: 1m

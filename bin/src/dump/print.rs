@@ -15,6 +15,7 @@ use trialog_core::log::format::names::{
     parse_file_name, parse_log_name,
 };
 use trialog_core::log::format::transaction_index::Aborted;
+use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch::{BatchView, PREFIX_LEN};
 
 use super::Args;
@@ -134,7 +135,11 @@ impl Printer<'_> {
             .find_map(|suffix| name.strip_suffix(suffix))
             .unwrap_or(name);
         let base = parse_file_name(name).map_or(Offset(0), |(base, _)| base);
-        match name.rfind('.').map_or("", |dot| &name[dot..]) {
+        let suffix = match name.rfind('.') {
+            None if name.starts_with(TAIL_FILE_PREFIX) => LOG,
+            dot => dot.map_or("", |dot| &name[dot..]),
+        };
+        match suffix {
             LOG => {
                 let real = path.canonicalize().map_err(|error| unreadable(path, &error))?;
                 let of_directory = || Decoder::of_directory(real.parent().unwrap_or(&real));

@@ -9,7 +9,9 @@ mod catch_up;
 mod fetcher;
 mod fetcher_id;
 mod requests;
+mod tail_copy;
 mod throttling;
+mod truncating;
 mod truncation_guard;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +37,16 @@ use trialog_wire::{
 use append::{Check, append, awaits_gap, begins_within};
 use fetcher::{Fetcher, SessionPartition};
 use fetcher_id::FetcherId;
+use tail_copy::TailCopies;
 use throttling::{FollowerThrottle, SyncState};
 
+use super::verification::LogEnd;
 use super::{Partition, Partitions};
 use crate::instrumentation::{Mark, Mutant};
 
 pub use catch_up::CatchUp;
 pub use requests::Bound;
+pub use tail_copy::TAIL_FILE_PREFIX;
 pub use truncation_guard::TruncationGuard;
 
 /// The `max_wait_ms` of a fetch that omits replicas which are still syncing or truncating.
@@ -67,6 +72,7 @@ pub struct Followers {
     pub catch_up: CatchUp,
     /// The truncations that the response being handled calls for.
     diverged: Vec<(LogId, Offset)>,
+    tail_copies: TailCopies,
     node: NodeId,
     listener: String,
     fetchers_per_leader: u32,
@@ -140,6 +146,7 @@ impl Followers {
             guard: TruncationGuard::default(),
             catch_up: CatchUp::default(),
             diverged: Vec::new(),
+            tail_copies: TailCopies::default(),
             node,
             listener: config.inter_broker_listener(),
             fetchers_per_leader: int(config.num_replica_fetchers()).unsigned_abs(),
@@ -317,6 +324,7 @@ impl Followers {
             self.on_reply(cx, store, partitions, &reply, &mut moved);
             self.truncate_diverged(cx, store, partitions, (config, image));
         }
+        self.truncate_copied(cx, store, partitions);
         while let Some(&(until, log)) = self.backoffs.first()
             && until <= cx.now.mono
         {
@@ -366,27 +374,6 @@ impl Followers {
             }
             is_current
         });
-    }
-
-    fn truncate_diverged(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut LogStore,
-        partitions: &mut Partitions,
-        settings: (&Config, &Image),
-    ) {
-        for (log, to) in std::mem::take(&mut self.diverged) {
-            let Some(partition) = partitions.of_mut(log) else {
-                continue;
-            };
-            if self.guard.permits(cx, store, settings, partition, to) {
-                cx.out.mark(Mark::ReplicaTruncated);
-                partition.on_truncation();
-                store.truncate(cx, log, to);
-            } else {
-                self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
-            }
-        }
     }
 
     /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
@@ -442,10 +429,10 @@ impl Followers {
                     self.catch_up.on_fetch(log, view.end);
                     // Send the epoch of the last record: an epoch without records says nothing about the replica's content.
                     let sends_epoch = !cx.mutants.has(Mutant::ForgetLastEpoch);
-                    let last_epoch = match view.end > view.log_start && sends_epoch {
-                        true => store.epoch_at(log, Offset(view.end.0 - 1)),
-                        false => LeaderEpoch::NONE,
-                    };
+                    let last_epoch = LogEnd::of(store, log, view.end).epoch;
+                    let last_epoch = last_epoch
+                        .filter(|_| sends_epoch)
+                        .unwrap_or(LeaderEpoch::NONE);
                     requested.push((entry, last_epoch, view.durable_start));
                 }
                 _ => forgotten.extend(fetcher.partitions.remove(&log)),

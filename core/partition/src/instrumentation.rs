@@ -48,6 +48,10 @@ trialog_base::mutants! {
     AwaitFetchOfDeadLeader = 298,
     ExemptRestartedFollower = 310,
     ExemptLaggingFollower = 355,
+    LeadUnverified = 393,
+    TrustAnyWitness = 394,
+    IgnoreLongerLog = 395,
+    DiscardTailOfLateWitness = 396,
 }
 
 trialog_base::marks! {
@@ -59,4 +63,10 @@ trialog_base::marks! {
     InSyncShrunk = 37,
     /// A leader proposed a larger ISR.
     InSyncGrown = 38,
+    /// An elected replica fetched the longer log of another replica before it led.
+    TailAdopted = 200,
+    /// An elected replica led without having compared its log.
+    LedUnverified = 201,
+    /// A follower kept a copy of the records that it truncated.
+    TailSetAside = 202,
 }

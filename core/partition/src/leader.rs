@@ -15,6 +15,7 @@ use trialog_wire::{ErrorCode, Str};
 
 use super::eligibility::Eligibility;
 use super::in_sync::{FollowerState, InSync, IsrCheck};
+use super::verification::{Comparison, Verification};
 use super::watchers::{Waiter, Wakeups, Watch, Watchers};
 use crate::instrumentation::Mutant;
 
@@ -51,6 +52,8 @@ pub struct Assignment {
     pub leader_epoch: LeaderEpoch,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
+    /// The eligible leader replicas (KIP-966).
+    pub elr: Vec<NodeId>,
     /// All assigned replicas.
     pub replicas: Vec<NodeId>,
     /// Increases with every change of the partition's metadata.
@@ -70,6 +73,7 @@ pub struct Partition {
     pub log: LogId,
     node: NodeId,
     assignment: Assignment,
+    verification: Verification,
     /// `min.insync.replicas` of the topic.
     min_insync_replicas: u32,
     /// The log is open and can be read and written.
@@ -112,6 +116,7 @@ impl Partition {
             index,
             log,
             node,
+            verification: Verification::new(node, &assignment),
             assignment,
             min_insync_replicas: 1,
             open: false,
@@ -146,15 +151,25 @@ impl Partition {
             self.in_sync
                 .reassign(&assignment.replicas, &self.assignment.isr, &assignment.isr);
         }
-        self.assignment = assignment;
+        let previous = std::mem::replace(&mut self.assignment, assignment);
+        let min_isr = self.effective_min_isr();
+        self.verification
+            .assign(self.node, &previous, &self.assignment, min_isr);
         let begins = self.leads() && !led;
         if begins {
-            self.epoch_start = end;
-            self.low_watermark = self.durable_start;
-            self.in_sync.begin_epoch(now);
+            self.begin_leading(end, now);
         }
         self.advance();
         begins
+    }
+
+    /// Begins to lead the current epoch, with a log that ends at `end`.
+    pub(super) fn begin_leading(&mut self, end: Offset, now: Instant) {
+        self.verification = Verification::Verified;
+        self.epoch_start = end;
+        self.low_watermark = self.durable_start;
+        self.in_sync.begin_epoch(now);
+        self.advance();
     }
 
     /// The log is open. It starts at `start`, its last known high watermark is `high_watermark`, and it is synced up to `durable`.
@@ -193,10 +208,20 @@ impl Partition {
         self.leads() && !self.open && !self.offline
     }
 
-    /// Does this node lead it?
+    /// Does this node lead it? An elected replica may have to verify its log first.
     #[must_use]
     pub fn leads(&self) -> bool {
-        self.assignment.leader == self.node
+        self.assignment.leader == self.node && !self.is_verifying()
+    }
+
+    /// Is this replica elected, but still comparing its log with that of another replica?
+    #[must_use]
+    pub fn is_verifying(&self) -> bool {
+        self.verification.comparison().is_some()
+    }
+
+    pub(super) fn comparison_mut(&mut self) -> Option<&mut Comparison> {
+        self.verification.comparison_mut()
     }
 
     /// The current leader, ISR and replicas.
@@ -280,7 +305,8 @@ impl Partition {
     /// As for [`Partition::usable`].
     pub fn readable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         // Without a leader, the high watermark may be that of an old checkpoint.
-        self.check_use(epoch, self.assignment.leader != NodeId::NONE)
+        let has_leader = self.assignment.leader != NodeId::NONE && !self.is_verifying();
+        self.check_use(epoch, has_leader)
     }
 
     fn check_use(&self, epoch: Option<LeaderEpoch>, can_serve: bool) -> Result<(), ErrorCode> {
@@ -366,16 +392,24 @@ impl Partition {
         others.map_or(self.high_watermark, |others| others.min(self.durable))
     }
 
-    /// The leader to fetch from, if another node leads and the local log is open.
+    /// The broker to fetch from, if the local log is open: the leader, or a witness with a longer log.
     #[must_use]
     pub fn follows(&self) -> Option<NodeId> {
-        let leader = self.assignment.leader;
+        let witness = self.verification.comparison().and_then(Comparison::source);
+        let leader = witness.unwrap_or(self.assignment.leader);
         (leader != self.node && leader != NodeId::NONE && self.is_open()).then_some(leader)
     }
 
     /// Records the high watermark from the leader's fetch response. True if the local one moved.
     pub fn on_leader_high_watermark(&mut self, high_watermark: Offset) -> bool {
         self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
+        // Without the ELR feature a restarted replica can stay in the ISR, so no leader admits it.
+        if self.verification == Verification::Unverified
+            && high_watermark <= self.durable
+            && self.assignment.isr.contains(&self.node)
+        {
+            self.verification = Verification::Verified;
+        }
         !self.leads() && self.advance()
     }
 
@@ -670,6 +704,7 @@ mod tests {
             leader: NodeId(1),
             leader_epoch: LeaderEpoch(3),
             isr: nodes(isr),
+            elr: Vec::new(),
             replicas: nodes(&[1, 2]),
             partition_epoch: 0,
         };

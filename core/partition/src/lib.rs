@@ -16,11 +16,16 @@ pub mod read;
 pub mod replicas;
 pub mod selector;
 pub mod throttle;
+mod verification;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::io::Wake;
+use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
+
+use verification::Examinations;
 
 pub use instrumentation::{Mark, Mutant};
 pub use isr_changes::IsrChanges;
@@ -47,6 +52,8 @@ pub struct Partitions {
     isr_checks: BTreeSet<LogId>,
     /// Led here, and perhaps waiting for a follower that has since lagged, been fenced or been removed.
     waits_to_review: BTreeSet<LogId>,
+    /// Elected here, and not leading yet.
+    examinations: Examinations,
 }
 
 /// An integer compares without a call of `memcmp`.
@@ -80,6 +87,9 @@ impl Partitions {
     /// Records that a partition's leader, epoch, ISR or log has changed, for the replica fetchers and the ISR checks.
     pub fn review(&mut self, log: LogId) {
         self.reassigned.insert(log);
+        if self.of(log).is_some_and(Partition::is_verifying) {
+            self.examinations.request(log);
+        }
         let led = self
             .by_log
             .get(log.0 as usize)
@@ -148,6 +158,12 @@ impl Partitions {
     #[must_use]
     pub fn has_isr_checks(&self) -> bool {
         !self.isr_checks.is_empty()
+    }
+
+    /// When [`LocalLogs::verify_leaders`] is due.
+    #[must_use]
+    pub fn next_verification(&self) -> Option<(Instant, Wake)> {
+        self.examinations.next_wakeup()
     }
 
     /// Does this broker lead an under-replicated partition?

@@ -298,6 +298,7 @@ impl Replicas {
             leader: state.leader,
             leader_epoch: state.leader_epoch,
             isr: nodes(&state.isr),
+            elr: nodes(&state.elr),
             replicas: nodes(&state.replicas),
             partition_epoch: state.partition_epoch,
         };

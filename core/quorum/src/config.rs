@@ -38,6 +38,8 @@ pub struct QuorumConfig {
     pub mechanism: Option<trialog_sasl::Mechanism>,
     /// `controller.quorum.election.backoff.max.ms`: the maximum backoff after a lost election.
     pub election_backoff_max: Duration,
+    /// `trialog.leader.verification.timeout.ms`: how long a restarted voter waits for the others.
+    pub verification_timeout: Duration,
     /// The first of `controller.listener.names`, by which this node reaches the voters.
     pub listener: String,
     /// The names of `listeners`, in order.
@@ -84,6 +86,10 @@ impl QuorumConfig {
             mechanism: config.channel_mechanism(Component::Quorum.channel()),
             request_timeout: time(config.controller_quorum_request_timeout_ms()),
             election_backoff_max: time(config.controller_quorum_election_backoff_max_ms()),
+            verification_timeout: Duration::from_millis(at_least(
+                config.trialog_leader_verification_timeout_ms(),
+                0,
+            )),
             bootstrap_servers: servers
                 .map(|(nth, server)| (NodeId(-nth), server))
                 .collect(),

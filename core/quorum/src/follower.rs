@@ -22,6 +22,7 @@ use trialog_wire::{
 use super::divergence::Witness;
 use super::joining::Joining;
 use super::membership::address_in;
+use super::restart_wait::RestartWait;
 use super::voting::TOPIC;
 use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId, records};
 use crate::instrumentation::{Mark, Mutant};
@@ -388,6 +389,9 @@ impl Quorum {
             leader_high_watermark <= self.next && self.is_of_epoch(store, leader_high_watermark);
         if let Role::Follower(following) = &mut self.role {
             following.is_caught_up |= is_caught_up;
+            if is_caught_up {
+                self.restart_wait = RestartWait::Over;
+            }
         }
         self.advance(cx, store);
         self.fetch_if_due(cx, store);

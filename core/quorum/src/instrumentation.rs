@@ -36,6 +36,7 @@ trialog_base::mutants! {
     LeadWithoutMajority = 288,
     ObserveDeadLeader = 289,
     VoteWithBlankDisk = 345,
+    VoteUnverified = 397,
 }
 
 trialog_base::marks! {

@@ -17,6 +17,7 @@ use trialog_wire::{
 
 use super::changes::version_and_voters;
 use super::progress::Replicas;
+use super::restart_wait::RestartWait;
 use super::voters::listeners_of;
 use super::voting::TOPIC;
 use super::{Batch, Control, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, VoterSet};
@@ -59,6 +60,7 @@ impl Quorum {
         self.state.set_vote(None);
         self.lacks_state = false;
         self.lost_state.reports.clear();
+        self.restart_wait = RestartWait::Over;
         self.become_role(Role::Leader(Leading {
             opened: false,
             first: Offset(i64::MAX),

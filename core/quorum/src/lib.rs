@@ -24,6 +24,7 @@ mod observer;
 mod outage;
 mod progress;
 pub mod records;
+mod restart_wait;
 mod serving;
 mod snapshots;
 mod startup;
@@ -57,6 +58,7 @@ use lost_state::LostState;
 use membership::LeaderAddress;
 use observer::Search;
 use outage::Contacts;
+use restart_wait::RestartWait;
 use snapshots::Snapshots;
 use voting::Campaign;
 
@@ -193,6 +195,7 @@ pub struct Quorum {
     /// This node has no record of its votes: it has never been in the quorum, or it has lost `quorum-state` and not recovered from that yet.
     lacks_state: bool,
     lost_state: LostState,
+    restart_wait: RestartWait,
     divergence: Divergence,
     contacts: Contacts,
     role: Role,
@@ -260,6 +263,7 @@ impl Quorum {
             state,
             lacks_state: true,
             lost_state: LostState::default(),
+            restart_wait: RestartWait::NotStarted,
             divergence: Divergence::default(),
             contacts: Contacts::default(),
             warned: false,

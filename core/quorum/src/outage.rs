@@ -116,6 +116,8 @@ impl Quorum {
                 "This node has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
                 voters.join(", ")
             ));
+        } else if self.is_voter() && !self.awaited_voters().is_empty() {
+            sentences.push("This node has restarted, and waits up to trialog.leader.verification.timeout.ms to compare its metadata log with those of the other voters.".to_owned());
         } else {
             sentences.push(
                 "Check that a majority of the controllers is running, and read their logs."

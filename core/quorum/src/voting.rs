@@ -66,6 +66,7 @@ impl Quorum {
             let vote = self.config.is_controller.then(|| self.replica_key());
             self.state.set_vote(vote);
         }
+        self.start_restart_wait(cx);
         // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
         match &self.role {
             Role::Follower(following) if self.state.leader != NodeId::NONE => {
@@ -138,9 +139,10 @@ impl Quorum {
     pub(super) fn start_election<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
         // Such a node still sends pre-votes, which report its log end to the others.
-        let is_unfit = self.is_surveying()
-            || self.is_below_survey((self.last_written_epoch(store), self.next));
-        if self.is_storing_snapshot() || self.truncating || (is_unfit && !pre) {
+        let end = (self.last_written_epoch(store), self.next);
+        let is_unfit = !pre
+            && (self.is_surveying() || self.is_below_survey(end) || self.withholds_vote(cx, end));
+        if self.is_storing_snapshot() || self.truncating || is_unfit {
             // Wait for a leader instead.
             return self.unattached(cx);
         }
@@ -271,7 +273,7 @@ impl Quorum {
             self.on_epoch_report(cx, store, current, leader, address_in!(response, leader));
         if pre
             && partition.vote_granted
-            && self.is_surveying()
+            && (self.is_surveying() || self.awaited_voters().contains(&from))
             && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
         {
             // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
@@ -515,7 +517,7 @@ impl Quorum {
         if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
             return false;
         }
-        if self.is_surveying() || self.is_below_survey(end) {
+        if self.is_surveying() || self.is_below_survey(end) || self.withholds_vote(cx, end) {
             return false;
         }
         if self.lacks_state && end.1 > Offset(0) && !cx.mutants.has(Mutant::VoteWithBlankDisk) {

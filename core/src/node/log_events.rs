@@ -41,6 +41,9 @@ impl Node {
         {
             return;
         }
+        if self.followers.on_log_event(cx, &mut self.store, &event) {
+            return;
+        }
         if changes_storage(&event) {
             cx.wake(Trigger::Storage);
         }
@@ -87,7 +90,7 @@ impl Node {
                     self.coordinators.on_read(cx, read, outcome)
                 }
                 Component::Api => self.on_read(cx, read, Progress::Read(read, outcome)),
-                // The quorum and tiered storage have taken their reads above, and the log completes its own without an event.
+                // The quorum, tiered storage and the followers have taken their reads above, and the log completes its own without an event.
                 Component::Quorum
                 | Component::Remote
                 | Component::Log

@@ -41,6 +41,13 @@ impl Node {
         }
     }
 
+    /// Lets the elected replicas lead whose logs are verified.
+    pub(super) fn verify_leaders(&mut self, cx: &mut Cx) {
+        if logs!(self).verify_leaders(cx) {
+            self.on_replicas_changed(cx);
+        }
+    }
+
     /// Checks ISRs, and reports their changes and the replicas' directories. True if there may be more to check.
     pub(super) fn report_replicas(&mut self, cx: &mut Cx) -> bool {
         self.broker.report_replicas(cx, &mut logs!(self));

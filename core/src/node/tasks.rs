@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 27] = [
+pub(super) const TASKS: [Task; 28] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -103,6 +103,13 @@ pub(super) const TASKS: [Task; 27] = [
         triggers: &[Metadata, Storage, Partitions],
         run: Run::Repeat(Node::assign_partitions),
         ..CHUNKED
+    },
+    Task {
+        name: "verification of elected replicas",
+        triggers: &[Follow, Partitions],
+        run: Run::Once(Node::verify_leaders),
+        timer: |node| node.partitions.next_verification(),
+        ..SHORT
     },
     // It never waits for a chunk: a coordinator must not write with the state of an earlier leader epoch.
     Task {

@@ -77,6 +77,34 @@ impl ClusterLog {
                     "Elected a leader that was not in sync. Committed records may be lost."
                 );
             }
+            ClusterEvent::LeaderUnverified {
+                topic,
+                partition,
+                end,
+                awaited,
+            } => {
+                log!(limiter, CHANGES, (topic, partition); Level::Warn, "leader_unverified", topic = topic.as_str(), partition = partition.0,
+                    end = end.0, awaited = list(awaited),
+                    "Leading after a restart, without having compared the log with another replica. Records are lost only if this disk is damaged.");
+            }
+            ClusterEvent::CommittedRecordsMissing {
+                topic,
+                partition,
+                leader,
+                first,
+                last,
+            } => {
+                log!(
+                    Level::Error,
+                    "committed_records_missing",
+                    topic = topic.as_str(),
+                    partition = partition.0,
+                    leader = leader.0,
+                    first = first.0,
+                    last = last.0,
+                    "The leader lacks committed records. This broker keeps them."
+                );
+            }
             ClusterEvent::BrokerChanged { broker, state } => {
                 let (level, name, message) = match state {
                     BrokerState::Active => (Level::Info, "broker_active", "A broker is active."),

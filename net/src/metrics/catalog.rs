@@ -570,6 +570,16 @@ impl Snapshot {
             totals.under_min_isr,
         )?;
         out.counter(
+            "trialog_unverified_leaderships_total",
+            "Partitions that this broker began to lead after a restart, without having compared its log with another replica.",
+            counters.unverified_leaderships,
+        )?;
+        out.counter(
+            "trialog_committed_records_missing_total",
+            "Times that a follower had committed records which its leader lacked.",
+            counters.missing_committed_records,
+        )?;
+        out.counter(
             "kafka_server_replicamanager_isrshrinks_total",
             "ISR changes of led partitions that removed a replica.",
             counters.isr_shrinks,

@@ -50,6 +50,8 @@ pub struct Counters {
     pub isr_expands: u64,
     pub leader_changes: u64,
     pub unclean_elections: u64,
+    pub unverified_leaderships: u64,
+    pub missing_committed_records: u64,
     pub controller_changes: u64,
     pub peer_failures: u64,
     pub logins: u64,
@@ -254,6 +256,8 @@ impl Counters {
             }
             ClusterEvent::LeaderChanged { .. } => self.leader_changes += 1,
             ClusterEvent::UncleanElection { .. } => self.unclean_elections += 1,
+            ClusterEvent::LeaderUnverified { .. } => self.unverified_leaderships += 1,
+            ClusterEvent::CommittedRecordsMissing { .. } => self.missing_committed_records += 1,
             ClusterEvent::ControllerElected { .. } => self.controller_changes += 1,
             ClusterEvent::PeerFailed { .. } => self.peer_failures += 1,
             _ => {}

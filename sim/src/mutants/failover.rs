@@ -54,4 +54,21 @@ bank! {
 
     /// A broker does not notice a disk that accepts writes into the page cache and never completes a sync.
     IgnoreStalledSyncs: on 3 [Progress],
+
+    /// A replica that is elected after a restart leads at once, although its damaged log may be short. The intact replicas truncate.
+    LeadUnverified: on 3 [Lost],
+
+    /// Such a replica compares its log with any follower, also with one that lagged.
+    TrustAnyWitness: on 3 [Lost],
+
+    /// Such a replica leads although another electable replica has a longer log.
+    IgnoreLongerLog: on 3 [Lost],
+
+    /// An electable replica that returns after the wait of a restarted leader truncates its tail without keeping a copy.
+    DiscardTailOfLateWitness: on 3 []
+        missed "no invariant covers a replica that returns too late; a scenario shows it",
+
+    /// A restarted voter votes before it has compared its damaged metadata log with those of the others.
+    VoteUnverified: on 3 []
+        missed "a voter must lag when another one is damaged; a scenario shows it",
 }

@@ -39,6 +39,30 @@ pub enum ClusterEvent {
         /// The new leader.
         leader: NodeId,
     },
+    /// This broker leads after a restart, although no other electable replica has confirmed its log.
+    LeaderUnverified {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The end of its log.
+        end: Offset,
+        /// The replicas that it has waited for.
+        awaited: Vec<NodeId>,
+    },
+    /// A follower on this broker has committed records that its leader lacks.
+    CommittedRecordsMissing {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The leader.
+        leader: NodeId,
+        /// The first missing offset.
+        first: Offset,
+        /// The last offset that the follower knows to be committed.
+        last: Offset,
+    },
     /// The committed metadata shows a broker in another state.
     BrokerChanged {
         /// The broker.

@@ -279,9 +279,12 @@ fn list_offset(
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
     let epoch = epoch_of(requested);
-    match replica_id {
-        DEBUGGING_CONSUMER => partition.readable(epoch)?,
-        _ => partition.usable(epoch)?,
+    // An elected leader may be fetching this follower's longer log.
+    let is_elected = replica_id >= 0 && replica_id == partition.assignment().leader.0;
+    if replica_id == DEBUGGING_CONSUMER || is_elected {
+        partition.readable(epoch)?;
+    } else {
+        partition.usable(epoch)?;
     }
     let is_store_failing = logs.store.remote().is_store_failing;
     let view = logs.view(log)?;

@@ -8,6 +8,7 @@ use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
 use trialog_core::partition::Watch;
+use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 
 use super::{Runner, caller};
 use crate::client::caller::{Call, values};
@@ -274,16 +275,22 @@ impl Runner {
         let lines = replicas.into_iter().map(|node| {
             let machine = usize::try_from(node - 1).unwrap_or(0);
             let machine = &self.env.machines[machine];
-            let records = match held(machine, &format!("{topic}-{index}")) {
+            let dir = format!("{topic}-{index}");
+            let mut records = match held(machine, &dir, |name| name.ends_with(".log")) {
                 records if records.is_empty() => "nothing".to_owned(),
                 records => records.join(", "),
             };
+            let tail = held(machine, &dir, |name| name.starts_with(TAIL_FILE_PREFIX));
+            if !tail.is_empty() {
+                records += &format!("; set aside {}", tail.join(", "));
+            }
             let watermark = match machine.node() {
                 None => "down".to_owned(),
                 Some(node) => match node.partitions().find(id, PartitionIndex(index)) {
                     Some(replica) if replica.leads() => {
                         format!("leads, high watermark {}", replica.high_watermark().0)
                     }
+                    Some(replica) if replica.is_verifying() => "elected, verifies".to_owned(),
                     Some(_) => "follows".to_owned(),
                     None => "no replica".to_owned(),
                 },
@@ -309,13 +316,13 @@ fn partition<'a>(image: &'a Image, topic: &str, index: i32) -> Option<&'a Partit
     image.topics.by_name(topic)?.partitions.get(&index)
 }
 
-/// Offset and value of each record in the log of this directory.
-fn held(machine: &Machine, dir: &str) -> Vec<String> {
+/// Offset and value of each record in the selected files of this directory.
+fn held(machine: &Machine, dir: &str, is_selected: fn(&str) -> bool) -> Vec<String> {
     let disk = &machine.disk;
     let roots = 0..disk.roots();
     let segments = roots.flat_map(|root| {
         let mut logs = disk.list(root, &[dir]).unwrap_or_default();
-        logs.retain(|name| name.ends_with(".log"));
+        logs.retain(|name| is_selected(name));
         logs.into_iter().map(move |name| (root, name))
     });
     let records = segments.flat_map(|(root, name)| {

@@ -59,6 +59,15 @@ impl Reader {
         matches!(self, Reader::Consumer { anywhere, .. } if anywhere)
     }
 
+    /// Whether it is the elected leader of `log`, which fetches from a follower with a longer log.
+    pub(super) fn is_elected_for(self, logs: &LocalLogs, log: LogId) -> bool {
+        let Reader::Follower(id, _) = self else {
+            return false;
+        };
+        let partition = logs.partitions.of(log);
+        partition.is_some_and(|partition| partition.assignment().leader == id)
+    }
+
     /// Checks that a follower is a replica of `log` with a current broker epoch. Both errors are retriable.
     pub(super) fn check(
         self,

@@ -101,10 +101,14 @@ impl PendingFetch {
             let result = &mut slot.result;
             let diverges = result.diverging.is_some() && !cx.mutants.has(Mutant::CountDivergedCopy);
             let agrees = result.error == ErrorCode::NONE && !diverges;
-            let Some(log) = slot.log.filter(|_| agrees) else {
+            let Some(log) = slot.log else {
                 continue;
             };
-            let Some(partition) = logs.partitions.of_mut(log) else {
+            if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+                logs.on_rejected_fetch(cx, log, follower, result.position);
+            }
+            let partition = logs.partitions.of_mut(log);
+            let Some(partition) = partition.filter(|partition| agrees && partition.leads()) else {
                 continue;
             };
             let position = FollowerState {

@@ -161,7 +161,7 @@ impl Slot {
                 true => Isolation::HighWatermark,
                 false => reader.isolation(),
             },
-            any_replica: reader.takes_any_replica(),
+            any_replica: reader.takes_any_replica() || reader.is_elected_for(logs, log),
         };
         match read(cx, logs.store, logs.partitions, log, query) {
             Err(error) => {

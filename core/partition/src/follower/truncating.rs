@@ -1,0 +1,84 @@
+//! Truncates the replicas that have diverged from their leader, as `truncation_guard` decides.
+
+use trialog_base::config::Config;
+use trialog_base::io::Cx;
+use trialog_base::trigger::Trigger;
+use trialog_log::{LogEvent, LogStore};
+use trialog_metadata::Image;
+use trialog_wire::ids::Offset;
+
+use super::tail_copy::Tail;
+use super::truncation_guard::{Decision, report_set_aside};
+use super::{Followers, Phase, RETRY_BACKOFF};
+use crate::instrumentation::Mark;
+use crate::{Partition, Partitions};
+
+impl Followers {
+    /// Continues the copy of a tail. False if `event` belongs to none.
+    pub fn on_log_event(&mut self, cx: &mut Cx, store: &mut LogStore, event: &LogEvent) -> bool {
+        let is_taken = self.tail_copies.on_log_event(cx, store, event);
+        if is_taken {
+            cx.wake(Trigger::Follow);
+        }
+        is_taken
+    }
+
+    pub(super) fn truncate_diverged(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        settings: (&Config, &Image),
+    ) {
+        for (log, from) in std::mem::take(&mut self.diverged) {
+            let Some((partition, view)) = partitions.of_mut(log).zip(store.view(log)) else {
+                continue;
+            };
+            let tail = Tail {
+                log,
+                epoch: partition.assignment().leader_epoch,
+                from,
+                end: view.end,
+            };
+            match self.guard.decide(cx, store, settings, partition, from) {
+                Decision::Truncate => truncate(cx, store, partition, from),
+                Decision::SetAside => self.tail_copies.start(cx, store, tail),
+                Decision::Keep => self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF)),
+            }
+        }
+    }
+
+    /// Truncates the tails that are copied, unless the replica has another leader epoch by now.
+    pub(super) fn truncate_copied(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+    ) {
+        for tail in std::mem::take(&mut self.tail_copies.complete) {
+            let partition = partitions.of_mut(tail.log).filter(|partition| {
+                partition.follows().is_some() && partition.assignment().leader_epoch == tail.epoch
+            });
+            let Some(partition) = partition else {
+                self.tail_copies.failed.push(tail.log);
+                continue;
+            };
+            cx.out.mark(Mark::TailSetAside);
+            report_set_aside(cx, partition, tail);
+            truncate(cx, store, partition, tail.from);
+        }
+        for log in std::mem::take(&mut self.tail_copies.failed) {
+            let phase = self.replicas.get(&log).map(|replica| replica.phase);
+            let is_truncating = partitions.of(log).is_some_and(Partition::is_truncating);
+            if phase == Some(Phase::Truncating) && !is_truncating {
+                self.back_off(cx, log, RETRY_BACKOFF);
+            }
+        }
+    }
+}
+
+fn truncate(cx: &mut Cx, store: &mut LogStore, partition: &mut Partition, to: Offset) {
+    cx.out.mark(Mark::ReplicaTruncated);
+    partition.on_truncation();
+    store.truncate(cx, partition.log, to);
+}
