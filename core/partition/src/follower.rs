@@ -5,6 +5,7 @@
 //! from the leader's log is truncated first. Never chooses leaders or serves requests.
 
 mod append;
+mod bounds;
 mod catch_up;
 mod fetcher;
 mod fetcher_id;
@@ -25,14 +26,12 @@ use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult};
-use trialog_log::{LogStore, LogView, RemoteRequest, RestorePoint};
+use trialog_log::{LogStore, LogView, RestorePoint};
 use trialog_metadata::Image;
 use trialog_wire::fetch_request::ReplicaState;
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
-use trialog_wire::{
-    ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-};
+use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest};
 
 use append::{Check, append, awaits_gap, begins_within};
 use fetcher::{Fetcher, SessionPartition};
@@ -42,7 +41,7 @@ use throttling::{FollowerThrottle, SyncState};
 
 use super::verification::LogEnd;
 use super::{Partition, Partitions};
-use crate::instrumentation::{Mark, Mutant};
+use crate::instrumentation::Mutant;
 
 pub use catch_up::CatchUp;
 pub use requests::Bound;
@@ -344,6 +343,7 @@ impl Followers {
             if !self.fetchers[&id].is_due(cx.now.mono) {
                 continue;
             }
+            self.truncate_gaps(cx, store, partitions, id);
             self.await_syncs(cx, store, id);
             let changed = self.fetchers.get(&id);
             for log in changed.into_iter().flat_map(|fetcher| &fetcher.changed) {
@@ -521,7 +521,14 @@ impl Followers {
                     replica.epoch == epoch && replica.phase == Phase::ListingOffsets
                 };
                 if self.replicas.get(&log).is_some_and(is_current) {
-                    self.on_list_offsets_response(cx, store, partitions, log, bound, response);
+                    self.on_list_offsets_response(
+                        cx,
+                        store,
+                        partitions,
+                        (log, bound),
+                        response,
+                        moved,
+                    );
                 }
             }
         }
@@ -639,18 +646,15 @@ impl Followers {
             self.diverged.push((log, common_end));
             return self.set_phase(cx, log, Phase::Truncating);
         }
-        // The leader has no epochs below its log start, so it cannot detect whether a log that ends there has diverged. Advancing only the log
-        // start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
+        // A fetch cannot show whether a log that ends at the leader's log start has diverged. Advancing only the log start, as Kafka does,
+        // would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
         if view.end == Offset(data.log_start_offset)
             && view.log_start < view.end
             && partition.high_watermark() < view.end
             && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch
             && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
         {
-            cx.out.mark(Mark::ReplicaTruncated);
-            partition.on_truncation();
-            store.truncate_fully(cx, log, Offset(data.log_start_offset));
-            return self.set_phase(cx, log, Phase::Truncating);
+            return self.request_offset(cx, partition, replica, Bound::LastDeleted);
         }
         if partition.on_leader_high_watermark(Offset(data.high_watermark)) {
             moved.push(log);
@@ -749,68 +753,6 @@ impl Followers {
             return self.set_phase(cx, log, Phase::Ready);
         }
         self.on_synced(cx, store, log);
-    }
-
-    /// Requests the start or end of the leader's log, after OFFSET_OUT_OF_RANGE or for a repair.
-    fn request_offset(
-        &mut self,
-        cx: &mut Cx,
-        partition: &Partition,
-        replica: Replica,
-        bound: Bound,
-    ) {
-        let (log, epoch) = (partition.log, replica.epoch);
-        self.set_phase(cx, log, Phase::ListingOffsets);
-        let request = requests::list_offsets(self.node, partition, epoch, bound);
-        let waiter = InFlight::ListOffsets(log, epoch, bound);
-        self.peers
-            .send(cx, replica.fetcher, request, self.socket_timeout, waiter);
-    }
-
-    /// Handles the leader's log end or start. A replica that is ahead of the end truncates to it; one that is behind the start restarts there.
-    fn on_list_offsets_response(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut LogStore,
-        partitions: &mut Partitions,
-        log: LogId,
-        bound: Bound,
-        response: Option<ListOffsetsResponse>,
-    ) {
-        let topic = response.and_then(|response| response.topics.into_iter().next());
-        let data = topic.and_then(|topic| topic.partitions.into_iter().next());
-        let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
-        let epoch = LeaderEpoch(data.as_ref().map_or(-1, |data| data.leader_epoch));
-        let (Some(offset), Some(view), Some(partition), Some(replica)) = (
-            data.map(|data| Offset(data.offset)),
-            store.view(log),
-            partitions.of_mut(log),
-            self.replicas.get(&log).copied(),
-        ) else {
-            return self.back_off(cx, log, self.backoff);
-        };
-        if bound == Bound::End {
-            self.catch_up.on_leader_end(store, log, offset);
-        }
-        match bound {
-            Bound::LocalStart => {
-                store
-                    .remote()
-                    .request(cx, log, RemoteRequest::Restore(offset, epoch));
-                return self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
-            }
-            Bound::End if offset >= view.end => {
-                return self.request_offset(cx, partition, replica, Bound::Start);
-            }
-            Bound::Start if offset <= view.end => return self.back_off(cx, log, RETRY_BACKOFF),
-            Bound::End => self.diverged.push((log, offset)),
-            Bound::Start => {
-                cx.out.mark(Mark::ReplicaTruncated);
-                partition.on_truncation();
-                store.truncate_fully(cx, log, offset);
-            }
-        }
-        self.set_phase(cx, log, Phase::Truncating);
     }
 
     /// Restarts a replica at the end of a remote segment. Its next fetch has the last restored epoch, so the leader detects a segment of

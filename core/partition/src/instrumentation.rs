@@ -52,6 +52,7 @@ trialog_base::mutants! {
     TrustAnyWitness = 394,
     IgnoreLongerLog = 395,
     DiscardTailOfLateWitness = 396,
+    ForgetProducersAtLeaderStart = 398,
 }
 
 trialog_base::marks! {

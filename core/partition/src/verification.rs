@@ -315,7 +315,7 @@ impl LocalLogs<'_> {
         let end = view.end;
         // A full disk can still roll back the records that are not synced.
         let is_settled = partition.is_open() && !partition.is_truncating() && view.durable == end;
-        let local = is_settled.then(|| LogEnd::of(self.store, log, end));
+        let local = is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(end)));
         let (topic, index) = (partition.topic.clone(), partition.index);
         let comparison = partition.comparison_mut()?;
         let wait = comparison.wait(now, timeout, end);

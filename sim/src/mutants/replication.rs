@@ -81,6 +81,10 @@ bank! {
     KeepDivergedBelowStart: on 3 [InconsistentOffset]
         missed "a leader must delete records past a replica's point of divergence while that replica is away: 2 seeds in 800; a scenario does it",
 
+    /// A restarted follower whose log ends at the leader's log start forgets its producers, although it has not diverged.
+    ForgetProducersAtLeaderStart: on 3 [Order]
+        missed "retention must empty a log while a follower is down and the epoch changes: one seed of thousands; a scenario does it",
+
     /// A new leader remembers only a producer's last five batches, and rejects the retries of those that the old leader never acknowledged.
     ForgetBatchesOfOldLeader: on 3 [Order]
         missed "simulated producers do not write to a new leader while requests to the old one are pending; a scenario does",

@@ -92,7 +92,7 @@ impl EpochCache {
         self.writing = true;
         Some((
             self.version,
-            checkpoint::encode_epochs(self.epochs.entries()).into(),
+            checkpoint::encode_epochs(&self.epochs.stored_entries()).into(),
         ))
     }
 

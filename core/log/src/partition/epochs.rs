@@ -6,6 +6,9 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
+    /// The epoch and offset of the last deleted record. Kafka forgets it. It is the only evidence
+    /// that a follower whose log ends at the leader's log start has not diverged.
+    last_deleted: Option<(LeaderEpoch, Offset)>,
 }
 
 impl Epochs {
@@ -21,6 +24,19 @@ impl Epochs {
     /// The entries, oldest first.
     pub fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.entries
+    }
+
+    /// The entries of the checkpoint file, which begin with the last deleted record. Each reader
+    /// of the file trims them to the log start.
+    pub fn stored_entries(&self) -> Vec<(LeaderEpoch, Offset)> {
+        let entries = self.last_deleted.iter().chain(&self.entries);
+        Epochs::from_entries(entries.copied()).entries
+    }
+
+    /// The epoch of the record before `start`, if that is the last deleted one.
+    pub fn before_start(&self, start: Offset) -> Option<LeaderEpoch> {
+        let (epoch, offset) = self.last_deleted?;
+        (offset.next() == start).then_some(epoch)
     }
 
     /// The latest epoch.
@@ -103,19 +119,22 @@ impl Epochs {
     pub fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.1 < end);
-        self.entries.len() != before
+        let forgotten = self.last_deleted.take_if(|last| last.1 >= end);
+        self.entries.len() != before || forgotten.is_some()
     }
 
-    /// The log begins at `start` now. True if anything changed.
+    /// The log begins at `start` now. True if that changed the [stored](Self::stored_entries) entries.
     pub fn truncate_start(&mut self, start: Offset) -> bool {
-        let after = self.entries.partition_point(|entry| entry.1 <= start);
-        let Some(first) = after.checked_sub(1) else {
+        if self.entries.first().is_none_or(|first| first.1 >= start) {
             return false;
-        };
-        let changed = first > 0 || self.entries[0].1 != start;
-        self.entries.drain(..first);
+        }
+        let stored = self.stored_entries();
+        let last = Offset(start.0 - 1);
+        self.last_deleted = Some((self.at(last), last));
+        let after = self.entries.partition_point(|entry| entry.1 <= start);
+        self.entries.drain(..after - 1);
         self.entries[0].1 = start;
-        changed
+        self.stored_entries() != stored
     }
 }
 
@@ -174,12 +193,24 @@ mod tests {
     fn truncation_keeps_what_is_still_true() {
         let mut known = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert!(known.truncate_start(Offset(25)));
-        assert_eq!(known, epochs(&[(4, 25), (7, 30)]));
+        assert_eq!(known.entries, epochs(&[(4, 25), (7, 30)]).entries);
         assert!(known.truncate_end(Offset(30)));
-        assert_eq!(known, epochs(&[(4, 25)]));
+        assert_eq!(known.entries, epochs(&[(4, 25)]).entries);
         assert!(!known.truncate_end(Offset(30)));
         assert!(!known.assign(LeaderEpoch(4), Offset(40)));
         assert!(known.assign(LeaderEpoch(9), Offset(25)));
-        assert_eq!(known, epochs(&[(9, 25)]));
+        assert_eq!(known.entries, epochs(&[(9, 25)]).entries);
+    }
+
+    #[test]
+    fn the_epoch_of_the_last_deleted_record_outlasts_an_election_and_a_restart() {
+        let mut known = epochs(&[(2, 10), (4, 20)]);
+        assert!(known.truncate_start(Offset(30)) && known.assign(LeaderEpoch(7), Offset(30)));
+        let mut loaded = Epochs::from_entries(known.stored_entries());
+        assert!(!loaded.truncate_start(Offset(30)), "the file is up to date");
+        assert_eq!(loaded, known);
+        assert_eq!(loaded.before_start(Offset(30)), Some(LeaderEpoch(4)));
+        assert!(loaded.truncate_end(Offset(0)));
+        assert_eq!(loaded.before_start(Offset(30)), None);
     }
 }

@@ -23,6 +23,8 @@ const EARLIEST_LOCAL: i64 = -4;
 #[allow(missing_docs)]
 pub enum Bound {
     Start,
+    /// The start, for the epoch of the record before it.
+    LastDeleted,
     LocalStart,
     End,
 }
@@ -37,7 +39,7 @@ pub fn list_offsets(
         partition_index: partition.index.0,
         current_leader_epoch: epoch.0,
         timestamp: match bound {
-            Bound::Start => EARLIEST,
+            Bound::Start | Bound::LastDeleted => EARLIEST,
             Bound::LocalStart => EARLIEST_LOCAL,
             Bound::End => LATEST,
         },

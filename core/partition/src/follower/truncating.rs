@@ -9,7 +9,7 @@ use trialog_wire::ids::Offset;
 
 use super::tail_copy::Tail;
 use super::truncation_guard::{Decision, report_set_aside};
-use super::{Followers, Phase, RETRY_BACKOFF};
+use super::{FetcherId, Followers, Phase, RETRY_BACKOFF};
 use crate::instrumentation::Mark;
 use crate::{Partition, Partitions};
 
@@ -21,6 +21,27 @@ impl Followers {
             cx.wake(Trigger::Follow);
         }
         is_taken
+    }
+
+    /// Truncates the replicas of fetcher `id` at a gap that recovery has found. A fetch from their
+    /// end would report the missing records as synced.
+    pub(super) fn truncate_gaps(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        id: FetcherId,
+    ) {
+        let gaps = self.fetchers[&id].changed.iter().filter_map(|log| {
+            let gap = store.view(*log)?.gap?;
+            (self.replicas.get(log)?.phase == Phase::Ready).then_some((*log, gap))
+        });
+        for (log, gap) in gaps.collect::<Vec<_>>() {
+            if let Some(partition) = partitions.of_mut(log) {
+                truncate(cx, store, partition, gap);
+                self.set_phase(cx, log, Phase::Truncating);
+            }
+        }
     }
 
     pub(super) fn truncate_diverged(

@@ -320,7 +320,14 @@ fn list_offset(
     let target = match timestamp {
         LATEST if error != ErrorCode::NONE => return Err(error),
         LATEST => return at(readable, Some(leader_epoch)),
-        EARLIEST => return at_record(view.log_start),
+        EARLIEST => {
+            // A follower whose log ends here compares its last record with the last deleted one.
+            let epochs = logs.store.epochs(log).filter(|_| replica_id >= 0);
+            return match epochs.and_then(|epochs| epochs.before_start(view.log_start)) {
+                Some(epoch) => at(view.log_start, Some(epoch)),
+                None => at_record(view.log_start),
+            };
+        }
         EARLIEST_LOCAL => return at_record(view.start),
         LATEST_TIERED if view.copied_end > Offset(0) => {
             return at_record(Offset(view.copied_end.0 - 1));

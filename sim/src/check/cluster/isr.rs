@@ -26,6 +26,8 @@ pub(super) type Proposals = BTreeMap<(PartitionId, i32), Vec<Vec<i32>>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct IsrModel {
     leaders: BTreeMap<PartitionId, Leader>,
+    /// The partitions that the broker will lead without a further change of the metadata.
+    verifying: Vec<PartitionId>,
     /// The last fetch of each follower.
     fetches: BTreeMap<i32, Fetch>,
     /// The highest offset that a follower has requested, by partition, leader epoch and follower.
@@ -215,7 +217,14 @@ impl IsrModel {
 
     pub fn stepped(&mut self, cx: Context<'_>, proposals: &mut Proposals) -> Checked {
         let is_sample_due = cx.now >= self.sampled_at + SAMPLE_INTERVAL;
-        if self.applied != Some(cx.node.image().offset) || cx.node.is_applying_metadata() {
+        let has_verified = self.verifying.iter().any(|(topic, index)| {
+            let replica = cx.node.partitions().find(*topic, PartitionIndex(*index));
+            replica.is_some_and(|replica| replica.leads())
+        });
+        if self.applied != Some(cx.node.image().offset)
+            || cx.node.is_applying_metadata()
+            || has_verified
+        {
             self.follow_metadata(cx);
         }
         let has_controller = cx.node.controller().is_active()
@@ -249,6 +258,14 @@ impl IsrModel {
     fn follow_metadata(&mut self, cx: Context<'_>) {
         let image = cx.node.image();
         self.applied = (!cx.node.is_applying_metadata()).then_some(image.offset);
+        let verifying = cx
+            .node
+            .partitions()
+            .iter()
+            .filter(|replica| replica.is_verifying());
+        self.verifying = verifying
+            .map(|replica| (replica.topic_id, replica.index.0))
+            .collect();
         let mut previous = std::mem::take(&mut self.leaders);
         for replica in cx
             .node

@@ -1,0 +1,89 @@
+//! Requests the bounds of the leader's log, where a fetch does not show how a replica must continue.
+
+use trialog_base::io::Cx;
+use trialog_log::{LogStore, RemoteRequest};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
+use trialog_wire::{ErrorCode, ListOffsetsResponse};
+
+use super::{Bound, Followers, InFlight, Moved, Phase, RETRY_BACKOFF, Replica, requests};
+use crate::instrumentation::{Mark, Mutant};
+use crate::verification::LogEnd;
+use crate::{Partition, Partitions};
+
+impl Followers {
+    /// Requests the start or end of the leader's log, after OFFSET_OUT_OF_RANGE or for a repair.
+    pub(super) fn request_offset(
+        &mut self,
+        cx: &mut Cx,
+        partition: &Partition,
+        replica: Replica,
+        bound: Bound,
+    ) {
+        let (log, epoch) = (partition.log, replica.epoch);
+        self.set_phase(cx, log, Phase::ListingOffsets);
+        let request = requests::list_offsets(self.node, partition, epoch, bound);
+        let waiter = InFlight::ListOffsets(log, epoch, bound);
+        self.peers
+            .send(cx, replica.fetcher, request, self.socket_timeout, waiter);
+    }
+
+    /// Handles the leader's log end or start. A replica that is ahead of the end truncates to it; one that is behind the start restarts there.
+    pub(super) fn on_list_offsets_response(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        (log, bound): (LogId, Bound),
+        response: Option<ListOffsetsResponse>,
+        moved: &mut Moved,
+    ) {
+        let topic = response.and_then(|response| response.topics.into_iter().next());
+        let data = topic.and_then(|topic| topic.partitions.into_iter().next());
+        let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
+        let epoch = LeaderEpoch(data.as_ref().map_or(-1, |data| data.leader_epoch));
+        let (Some(offset), Some(view), Some(partition), Some(replica)) = (
+            data.map(|data| Offset(data.offset)),
+            store.view(log),
+            partitions.of_mut(log),
+            self.replicas.get(&log).copied(),
+        ) else {
+            return self.back_off(cx, log, self.backoff);
+        };
+        if bound == Bound::End {
+            self.catch_up.on_leader_end(store, log, offset);
+        }
+        match bound {
+            Bound::LocalStart => {
+                store
+                    .remote()
+                    .request(cx, log, RemoteRequest::Restore(offset, epoch));
+                return self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
+            }
+            Bound::LastDeleted if offset != view.end => {
+                return self.back_off(cx, log, RETRY_BACKOFF);
+            }
+            // The logs agree, so the replica keeps its producers. A leader that has forgotten its last deleted record returns the epoch of
+            // its first one, which proves the same. Deleted records are committed.
+            Bound::LastDeleted
+                if LogEnd::of(store, log, offset).epoch == Some(epoch)
+                    && !cx.mutants.has(Mutant::ForgetProducersAtLeaderStart) =>
+            {
+                if partition.on_leader_high_watermark(offset) {
+                    moved.push(log);
+                }
+                return self.set_phase(cx, log, Phase::Ready);
+            }
+            Bound::End if offset >= view.end => {
+                return self.request_offset(cx, partition, replica, Bound::Start);
+            }
+            Bound::Start if offset <= view.end => return self.back_off(cx, log, RETRY_BACKOFF),
+            Bound::End => self.diverged.push((log, offset)),
+            Bound::Start | Bound::LastDeleted => {
+                cx.out.mark(Mark::ReplicaTruncated);
+                partition.on_truncation();
+                store.truncate_fully(cx, log, offset);
+            }
+        }
+        self.set_phase(cx, log, Phase::Truncating);
+    }
+}
