@@ -91,7 +91,8 @@ struct Position {
 }
 
 impl IsrModel {
-    pub fn request_received(&mut self, cx: Context<'_>, call: &Call) {
+    /// Notes a Produce without `acks=all`, which may append below the minimum ISR. Guests send them too.
+    pub fn note_weak_write(&mut self, call: &Call) {
         if let Some(request) = call
             .decode::<ProduceRequest>()
             .filter(|request| request.acks != -1)
@@ -105,6 +106,9 @@ impl IsrModel {
                 );
             }
         }
+    }
+
+    pub fn request_received(&mut self, cx: Context<'_>, call: &Call) {
         let request = (!call.is_from_client())
             .then(|| call.decode::<FetchRequest>())
             .flatten();

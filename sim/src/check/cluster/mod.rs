@@ -167,6 +167,7 @@ impl ClusterChecker {
             Some(Packet::Request(call)) => {
                 process.controller.admin_request_received(&call);
                 assignments::add_internal_topics(&mut self.internal_topics, &call);
+                process.isr.note_weak_write(&call);
                 // A probe that poses as another node must have no effect, so it justifies none.
                 if !is_probe(call.conn) {
                     process.controller.broker_request_received(cx, &call);
