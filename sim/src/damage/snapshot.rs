@@ -11,7 +11,8 @@ use crate::choice::Draws;
 
 /// The most bytes that [`How::Zeroed`] clears: one sector.
 const ZEROED_MAX: usize = 512;
-/// The bytes of a batch that hold its leader epoch, which its CRC does not cover.
+/// The bytes of the two fields of a batch that its CRC does not cover.
+const BASE_OFFSET: Range<usize> = 0..8;
 const LEADER_EPOCH: Range<usize> = 12..16;
 
 /// The files and folders of a log directory, by their [paths](Kind::of).
@@ -170,9 +171,15 @@ impl Snapshot {
             }
             Kind::Segment | Kind::MetadataSegment if cell.how == How::Flipped => {
                 let flipped = content.iter().zip(left).position(|(old, new)| old != new);
-                let starts = units(cell.kind, content).into_iter();
-                let within = starts.filter_map(|start| flipped?.checked_sub(start)).min();
+                let starts = units(cell.kind, content);
+                let is_last = flipped >= starts.last().copied();
+                let within = starts
+                    .iter()
+                    .filter_map(|start| flipped?.checked_sub(*start))
+                    .min();
                 match within {
+                    // No later batch contradicts the gap before it.
+                    Some(at) if is_last && BASE_OFFSET.contains(&at) => Outcome::Hole,
                     Some(at) if LEADER_EPOCH.contains(&at) => Outcome::WrongEpochs,
                     _ => cell.outcome(),
                 }

@@ -241,7 +241,8 @@ impl Partition {
     /// The batches below need no journal.
     fn recovery_point(&self, disk: &Disk) -> Offset {
         let log = (self.dir, &*self.to_string());
-        Offset(medium::checkpoint(disk, log, "recovery-point-offset-checkpoint").unwrap_or(0))
+        let point = medium::checkpoint(disk, log, "recovery-point-offset-checkpoint");
+        Offset(point.unwrap_or(0)).max(self.origin())
     }
 
     /// Whether the store may take the log offline, or fail its reads.

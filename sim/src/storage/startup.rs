@@ -102,6 +102,10 @@ impl World {
                     .note(|| format!("  {partition} is offline: {cause}"));
                 continue;
             }
+            // A leader takes such a log offline, and a follower fetches again from the gap.
+            if view.gap.is_some() && partition.may_be_rejected() {
+                continue;
+            }
             require!(
                 view.online,
                 Damaged,
