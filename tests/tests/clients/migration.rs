@@ -1,15 +1,24 @@
 //! The nodes of a cluster are replaced one by one under load, by the commands of `docs/migration.md`: Apache Kafka with Trialog and back,
-//! and the previous release with this one and back.
+//! and the previous release with this one, back, and forth again after a crash.
 
 mod site;
 
 use trialog_tests::broker::{Kind, Setup, previous_release};
+use trialog_tests::cli::Cli;
 use trialog_tests::guide;
 
 use site::{Quorum, Site};
 
 const GUIDE: &str = "migration.md";
 const NODES: [i32; 3] = [1, 2, 3];
+const TIERING: [(&str, &str); 6] = [
+    ("remote.log.storage.system.enable", "true"),
+    ("remote.log.manager.task.interval.ms", "500"),
+    ("rlmm.config.remote.log.metadata.topic.num.partitions", "2"),
+    ("log.retention.check.interval.ms", "500"),
+    ("log.initial.task.delay.ms", "0"),
+    ("log.segment.delete.delay.ms", "0"),
+];
 
 /// The short form: one node goes both ways.
 #[test]
@@ -79,22 +88,38 @@ fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
     site.finish();
 }
 
-/// The cluster starts at the `transaction.version` of one that release 0.2.0 has formatted, and raises it after the upgrade.
+/// The cluster starts at the `transaction.version` of one that release 0.2.0 has formatted, and raises
+/// it after the upgrade. Its topic `in` is tiered, so the last read needs the uploads of every phase.
 #[test]
-fn the_previous_release_is_upgraded_and_restored_node_by_node() {
+fn the_previous_release_is_upgraded_restored_killed_and_upgraded_again() {
+    let store = tempfile::tempdir().expect("a directory");
+    let url = format!("file://{}/objects", store.path().display());
     let previous = |setup: Setup| setup.with_binary(&previous_release());
     let mut site = Site::start(Quorum::Static, |setup| {
-        previous(setup).with_feature("transaction.version=0")
+        let setup = previous(setup)
+            .with_feature("transaction.version=0")
+            .with("trialog.remote.url", &url);
+        TIERING
+            .iter()
+            .fold(setup, |setup, (name, value)| setup.with(name, value))
     });
     site.load("transact");
+    Cli(site.bootstrap()).text(
+        "topic alter in -X remote.storage.enable=true -X local.retention.ms=1000 -X segment.ms=2000",
+    );
     site.load("progress");
+    site.await_uploads();
     for id in NODES {
         site.replace(id, Kind::Trialog);
     }
     guide::execute(&site.line("transactions.md", "trialog cluster features"));
     site.load("progress");
+    site.await_uploads();
     for id in NODES {
         site.replace_with(id, previous);
     }
+    site.await_uploads();
+    site.kill_and_replace_all(Kind::Trialog);
+    site.await_uploads();
     site.finish();
 }

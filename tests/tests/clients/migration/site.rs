@@ -1,6 +1,7 @@
 //! A cluster of combined nodes under the load of `tests/java/MigrationLoad.java`, whose nodes can change their software.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -154,6 +155,47 @@ impl Site {
         let broker = start(&setup);
         self.nodes.insert(id, (setup, broker));
         self.await_health();
+    }
+
+    /// Kills all nodes, and starts `kind` in their log directories.
+    pub fn kill_and_replace_all(&mut self, kind: Kind) {
+        for (_, broker) in self.nodes.values_mut() {
+            broker.kill();
+        }
+        thread::scope(|scope| {
+            for (setup, broker) in self.nodes.values_mut() {
+                *setup = setup.clone().as_kind(kind);
+                scope.spawn(move || *broker = start(setup));
+            }
+        });
+        self.await_health();
+    }
+
+    /// Waits until each replica of the tiered topic `in` has deleted a segment that it has now. The
+    /// object store then has the only copy.
+    pub fn await_uploads(&self) {
+        let first_segments = || {
+            let setups = self.nodes.values().map(|(setup, _)| setup);
+            let logs = setups
+                .flat_map(|setup| (0..3).map(|index| setup.data().join(format!("in-{index}"))));
+            Vec::from_iter(logs.map(|log| {
+                let files = fs::read_dir(log).expect("a partition").flatten();
+                let paths = files.map(|file| file.path());
+                paths
+                    .filter(|path| path.extension().is_some_and(|suffix| suffix == "log"))
+                    .min()
+            }))
+        };
+        let before = first_segments();
+        until(
+            "a segment of each replica is only in the object store",
+            || {
+                first_segments()
+                    .iter()
+                    .zip(&before)
+                    .all(|(now, before)| now > before)
+            },
+        );
     }
 
     /// Starts an empty Trialog node that is no voter yet.
