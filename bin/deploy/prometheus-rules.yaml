@@ -42,8 +42,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader."
-          description: "Reads and writes fail. `trialog status` names the nodes to start."
+          summary: "{{ $value }} partitions have no leader, or one that cannot serve them."
+          description: "Reads and writes fail. `trialog status` names the partitions, the causes and the remedies."
 
       - alert: TrialogUnderMinIsr
         expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0

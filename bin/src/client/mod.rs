@@ -36,4 +36,4 @@ pub use cluster::{Client, partitions_of};
 pub use connection::{Connection, address};
 pub use connector::Connector;
 pub use error::Error;
-pub use topic_partition::{Offsets, TopicPartition};
+pub use topic_partition::{Offsets, TopicPartition, by_topic};

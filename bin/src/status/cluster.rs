@@ -9,8 +9,10 @@ use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
+use super::outages::Outages;
 use super::transactions::Blocking;
 use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
+use crate::client::TopicPartition;
 use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
@@ -88,6 +90,8 @@ pub struct Topic {
     pub name: String,
     pub partitions: usize,
     pub without_leader: usize,
+    /// Partitions without a leader, or with one that cannot serve them.
+    pub offline: usize,
     /// Partitions with fewer replicas in sync than replicas.
     pub under_replicated: usize,
     /// Partitions with fewer replicas in sync than `min.insync.replicas`.
@@ -102,7 +106,12 @@ pub struct Problem {
 
 impl Cluster {
     /// Combines one broker's description with the probes of all brokers.
-    pub fn of(responses: &Responses, probes: &Probes, blocking: Vec<Blocking>) -> Cluster {
+    pub fn of(
+        responses: &Responses,
+        probes: &Probes,
+        outages: Outages,
+        blocking: Vec<Blocking>,
+    ) -> Cluster {
         let mut nodes = nodes(responses, probes);
         let mut faults = Faults::default();
         let known = responses.metadata.topics.iter();
@@ -116,7 +125,9 @@ impl Cluster {
                 };
                 for partition in &topic.partitions {
                     count(&mut nodes, partition);
-                    faults.add(&mut summary, min_isr, partition);
+                    let key = TopicPartition::new(name, partition.partition_index);
+                    let is_unserved = outages.unserved.contains(&key);
+                    faults.add(&mut summary, min_isr, partition, is_unserved);
                 }
                 Some(summary)
             })
@@ -124,7 +135,8 @@ impl Cluster {
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let mut problems = problems_of_nodes(responses, probes, &nodes);
         problems.extend(nodes.values().flat_map(problems_of_disks));
-        problems.extend(faults.problems(&nodes));
+        problems.extend(faults.problems(&nodes, &outages.explained));
+        problems.extend(outages.problems);
         let hanging = blocking
             .iter()
             .filter(|open| open.transactional_id.is_none());
@@ -170,6 +182,8 @@ struct Faulty {
 #[derive(Default)]
 struct Faults {
     leaderless: Faulty,
+    /// The leader does not serve them.
+    unserved: Faulty,
     under_min_isr: Faulty,
     under_replicated: Faulty,
     /// Replicas that a node cannot open, though it runs.
@@ -178,7 +192,13 @@ struct Faults {
 
 impl Faults {
     /// `min_isr` replicas must be in sync for acks=all.
-    fn add(&mut self, topic: &mut Topic, min_isr: usize, partition: &MetadataResponsePartition) {
+    fn add(
+        &mut self,
+        topic: &mut Topic,
+        min_isr: usize,
+        partition: &MetadataResponsePartition,
+        is_unserved: bool,
+    ) {
         let (replicas, in_sync) = (&partition.replica_nodes, &partition.isr_nodes);
         let missing = replicas.iter().filter(|id| !in_sync.contains(id));
         let missing: Vec<i32> = missing.copied().collect();
@@ -186,6 +206,7 @@ impl Faults {
         let is_under_min_isr = in_sync.len() < min_isr.min(replicas.len());
         topic.partitions += 1;
         topic.without_leader += usize::from(is_leaderless);
+        topic.offline += usize::from(is_leaderless || is_unserved);
         topic.under_min_isr += usize::from(is_under_min_isr);
         topic.under_replicated += usize::from(!missing.is_empty());
         let electable = if in_sync.is_empty() {
@@ -193,8 +214,11 @@ impl Faults {
         } else {
             in_sync
         };
+        let leader = vec![partition.leader_id];
         let (faulty, nodes) = if is_leaderless {
             (&mut self.leaderless, electable)
+        } else if is_unserved {
+            (&mut self.unserved, &leader)
         } else if is_under_min_isr {
             (&mut self.under_min_isr, &missing)
         } else if !missing.is_empty() {
@@ -210,12 +234,20 @@ impl Faults {
         }
     }
 
-    fn problems(self, nodes: &BTreeMap<i32, Node>) -> Vec<Problem> {
+    /// The brokers `explained` have named the causes of their offline replicas.
+    fn problems(self, nodes: &BTreeMap<i32, Node>, explained: &BTreeSet<i32>) -> Vec<Problem> {
+        // These have a problem for each replica, with its remedy.
+        let described = explained | &self.unserved.nodes;
         let kinds = [
             (
                 self.leaderless,
                 "offline (no leader, so reads and writes fail)",
                 UNCLEAN_ADVICE,
+            ),
+            (
+                self.unserved,
+                "offline (the leader cannot serve reads or writes)",
+                "",
             ),
             (
                 self.under_min_isr,
@@ -239,7 +271,7 @@ impl Faults {
                     counted(count, "partition"),
                     if count == 1 { "is" } else { "are" }
                 ),
-                to_do: bring_back(&faulty.nodes, nodes) + last_resort,
+                to_do: bring_back(&faulty.nodes, nodes, &described) + last_resort,
             }
         });
         // A node that is down or has a bad disk is reported already.
@@ -248,7 +280,10 @@ impl Faults {
                 .get(id)
                 .is_some_and(|node| node.state == State::Up && !node.has_bad_disk())
         };
-        let offline = self.offline.into_iter().filter(|(id, _)| is_healthy(id));
+        let offline = self
+            .offline
+            .into_iter()
+            .filter(|(id, _)| is_healthy(id) && !explained.contains(id));
         let of_directories = offline.map(|(id, count)| Problem {
             what: format!("Broker {id} has {}.", counted(count, "offline replica")),
             to_do: "The broker's log names the damaged files and how to repair them.".to_owned(),
@@ -431,8 +466,13 @@ fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
 }
 
 /// The next step that brings the replicas on the nodes `missing` back into their ISRs.
-fn bring_back(missing: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
-    let list = |matches: fn(&Node) -> bool| {
+/// The offline replicas of the brokers `described` follow as problems of their own.
+fn bring_back(
+    missing: &BTreeSet<i32>,
+    nodes: &BTreeMap<i32, Node>,
+    described: &BTreeSet<i32>,
+) -> String {
+    let list = |matches: &dyn Fn(&Node) -> bool| {
         let ids = missing
             .iter()
             .filter(|id| nodes.get(id).is_some_and(matches));
@@ -440,12 +480,14 @@ fn bring_back(missing: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
         let plural = if ids.len() == 1 { "" } else { "s" };
         (!ids.is_empty()).then(|| format!("node{plural} {}", ids.join(", ")))
     };
-    if let Some(down) = list(|node| matches!(node.state, State::Down | State::Unreachable)) {
+    if let Some(down) = list(&|node| matches!(node.state, State::Down | State::Unreachable)) {
         format!("Start {down}.")
-    } else if let Some(bad) = list(Node::has_bad_disk) {
+    } else if let Some(bad) = list(&Node::has_bad_disk) {
         format!("Fix the disk of {bad} as described above.")
+    } else if let Some(offline) = list(&|node| described.contains(&node.id)) {
+        format!("Bring the replicas of {offline} online as described below.")
     } else {
-        let behind = list(|_| true).unwrap_or_default();
+        let behind = list(&|_| true).unwrap_or_default();
         format!("Wait for {behind} to catch up. If this lasts, check the logs there.")
     }
 }

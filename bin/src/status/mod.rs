@@ -4,6 +4,7 @@
 
 mod cluster;
 mod mixed;
+mod outages;
 mod show;
 mod stalled;
 mod tiered;
@@ -58,7 +59,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         servers.iter().find_map(through).ok_or(failure)
     })?;
     let probes = probe_brokers(&responses);
-    let mut cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
+    let outages = outages::find(&responses, &probes);
+    let blocking = transactions::find(&responses, &probes);
+    let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
     cluster
         .problems
         .extend(tiered::problems(&responses, &probes));

@@ -37,7 +37,7 @@ pub fn text(cluster: &Cluster) -> String {
         table.trim_fmt(),
         counted(cluster.topics.len(), "topic"),
         counted(sum(|topic| topic.partitions), "partition"),
-        sum(|topic| topic.without_leader),
+        sum(|topic| topic.offline),
         sum(|topic| topic.under_min_isr),
         sum(|topic| topic.under_replicated),
     );

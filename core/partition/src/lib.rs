@@ -12,6 +12,7 @@ mod instrumentation;
 mod isr_changes;
 pub mod leader;
 mod local_logs;
+mod outages;
 pub mod read;
 pub mod replicas;
 pub mod selector;
@@ -54,6 +55,8 @@ pub struct Partitions {
     waits_to_review: BTreeSet<LogId>,
     /// Elected here, and not leading yet.
     examinations: Examinations,
+    /// The replicas that get no log, each with the message for the operator.
+    without_log: BTreeMap<(u128, PartitionIndex), String>,
 }
 
 /// An integer compares without a call of `memcmp`.
@@ -67,6 +70,7 @@ impl Partitions {
         let key = key(partition.topic_id, partition.index);
         let log = partition.log;
         self.by_topic.insert(key, log);
+        self.without_log.remove(&key);
         let slot = log.0 as usize;
         if slot >= self.by_log.len() {
             self.by_log.resize(slot + 1, None);
@@ -77,6 +81,7 @@ impl Partitions {
 
     /// Removes a partition. The returned value still holds its waiters.
     pub fn remove(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<Partition> {
+        self.without_log.remove(&key(topic_id, index));
         let log = self.by_topic.remove(&key(topic_id, index))?;
         let partition = self.by_log[log.0 as usize].take();
         self.len -= usize::from(partition.is_some());

@@ -336,8 +336,9 @@ impl Replicas {
         }
         let config = properties.config;
         let (properties, min_isr) = properties.of(&topic.name, cx.mutants);
-        let Some(source) = placement::locate(cx, store, self.node, topic, index) else {
-            return;
+        let source = match placement::locate(cx, store, self.node, topic, index, state) {
+            Ok(source) => source,
+            Err(message) => return partitions.note_without_log(id, index, message),
         };
         let preferred = self.preferred.remove(&(topic.name.clone(), index));
         let preferred =

@@ -91,7 +91,7 @@ pub struct Totals {
     pub imbalanced_partitions: usize,
     /// Replicas assigned to this broker.
     pub replicas: usize,
-    /// Those whose log is corrupt or in a failed directory.
+    /// Those whose log is corrupt, missing or in a failed directory.
     pub offline_replicas: usize,
     /// Those that replace a corrupt log and have not caught up.
     pub repairing_replicas: usize,
@@ -101,7 +101,9 @@ pub struct Totals {
     pub uncleanable_replicas: usize,
     /// The closed segments without a copy, in the tiered partitions that this broker leads.
     pub upload_lag_bytes: u64,
-    /// Partitions that this broker leads.
+    /// Partitions whose leader is this broker, although its replica is offline.
+    pub unserved_partitions: usize,
+    /// Partitions that this broker leads and serves.
     pub leaders: usize,
     /// Those with a replica outside the ISR.
     pub under_replicated: usize,
@@ -315,22 +317,20 @@ impl Gauges {
         let store = node.store();
         let repair = store.repair_directory(topic.id, PartitionIndex(index));
         totals.repairing_replicas += usize::from(repair.is_some());
-        let Some(log) = store
+        let log = store
             .find(topic.id, PartitionIndex(index))
-            .and_then(|log| store.view(log))
-        else {
-            // The log is being created, or its directory had failed before the node could list it.
-            totals.offline_replicas += usize::from(
-                self.directories
-                    .iter()
-                    .any(|directory| directory.is_offline),
-            );
-            return;
-        };
+            .and_then(|log| store.view(log));
+        let outage = node
+            .partitions()
+            .outage(store, topic.id, PartitionIndex(index));
+        if outage.or(log.and_then(|log| log.offline)).is_some() {
+            totals.offline_replicas += 1;
+            totals.unserved_partitions += usize::from(partition.leader == node_id);
+        }
+        let Some(log) = log else { return };
         self.limits[Limit::ProducerIds as usize].used += log.producers;
         let fullest = &mut self.limits[Limit::PartitionProducerIds as usize].used;
         *fullest = log.producers.max(*fullest);
-        totals.offline_replicas += usize::from(log.offline.is_some());
         totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));
         let leader = local

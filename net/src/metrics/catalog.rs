@@ -366,14 +366,17 @@ impl Snapshot {
             totals.partitions,
         )?;
         gauge(
-            "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions without a leader.",
-            totals.offline_partitions,
-        )?;
-        gauge(
             "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
             "Partitions not led by their first replica.",
             totals.imbalanced_partitions,
+        )?;
+        // The controller does not know that a partition's last replica is offline, so its broker
+        // counts it. The sum over all nodes has each partition once.
+        let leaderless = usize::from(self.gauges.is_active_controller) * totals.offline_partitions;
+        out.gauge(
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "Partitions without a leader, on the active controller, plus those that this broker leads with an offline replica.",
+            leaderless + totals.unserved_partitions,
         )?;
         out.counter(
             "kafka_controller_controllerstats_uncleanleaderelections_total",
@@ -536,7 +539,7 @@ impl Snapshot {
         )?;
         out.gauge(
             "kafka_server_replicamanager_offlinereplicacount",
-            "Replicas that are corrupt or in a failed directory.",
+            "Replicas that are corrupt, missing or in a failed directory.",
             totals.offline_replicas,
         )?;
         out.counter(

@@ -76,15 +76,16 @@ pub(super) fn reconcile(
     store.claim(cx, log, topic_id);
 }
 
-/// Finds the log of a replica, or the directory to create it in. `None`: the replica stays offline, and the reason has been reported.
+/// Finds the log of a replica, or the directory to create it in. The error says why the replica
+/// stays offline, and has been reported.
 pub(super) fn locate(
     cx: &mut Cx,
     store: &LogStore,
     node: NodeId,
     topic: &Topic,
     index: PartitionIndex,
-) -> Option<Source> {
-    let state = topic.partitions.get(&index.0)?;
+    state: &Partition,
+) -> Result<Source, String> {
     let assigned = state.directory(node).filter(Uuid::names_directory);
     let dir = assigned.and_then(|id| store.directory_of(id));
     let is_electable = is_electable(state, node);
@@ -97,14 +98,15 @@ pub(super) fn locate(
     let reason = match (store.find(topic.id, index), assigned) {
         (Some(log), _) => {
             // The log that was found may be an outdated duplicate of one in the failed directory.
-            let is_elsewhere = assigned.is_some() && store.view(log)?.online;
+            let is_elsewhere =
+                assigned.is_some() && store.view(log).is_some_and(|view| view.online);
             if !(is_elsewhere && is_electable && may_have_failed) {
-                return Some(Source::Found(log));
+                return Ok(Source::Found(log));
             }
             failed.to_owned()
         }
         (None, Some(Uuid::LOST)) if let Some(dir) = store.repair_directory(topic.id, index) => {
-            return Some(Source::Create(Some(dir)));
+            return Ok(Source::Create(Some(dir)));
         }
         (None, Some(_))
             if is_electable
@@ -118,19 +120,22 @@ pub(super) fn locate(
                 topic.name
             )
         }
-        (None, Some(_)) if dir.is_some() => return Some(Source::Create(dir)),
+        (None, Some(_)) if dir.is_some() => return Ok(Source::Create(dir)),
         (None, _) if may_have_failed && (is_electable || store.has_unidentified_directory()) => {
             failed.to_owned()
         }
         (None, Some(id)) if is_electable => format!(
             "belongs in log directory {id}, which this node does not have. Bring the directory back and restart the node, or give up its records with an unclean leader election"
         ),
-        (None, _) => return Some(Source::Create(None)),
+        (None, _) => return Ok(Source::Create(None)),
     };
     let log = format!("{}-{index}", topic.name);
     let message = format!("{log} {reason}");
-    cx.out.event(Event::PartitionOffline { log, message });
-    None
+    cx.out.event(Event::PartitionOffline {
+        log,
+        message: message.clone(),
+    });
+    Err(message)
 }
 
 /// The directory in which a new log is created. An electable replica starts in the `assigned` one and moves to the `preferred` one, so that

@@ -1,6 +1,7 @@
 //! DescribeProducers: the producer state of partitions, including open transactions (KIP-664).
 //!
-//! Followers respond too, so that administrators can compare replicas.
+//! Followers respond too, so that administrators can compare replicas. The error message of an
+//! offline replica has its cause, which `trialog status` shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +18,18 @@ pub fn handle(request: &DescribeProducersRequest, logs: &LocalLogs) -> DescribeP
         named.entry(&topic.name).or_default().extend(partitions);
     }
     let topics = named.into_iter().map(|(name, partitions)| {
-        let is_unknown = logs.image.topics.id(name).is_none();
-        let error_message = is_unknown.then(|| Str::from_static("There is no such topic."));
+        let topic_id = logs.image.topics.id(name);
         let partitions = partitions.into_iter().map(|index| {
-            let found = active_producers(logs, name, PartitionIndex(index));
+            let partition = PartitionIndex(index);
+            let outage = topic_id.and_then(|id| logs.partitions.outage(logs.store, id, partition));
+            let found = match outage {
+                Some(_) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+                None => active_producers(logs, name, partition),
+            };
+            let error_message = match topic_id {
+                Some(_) => outage.map(|message| Str::from(message.to_owned())),
+                None => Some(Str::from_static("There is no such topic.")),
+            };
             let (error_code, active_producers) = match found {
                 Ok(producers) => (ErrorCode::NONE, producers),
                 Err(error) => (error, Vec::new()),
@@ -28,7 +37,7 @@ pub fn handle(request: &DescribeProducersRequest, logs: &LocalLogs) -> DescribeP
             PartitionResponse {
                 partition_index: index,
                 error_code,
-                error_message: error_message.clone(),
+                error_message,
                 active_producers,
                 ..Default::default()
             }
