@@ -69,11 +69,13 @@ enum Command {
     ///
     /// Exit codes: 0 ready, 1 not ready or no response.
     Health(health::Args),
-    /// Recover a cluster that has lost its metadata quorum: make this stopped node the only voter.
+    /// Recover a stopped node: make it the only voter of a lost metadata quorum, or accept the losses of its damaged partitions.
     ///
     /// For a cluster in which a majority of the voters has lost its disks, or all voters have new addresses. Stop every node, compare
     /// the surviving copies with --dry-run, and recover from the newest. Then run `trialog recover --join` on the other nodes that kept
     /// their disks.
+    ///
+    /// With --partitions: for a partition whose last replica has lost records, and for a restored copy of a running node.
     Recover(recover::Args),
     /// Print or verify the segments, metadata log and internal topics of a stopped node. Reads Apache Kafka's files, too.
     ///

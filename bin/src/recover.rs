@@ -1,8 +1,10 @@
 //! `trialog recover`: gives a cluster that has lost its metadata quorum a new one, whose only voter is this stopped node.
 //!
 //! It changes only `__cluster_metadata-0`, in one rename, and deletes nothing. `--join` prepares the other nodes for the new quorum.
+//! `--partitions` instead recovers the node's damaged partitions.
 
-mod files;
+pub mod files;
+mod partitions;
 mod plan;
 
 use std::io::{self, IsTerminal, Write};
@@ -24,12 +26,19 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Take the metadata from another stopped node, such as a broker. DIR has a copy of its meta.properties and __cluster_metadata-0.
+    /// With --partitions: also read the journal of DIR, a former log directory of this node.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     /// Prepare this node to rejoin a quorum that was recovered on another node: set its metadata log aside. Its partitions stay.
     #[arg(long, conflicts_with_all = ["from", "ignore_running"])]
     join: bool,
-    /// Show how new this copy of the metadata is and what would happen, and change nothing.
+    /// Recover this node's damaged partitions instead of the quorum: keep their remaining records, and list the lost offsets.
+    #[arg(long, conflicts_with = "join")]
+    partitions: bool,
+    /// With --partitions: also recover this partition (such as orders-0) or topic, whose other replicas are lost for good. Repeatable.
+    #[arg(long, value_name = "NAME", requires = "partitions")]
+    last_replica: Vec<String>,
+    /// Show what would happen, and change nothing. For the quorum, also show how new this copy of the metadata is.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
     /// Do not ask for confirmation.
@@ -68,9 +77,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             dir.display()
         )));
     }
-    match args.join {
-        true => join(args, &config, dir),
-        false => recover(args, &config, dir),
+    if args.partitions {
+        partitions::run(args, &config, dir)
+    } else if args.join {
+        join(args, &config, dir)
+    } else {
+        recover(args, &config, dir)
     }
 }
 

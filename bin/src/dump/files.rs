@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::log::format::checkpoint::{PARTITION_METADATA, decode_partition_metadata};
-use trialog_core::log::format::names::{self, LOG, parse_file_name, parse_log_name};
+use trialog_core::log::format::names::{
+    self, DELETED, LOG, OFFSET_INDEX, TIME_INDEX, parse_file_name, parse_log_name,
+};
 use trialog_core::quorum::SnapshotId;
 
 use crate::exit::Failure;
@@ -38,6 +40,7 @@ pub fn unreadable(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// The names in a directory.
+#[derive(Clone)]
 pub struct Listing {
     pub path: PathBuf,
     pub names: BTreeSet<String>,
@@ -58,6 +61,16 @@ impl Listing {
         let files = self.names.iter().filter_map(|name| parse_file_name(name));
         let files = files.filter(|file| file.1 == suffix);
         files.map(|file| file.0).collect()
+    }
+
+    /// The first segment, if only its indexes are left although no deletion has renamed it.
+    pub fn lost_first_segment(&self) -> Option<Offset> {
+        let first = *self.offsets(LOG).first()?;
+        let has = |base, suffix: &str| self.names.contains(names::file_name(base, suffix).as_str());
+        let mut indexed = self.offsets(TIME_INDEX).into_iter();
+        indexed.find(|base| {
+            *base < first && has(*base, OFFSET_INDEX) && !has(*base, &format!("{LOG}{DELETED}"))
+        })
     }
 
     /// The metadata snapshots, oldest first.

@@ -7,7 +7,9 @@ use trialog_core::ids::{Offset, Uuid};
 
 use trialog_core::log::format::frontier::{self, Prover};
 use trialog_core::log::format::journal::{self, Digest, Entry};
+use trialog_core::log::format::journal_check::{Found, JournalCheck};
 use trialog_core::log::format::journal_summary::{JournalSummary, JournaledLog};
+use trialog_core::log::format::manifest::Manifest;
 use trialog_core::log::format::names::METADATA_TOPIC;
 use trialog_core::log::format::truncation::{self, TruncationFile};
 use trialog_core::wire::batch;
@@ -15,33 +17,46 @@ use trialog_core::wire::batch;
 use super::files::{self, Listing};
 
 /// The journal of a log directory, with the frontier files of earlier releases.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Journal {
     summary: JournalSummary,
-    /// Damage for which a node takes the directory offline.
-    pub defects: Vec<String>,
+    /// The comparison of the files with the manifest.
+    pub check: JournalCheck,
+    /// The files for which a node takes the directory offline, each with the cause.
+    pub unreadable: Vec<String>,
 }
 
 impl Journal {
-    pub fn read(dir: &Listing) -> Journal {
+    pub fn read(dir: &Listing, manifest: Manifest, evidence: Found) -> Journal {
         let (mut found, mut frontiers) = (Journal::default(), Vec::new());
-        for name in &dir.names {
+        // As in recovery, a clean shutdown makes the journal obsolete.
+        for name in dir.names.iter().filter(|_| !evidence.is_clean) {
             let content =
                 || files::read(&dir.path.join(name)).map_err(|error| format!("{name}: {error}"));
             if let Some(number) = journal::number(name) {
-                let added = content().and_then(|content| found.summary.add_file(number, &content));
-                found.defects.extend(added.err());
+                match content() {
+                    // The check below reports the file's damage.
+                    Ok(content) => drop(found.summary.add_file(number, &content)),
+                    Err(cause) => found.unreadable.push(cause),
+                }
             } else if frontier::number(name).is_some() {
                 frontiers.extend(content().ok().and_then(frontier::decode));
             }
         }
-        found.defects.extend(found.summary.check_continuity().err());
+        found.unreadable.extend(found.summary.unreadable.take());
+        found.check = JournalCheck::new(manifest, &found.summary, evidence);
         found.summary.add_frontier(
             Prover::new(frontiers)
                 .next_chunk(usize::MAX)
                 .unwrap_or_default(),
         );
         found
+    }
+
+    /// The salts in the headers of the files.
+    pub fn salts(&self) -> Vec<u64> {
+        let files = self.summary.found_files().into_values();
+        files.filter_map(|file| file.salt).collect()
     }
 
     /// The state of the log in `path`, with only the entries that recovery would replay.
@@ -66,7 +81,8 @@ impl Journal {
     }
 }
 
-fn is_intact(entry: &Entry, batches: &Bytes) -> bool {
+/// Whether `batches` are those of the entry.
+pub fn is_intact(entry: &Entry, batches: &Bytes) -> bool {
     let (mut len, mut digest) = (0, Digest::default());
     for batch in batch::batches(batches)
         .map_while(Result::ok)

@@ -7,17 +7,26 @@ use bytes::Bytes;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use trialog_core::ids::Offset;
 use trialog_core::log::format::checkpoint::{
-    CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, OffsetsReader,
+    CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, MetaProperties, OffsetsReader,
+    decode_meta_properties,
 };
+use trialog_core::log::format::journal_check::Found;
 use trialog_core::log::format::journal_summary::JournaledLog;
+use trialog_core::log::format::manifest::{self, Manifest};
 use trialog_core::log::format::names::parse_log_name;
 use trialog_core::log::format::{frontier, journal};
 
 use super::files::{self, Listing};
 use super::journal::Journal;
 
+/// A node creates this file after its journal, and removes both at a clean shutdown.
+const RESERVE: &str = "trialog-reserve";
+
+#[derive(Clone)]
 pub struct LogDir {
     pub listing: Listing,
+    /// Empty if `meta.properties` is unusable.
+    pub meta: MetaProperties,
     /// The node shut down cleanly.
     pub is_clean: bool,
     /// Trialog, and not Apache Kafka, used the directory last and crashed.
@@ -25,7 +34,7 @@ pub struct LogDir {
     pub journal: Journal,
     /// The entries of the intact checkpoints, by file name.
     checkpoints: BTreeMap<&'static str, BTreeMap<Key, Offset>>,
-    /// The checkpoints that cannot be used: name, byte and cause.
+    /// The checkpoints and the manifest, if they cannot be used: name, byte and cause.
     pub defects: Vec<(&'static str, u64, String)>,
 }
 
@@ -43,13 +52,21 @@ impl LogDir {
             .names
             .iter()
             .any(|name| journal::number(name).is_some());
-        // As in recovery, a clean shutdown makes the journal obsolete.
-        let journal = if is_clean {
-            Journal::default()
-        } else {
-            Journal::read(&listing)
-        };
         let (mut checkpoints, mut defects) = (BTreeMap::new(), Vec::new());
+        let content = |name: &str| files::read(&listing.path.join(name)).ok();
+        let meta = content(META_PROPERTIES).and_then(|file| decode_meta_properties(&file).ok());
+        let meta = meta.unwrap_or_default();
+        let manifest = content(manifest::FILE).and_then(|file| Manifest::decode(&file));
+        if manifest.is_none() && listing.names.contains(manifest::FILE) {
+            let cause = "the file is malformed, or its checksum is wrong";
+            defects.push((manifest::FILE, 0, cause.to_owned()));
+        }
+        let evidence = Found {
+            is_clean,
+            is_locked: meta.version.has_journal,
+            has_reserve: listing.names.contains(RESERVE),
+        };
+        let journal = Journal::read(&listing, manifest.unwrap_or_default(), evidence);
         for name in CheckpointKind::ALL.map(CheckpointKind::file) {
             if !listing.names.contains(name) {
                 continue;
@@ -63,6 +80,7 @@ impl LogDir {
         }
         LogDir {
             listing,
+            meta,
             is_clean,
             has_frontier: (has_journal || !numbers.is_empty())
                 && !numbers.contains(&frontier::AFTER_KAFKA),

@@ -4,14 +4,15 @@
 
 mod decode;
 mod fields;
-mod files;
+pub mod files;
 mod indexes;
-mod journal;
-mod log_dir;
+pub mod journal;
+pub mod log_dir;
+pub mod node;
 mod print;
-mod segment;
+pub mod segment;
 mod value;
-mod verify;
+pub mod verify;
 
 use std::path::{Path, PathBuf};
 

@@ -228,6 +228,20 @@ fn is_plausible(header: &BatchHeader) -> bool {
         && (0..=i64::from(header.last_offset_delta) + 1).contains(&i64::from(header.count))
 }
 
+/// The number of records in a batch whose checksum is valid. The error says how they are malformed.
+pub fn count_records(batch: &BatchView) -> Result<usize, String> {
+    let (mut previous, mut is_ordered, mut count) = (None, true, 0);
+    each_record(batch, |record| {
+        is_ordered &=
+            previous < Some(record.offset) && record.offset <= batch.header.last_offset().0;
+        previous = Some(record.offset);
+        count += 1;
+    })?;
+    is_ordered
+        .then_some(count)
+        .ok_or_else(|| "its records are out of order".to_owned())
+}
+
 /// Passes each record of a batch to `visit`, also for the message formats v0 and v1. The error describes a malformed batch.
 pub fn each_record(batch: &BatchView, mut visit: impl FnMut(Record<'_>)) -> Result<(), String> {
     let header = &batch.header;

@@ -180,7 +180,7 @@ fn sync_rename(dir: &Path) -> Result<(), Failure> {
 }
 
 /// If root runs the command, gives `path` to the owner of the log directory's files. The node could not open it otherwise.
-fn inherit_owner(dir: &Path, path: &Path) -> io::Result<()> {
+pub fn inherit_owner(dir: &Path, path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }

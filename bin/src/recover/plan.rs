@@ -183,7 +183,8 @@ fn other_nodes(config: &Config, copy: &MetadataCopy) -> BTreeMap<String, String>
     nodes
 }
 
-fn accepts_connections(address: &str) -> bool {
+/// Whether a program listens at a node's address.
+pub fn accepts_connections(address: &str) -> bool {
     let mut resolved = address.to_socket_addrs().into_iter().flatten();
     resolved.any(|resolved| TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT).is_ok())
 }

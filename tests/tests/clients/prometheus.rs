@@ -208,3 +208,18 @@ fn an_outage_of_the_object_store_fires_an_alert() {
         "absent({alert}) and on () trialog_remote_upload_lag_bytes == 0"
     ));
 }
+
+#[test]
+fn an_only_replica_that_is_offline_on_a_live_broker_fires_an_alert() {
+    let home = tempfile::tempdir().unwrap();
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+        .with_arguments(&["--metrics", &metrics]);
+    setup.format();
+    let mut broker = setup.start();
+    Cli(broker.bootstrap()).pipe("produce t", "a\n");
+    broker.stop();
+    fs::write(setup.data().join("t-0/00000000000000000000.log"), []).unwrap();
+    let (_broker, prometheus) = (setup.start(), Prometheus::start(home.path(), &[&metrics]));
+    prometheus.expect(r#"ALERTS{alertname="TrialogOfflinePartitions",alertstate="firing"}"#);
+}

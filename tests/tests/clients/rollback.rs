@@ -30,7 +30,7 @@ impl Directory {
             .with("broker.session.timeout.ms", "4000")
             .with("broker.heartbeat.interval.ms", "500");
         let setup = software(setup);
-        // The previous release lacks these features, and an upgrade leaves them off.
+        // A directory of release 0.3.0 lacks these features, and an upgrade leaves them off.
         let setup = setup
             .with_feature("share.version=0")
             .with_feature("streams.version=0");
@@ -95,7 +95,7 @@ fn other_software_opens_the_directory_after_a_clean_stop() {
     }
 }
 
-/// Acknowledged records may be only in the journal, which the others cannot read.
+/// Acknowledged records may be only in the journal, which Apache Kafka cannot read.
 #[test]
 fn other_software_rejects_the_directory_after_a_crash() {
     let (directory, broker) = Directory::format(CURRENT);
@@ -106,18 +106,16 @@ fn other_software_rejects_the_directory_after_a_crash() {
         before.iter().any(|line| line.contains("/trialog-journal-")),
         "{before:#?}"
     );
-    for other in [PREVIOUS, KAFKA] {
-        let started = other(directory.setup.clone()).try_start(TIMEOUT);
-        let why = started.err().expect("the directory is rejected");
-        assert!(
-            why.contains("instead of serving") && why.contains("meta.properties"),
-            "{why}"
-        );
-        assert_eq!(checksums(data), before);
-    }
-    // One clean stop makes the rollback possible.
-    stop(&mut directory.open(CURRENT));
-    directory.open(PREVIOUS);
+    let started = KAFKA(directory.setup.clone()).try_start(TIMEOUT);
+    let why = started.err().expect("the directory is rejected");
+    assert!(
+        why.contains("instead of serving") && why.contains("meta.properties"),
+        "{why}"
+    );
+    assert_eq!(checksums(data), before);
+    // The previous release reads the journal, and its own crash must not look like damage.
+    directory.end_under_load(directory.open(PREVIOUS), Broker::kill);
+    directory.open(CURRENT);
 }
 
 /// The checksum, size and path of every file but the lock.

@@ -284,7 +284,12 @@ fn a_crashed_partition_includes_its_batches_in_the_journal() {
     with_change(
         &journal,
         |file| file[4096..8192].fill(0),
-        || expect_faults(setup.data(), &[("corruption", setup.data(), 0)]),
+        || {
+            expect_faults(
+                setup.data(),
+                &[("corruption", &setup.data().join("orders-0"), 0)],
+            )
+        },
     );
 }
 

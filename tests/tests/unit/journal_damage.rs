@@ -94,10 +94,13 @@ fn a_log_stays_offline_until_its_damaged_journal_is_back() {
 fn a_log_that_was_moved_away_from_its_journal_stays_offline() {
     let home = tempfile::tempdir().unwrap();
     let [kept, dropped] = ["kept", "dropped"].map(|name| home.path().join(name));
-    let both = format!("{},{}", kept.display(), dropped.display());
-    let setup = || Setup::new(Kind::Trialog, home.path(), &kept);
+    // The first directory gets t-0.
+    let both = format!("{},{}", dropped.display(), kept.display());
+    let setup = || {
+        Setup::new(Kind::Trialog, home.path(), &kept)
+            .with("metadata.log.dir", kept.to_str().unwrap())
+    };
     start_with_records(&setup().with("log.dirs", &both)).kill();
-    // The other directory has the metadata log, so t-0 was created here.
     fs::rename(dropped.join("t-0"), kept.join("t-0")).unwrap();
     assert_offline(&setup(), "the partition was moved away");
 }

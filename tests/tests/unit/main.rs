@@ -36,6 +36,7 @@ mod reassigned_logs;
 mod record;
 mod record_cluster;
 mod recover;
+mod recover_partitions;
 mod release;
 mod replica_waits;
 mod request_limits;

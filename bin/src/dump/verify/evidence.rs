@@ -30,7 +30,7 @@ pub struct Evidence {
     /// The records below this offset were synced.
     pub synced: Offset,
     /// The segments below this offset were synced with their indexes.
-    recovery_point: Offset,
+    pub recovery_point: Offset,
     pub log_start: Offset,
     /// A crash interrupted a truncation.
     pub is_truncating: bool,

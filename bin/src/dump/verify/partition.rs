@@ -11,14 +11,16 @@ use trialog_core::log::format::checkpoint::{
 };
 use trialog_core::log::format::gaps;
 use trialog_core::log::format::journal_summary::JournaledLog;
-use trialog_core::log::format::names::{LOG, PRODUCER_SNAPSHOT, parse_topic_marker};
+use trialog_core::log::format::names::{
+    LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, parse_topic_marker,
+};
 use trialog_core::log::format::truncation::{self, TruncationFile};
 use trialog_core::log::{Epochs, decode_producer_snapshot};
 use trialog_core::quorum::{QuorumState, state_file};
 use trialog_core::wire::batch::BatchView;
 use trialog_core::work::ValidBatch;
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, Shutdown};
 use super::indexes::{Abort, Indexes};
 use super::report::{Kind, Report};
 use super::sequence::Sequence;
@@ -26,10 +28,12 @@ use super::snapshot;
 use crate::dump::decode::Decoder;
 use crate::dump::files::{self, Listing};
 use crate::dump::log_dir::LogDir;
-use crate::dump::segment::{Item, Segment, each_record};
+use crate::dump::node;
+use crate::dump::segment::{Item, Segment, count_records};
 
-/// `dir` is the log directory that serves the partition, if there is one.
-pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
+/// `dir` is the log directory that serves the partition, if there is one. `dirs` are all known
+/// log directories of its node.
+pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut Report<'_>) {
     report.partitions += 1;
     let bases = log.offsets(LOG);
     let is_metadata = Decoder::of_directory(&log.path) == Decoder::Metadata;
@@ -37,6 +41,10 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
         metadata_files(log, &bases, dir.is_some(), report);
     } else if dir.is_some() {
         topic_id(log, &bases, report);
+    }
+    if let Some(cause) = dir.and_then(|dir| node::lost_journal(log, dir, dirs)) {
+        let message = format!("it may lack acknowledged records, because {cause}");
+        report.fault(Kind::Corruption, &log.path, 0, &message);
     }
     let gap_limit = log.names.contains(gaps::FILE).then(|| {
         let limit = small_file(log, gaps::FILE, Kind::Checkpoint, report, gaps::decode);
@@ -62,6 +70,10 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
             &log.path,
             "a truncation or compaction was interrupted, and the next start completes it",
         );
+    }
+    if let Some(base) = log.lost_first_segment().filter(|_| !evidence.is_truncating) {
+        let message = "the segment is missing, although its indexes exist";
+        report.fault(Kind::Corruption, &log.file(base, LOG), 0, message);
     }
     for offset in log.offsets(PRODUCER_SNAPSHOT) {
         if evidence.trusts_indexes(Some(offset)) {
@@ -92,6 +104,15 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
         scan.segment(*base, bases.get(index + 1).copied(), report);
     }
     scan.check_end(bases.last().copied(), report);
+    if let Some((other, end)) = dir.and_then(|dir| node::journaled_elsewhere(&log.path, dir, dirs))
+        && scan.sequence.end < end
+    {
+        let message = format!(
+            "it was moved after a crash, and its newest records are in the journal of {}",
+            other.display()
+        );
+        report.fault(Kind::Corruption, &log.path, 0, &message);
+    }
 }
 
 struct Scan<'a> {
@@ -121,7 +142,12 @@ impl Scan<'_> {
         report.bytes = report.bytes.saturating_add(segment.length);
         // The segment that ends at the recovery point may have rolled without being sealed.
         let beyond = next_base.map(|next| Offset(next.0.saturating_add(1)));
-        let is_trusted = self.evidence.trusts_indexes(beyond);
+        // After an unclean stop, as after `trialog recover`, a start builds indexes that are missing.
+        let is_unindexed = !matches!(self.evidence.shutdown, Shutdown::Clean)
+            && [OFFSET_INDEX, TIME_INDEX]
+                .iter()
+                .all(|suffix| !self.log.file(base, suffix).exists());
+        let is_trusted = self.evidence.trusts_indexes(beyond) && !is_unindexed;
         report.unchecked_indexes += usize::from(segment.length > 0 && !is_trusted);
         // Dropped at the first fault of the segment, which the indexes would only repeat.
         let mut indexes = (segment.length > 0 && is_trusted).then(|| Indexes::open(self.log, base));
@@ -188,19 +214,15 @@ impl Scan<'_> {
         if let Some((kind, message)) = self.sequence.epoch(header) {
             report.fault(kind, path, position, &message);
         }
-        let (mut previous, mut is_ordered) = (None, true);
-        let decoded = each_record(batch, |record| {
-            is_ordered &= previous < Some(record.offset) && record.offset <= header.last_offset().0;
-            previous = Some(record.offset);
-            report.records += 1;
-        });
-        let unordered = (!is_ordered).then(|| "its records are out of order".to_owned());
-        if let Some(cause) = decoded.err().or(unordered) {
-            let message = format!(
-                "the batch at offset {} has a valid checksum, but {cause}",
-                header.base_offset
-            );
-            report.fault(Kind::Corruption, path, position, &message);
+        match count_records(batch) {
+            Ok(count) => report.records += count,
+            Err(cause) => {
+                let message = format!(
+                    "the batch at offset {} has a valid checksum, but {cause}",
+                    header.base_offset
+                );
+                report.fault(Kind::Corruption, path, position, &message);
+            }
         }
         true
     }

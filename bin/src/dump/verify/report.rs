@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use crate::dump::files;
 use crate::dump::value::{Fields, Output, Value, fields};
 use crate::exit::Failure;
 use crate::output::counted;
@@ -37,7 +38,8 @@ impl Kind {
     fn advice(self) -> &'static str {
         match self {
             Kind::Corruption => {
-                "This copy has lost data. Replace it from another replica or a backup."
+                "This copy has lost data. The broker replicates it again from another replica. If there is none, \
+                 `trialog recover --partitions` keeps the remaining records and lists the lost offsets."
             }
             Kind::TornTail => {
                 "This is normal after a crash. The next start truncates the log there."
@@ -57,10 +59,13 @@ impl Kind {
 }
 
 pub struct Report<'a> {
-    output: &'a mut Output,
+    /// `None` if the faults are only collected.
+    output: Option<&'a mut Output>,
     /// The first failure to print.
     printed: Result<(), Failure>,
     faults: BTreeMap<Kind, usize>,
+    /// The first fault of each kind, with the name of its file unless that is a partition.
+    pub first_faults: BTreeMap<Kind, String>,
     pub partitions: usize,
     pub segments: usize,
     pub records: usize,
@@ -70,11 +75,12 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub fn new(output: &'a mut Output) -> Report<'a> {
+    pub fn new(output: Option<&'a mut Output>) -> Report<'a> {
         Report {
             output,
             printed: Ok(()),
             faults: BTreeMap::new(),
+            first_faults: BTreeMap::new(),
             partitions: 0,
             segments: 0,
             records: 0,
@@ -85,6 +91,12 @@ impl<'a> Report<'a> {
 
     pub fn fault(&mut self, kind: Kind, file: &Path, position: u64, message: &str) {
         *self.faults.entry(kind).or_default() += 1;
+        self.first_faults
+            .entry(kind)
+            .or_insert_with(|| match file.is_dir() {
+                true => message.to_owned(),
+                false => format!("{}: {message}", files::name(file)),
+            });
         let kind = kind.name();
         let text = format!("{kind}: {} at byte {position}: {message}", file.display());
         let json =
@@ -123,17 +135,16 @@ impl<'a> Report<'a> {
         );
         self.print("summary", json, &text);
         self.printed?;
-        if !self.output.is_json {
+        if let Some(output) = self.output.filter(|output| !output.is_json) {
             if self.unchecked_indexes > 0 {
                 let segments = counted(self.unchecked_indexes, "segment");
-                self.output.sentence(&format!(
+                output.sentence(&format!(
                     "The indexes of {segments} were not checked: there is no sign of a clean shutdown, so recovery rebuilds them."
                 ))?;
             }
             for (kind, count) in &self.faults {
                 let (name, advice) = (kind.name(), kind.advice());
-                self.output
-                    .sentence(&format!("{name} ({count}): {advice}"))?;
+                output.sentence(&format!("{name} ({count}): {advice}"))?;
             }
         }
         match faults {
@@ -143,12 +154,12 @@ impl<'a> Report<'a> {
     }
 
     fn print(&mut self, kind: &str, json: Fields, text: &str) {
-        if self.printed.is_ok() {
-            let printed = match self.output.is_json {
-                true => self.output.line(kind, json),
-                false => self.output.sentence(text),
+        if let (Some(output), Ok(())) = (&mut self.output, &self.printed) {
+            let printed = match output.is_json {
+                true => output.line(kind, json),
+                false => output.sentence(text),
             };
-            self.printed = printed.and_then(|()| self.output.flush());
+            self.printed = printed.and_then(|()| output.flush());
         }
     }
 }

@@ -24,8 +24,8 @@ pub struct Sequence<'a> {
     last_epoch: LeaderEpoch,
     /// Consecutive batches with the same wrong epoch are one fault.
     wrong_epoch: Option<LeaderEpoch>,
-    /// The checkpoint was complete when the node stopped.
-    knows_all_epochs: bool,
+    /// The checkpoint has entries. It then has the epochs of all batches that a start trusts.
+    has_checkpoint: bool,
 }
 
 impl<'a> Sequence<'a> {
@@ -36,7 +36,7 @@ impl<'a> Sequence<'a> {
             other_end: None,
             follows_damage: false,
             has_unexplained_gap: false,
-            knows_all_epochs: evidence.shutdown == Shutdown::Clean && epochs.latest().is_some(),
+            has_checkpoint: epochs.latest().is_some(),
             epochs,
             last_epoch: LeaderEpoch::NONE,
             wrong_epoch: None,
@@ -97,7 +97,9 @@ impl<'a> Sequence<'a> {
         if epoch == LeaderEpoch::NONE {
             return None;
         }
-        let is_unlisted = self.knows_all_epochs && Some(epoch) > self.epochs.latest();
+        let is_trusted = self.evidence.shutdown == Shutdown::Clean
+            || header.next_offset() <= self.evidence.recovery_point;
+        let is_unlisted = self.has_checkpoint && is_trusted && Some(epoch) > self.epochs.latest();
         let cause = if epoch < self.last_epoch {
             format!("an earlier batch has {}", self.last_epoch)
         } else if is_unlisted || !self.epochs.allows(base, epoch) {

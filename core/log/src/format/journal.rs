@@ -338,6 +338,17 @@ pub fn decode_prefix(content: &[u8]) -> (File, Option<Defect>) {
     (file, None)
 }
 
+/// Every record with an intact table, also behind a defect or of an earlier use of the file. Only
+/// the salts that `is_known` accepts count, so that the contents of a batch cannot pass for a record.
+/// A record occurs once for each intact copy of its table.
+pub fn salvage(content: &[u8], is_known: impl Fn(u64) -> bool) -> impl Iterator<Item = Record> {
+    (0..content.len()).step_by(SECTOR).filter_map(move |at| {
+        let salt = probed_salt(&content[at..]).filter(|salt| is_known(*salt))?;
+        let (table, len) = Table::decode(&content[at..], salt)?;
+        (table.position <= at as u64).then_some(Record { table, len })
+    })
+}
+
 /// The salt in the first [`PROBE_LEN`] bytes of a header or record.
 pub fn probed_salt(probe: &[u8]) -> Option<u64> {
     let at = match *probe.first_chunk()? {

@@ -21,7 +21,7 @@ pub struct JournalSummary {
     /// By incarnation. Only this round can be torn.
     last_rounds: BTreeMap<u64, Lsn>,
     /// The first file that a later release has written, and its defect.
-    pub(crate) unreadable: Option<String>,
+    pub unreadable: Option<String>,
     /// Set only by a mutant.
     pub(crate) keeps_synced_entries: bool,
 }
@@ -174,14 +174,6 @@ impl JournalSummary {
             };
         }
         log
-    }
-
-    /// Call after the last file. The error names a file that ends before its successor begins.
-    pub fn check_continuity(&self) -> Result<(), String> {
-        match self.discontinued_files().next() {
-            Some(number) => Err(format!("{}: {DISCONTINUED}", journal::name(number))),
-            None => Ok(()),
-        }
     }
 
     /// All files by number. Call after the last one.

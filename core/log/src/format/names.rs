@@ -74,7 +74,7 @@ pub fn retired_log_name(log_name: &str, random: [u8; 16], suffix: &str) -> Name 
 }
 
 /// `topic-partition.<tag><suffix>`. As in Kafka, which parses such names at startup, only the topic is shortened to fit a file name.
-fn tagged_name(log_name: &str, tag: &str, suffix: &str) -> Name {
+pub fn tagged_name(log_name: &str, tag: &str, suffix: &str) -> Name {
     let (topic, partition) = log_name.split_at(log_name.rfind('-').unwrap_or(0));
     let ending = format!("{partition}.{tag}{suffix}");
     let kept = topic.floor_char_boundary(255_usize.saturating_sub(ending.len()));

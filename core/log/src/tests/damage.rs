@@ -143,7 +143,7 @@ fn corruption_in_an_old_segment_is_not_served_and_takes_the_log_offline() {
         "t-0/00000000000000000000.log is damaged at byte 0",
         "offset 0",
         "CRC mismatch",
-        "restore the directory from a backup",
+        "trialog recover --partitions",
     ] {
         assert!(message.contains(part), "{message}");
     }

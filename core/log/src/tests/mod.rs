@@ -331,7 +331,10 @@ fn corruption_below_the_frontier_takes_the_partition_offline_and_names_the_posit
     let view = world.store.view(id).expect("there");
     let message = view.offline.expect("offline").to_owned();
     assert!(message.contains(".log is damaged at byte"), "{message}");
-    assert!(message.contains("from a backup"), "{message}");
+    assert!(
+        message.contains("trialog recover --partitions"),
+        "{message}"
+    );
     assert!(world.marked(Mark::RotDetected));
     // It stays known and offline over a clean stop: no marker is written.
     world.stop();

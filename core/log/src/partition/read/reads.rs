@@ -13,6 +13,7 @@ use trialog_wire::ids::{FileId, Offset};
 use super::cursor::{Cursor, Goal, Status};
 use super::rebuild::Rebuild;
 use crate::disk::{DiskResult, FileError, FileResult, Io, Signal};
+use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
@@ -305,7 +306,7 @@ impl Reads {
             .map_or(first_needed, |rebuild| rebuild.expected);
         let (path, file) = (data.identity.path(io), file_name(base, LOG));
         let message = format!(
-            "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup and restart, or discard the records: move it away and recreate the topic"
+            "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. {REMEDY}"
         );
         cx.out.mark(Mark::RotDetected);
         self.fail(io, id, &ReadError::Damaged(message.clone()));

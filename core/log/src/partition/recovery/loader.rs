@@ -9,11 +9,11 @@ use trialog_wire::ids::{Offset, Uuid};
 
 use super::evidence::{Evidence, Truncation};
 use super::listing::Listing;
-use super::scanner::REMEDY;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
 use crate::format::index::EntryCounts;
+use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::format::{gaps, recovery_snapshot};
@@ -160,7 +160,7 @@ impl Loader {
             }
             (truncation::FILE, Some(content)) => {
                 let recorded = TruncationFile::decode(content).ok_or_else(|| format!(
-                    "{}/{file} is damaged, so a pending truncation cannot be completed. Restore the directory from a backup, or move it away and restart",
+                    "{}/{file} is damaged, so a pending truncation cannot be completed. {REMEDY}",
                     data.identity.path(io)
                 ))?;
                 data.offsets.truncations = recorded.truncations;
@@ -214,7 +214,7 @@ impl Loader {
                 Ok(Signal::NeverCreated(data.id()))
             }
             None => Err(format!(
-                "{}/partition.metadata is missing or damaged, so the topic of the log is unknown. Restore the file, or move the directory away and restart",
+                "{}/partition.metadata is missing or damaged, so the topic of the log is unknown. {REMEDY}",
                 data.identity.path(io)
             )),
         }

@@ -14,11 +14,12 @@ use super::barrier::Barrier;
 use super::evidence::{Evidence, Truncation};
 use super::loader::Loader;
 use super::replay::Replay;
-use super::scanner::{REMEDY, ScanStatus, Scanner};
+use super::scanner::{ScanStatus, Scanner};
 use crate::disk::{
     DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
 };
 use crate::format::checkpoint::CheckpointKind;
+use crate::format::journal_check::REMEDY;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
     OFFSET_INDEX, PRODUCER_SNAPSHOT, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name,
@@ -545,7 +546,7 @@ impl Recovery {
         if start.max(oldest) > end {
             let start = start.max(oldest);
             return Err(format!(
-                "{} ends at offset {end}, below its log start offset {start}: files were lost. Restore the directory from a backup, or move it away and restart",
+                "{} ends at offset {end}, below its log start offset {start}: files were lost. {REMEDY}",
                 data.identity.path(io)
             ));
         }

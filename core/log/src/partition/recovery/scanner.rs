@@ -16,6 +16,7 @@ use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Step};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::index::{EntryCounts, IndexFiles, relative};
+use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, file_name};
 use crate::format::recovery_snapshot::RecoverySnapshot;
 use crate::instrumentation::{Mark, Mutant};
@@ -402,7 +403,7 @@ impl Scanner {
                         self.found.end.unwrap_or(task.base),
                     );
                     return ScanStatus::Corrupt(format!(
-                        "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. Restore the directory from a backup, or move it away and recreate the topic"
+                        "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. {REMEDY}"
                     ));
                 }
                 rest = ScanRest::Damage { at: batch.at };
@@ -589,9 +590,6 @@ impl Scanner {
         ))
     }
 }
-
-/// The advice in the error message of a log that has lost records.
-pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
 
 /// The error message for a log that lacks the offsets in `gap`.
 pub fn describe_gap(io: &Io, data: &Contents, gap: &Range<Offset>) -> String {

@@ -1,0 +1,422 @@
+//! Plans the segments of a damaged log: every intact batch of its files and of the journals, at its
+//! original offsets. It only reads.
+//!
+//! An empty batch, such as compaction leaves, stands for each range of lost offsets. So consumers
+//! pass over the range, no offset is used twice, and the log agrees with its checkpoints again.
+//! With offsets 0 to 99 synced, a corrupt batch at 40 to 49, and a file that ends at 80:
+//!
+//! | Offsets | Source |
+//! |---|---|
+//! | 0 to 39, 50 to 79 | copied from the segment |
+//! | 40 to 49, 95 to 99 | lost: an empty batch each |
+//! | 80 to 94 | found in the journal |
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
+use trialog_core::log::Epochs;
+use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS, decode_epochs};
+use trialog_core::log::format::gaps;
+use trialog_core::log::format::index::relative;
+use trialog_core::log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
+use trialog_core::log::format::truncation::{self, Target, TruncationFile};
+use trialog_core::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
+
+use super::journals::Journaled;
+use crate::dump::files::{self, Listing};
+use crate::dump::log_dir::LogDir;
+use crate::dump::segment::{Item, Segment, count_records};
+
+/// A larger hole comes from a corrupt number, and would take too many segments.
+const HOLE_MAX: i64 = 1 << 40;
+const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
+
+pub struct Input<'a> {
+    /// Without names if the directory is missing.
+    pub log: &'a Listing,
+    pub dir: &'a LogDir,
+    pub journaled: &'a Journaled,
+    /// A journal that the log needs is damaged or missing.
+    pub has_lost_journal: bool,
+    pub is_compacted: bool,
+}
+
+/// The contents of the recovered log.
+#[derive(Default)]
+pub struct Salvage {
+    pub segments: Vec<NewSegment>,
+    pub epochs: Epochs,
+    /// It voids the log's entries in the journal, whose positions are outdated.
+    pub truncation: TruncationFile,
+    pub end: Offset,
+    /// The lost offsets from the log start offset on, in order.
+    pub lost: Vec<Range<Offset>>,
+    /// Nothing shows where the log ended, so records from `end` on may be lost too.
+    pub is_end_unknown: bool,
+    /// The records that stay, and those of them that only a journal had.
+    pub records: u64,
+    pub journal_records: u64,
+    /// The batches whose offset or leader epoch was corrected.
+    pub corrected: usize,
+    pub has_transactions: bool,
+}
+
+pub struct NewSegment {
+    pub base: Offset,
+    pub chunks: Vec<Chunk>,
+    len: u64,
+    /// The existing file that has exactly these contents.
+    pub same_as: Option<PathBuf>,
+}
+
+pub enum Chunk {
+    File(PathBuf, Range<u64>),
+    Bytes(Bytes),
+}
+
+struct Planner<'a> {
+    plan: Salvage,
+    journal: Option<&'a BTreeMap<Offset, BatchView>>,
+    /// The entries of `leader-epoch-checkpoint`.
+    listed_epochs: Epochs,
+    /// That file has every epoch of the log.
+    is_clean: bool,
+    log_start: Offset,
+    /// A batch with a base offset up to this one may follow a gap that compaction has left.
+    gap_limit: Offset,
+    /// Compaction may have removed records below this offset, which the journal must not bring back.
+    cleaned: Offset,
+    /// A pending truncation removes the batches that end above this offset.
+    truncated_at: Offset,
+    /// Bytes were skipped since the last batch that stays.
+    follows_damage: bool,
+    last_epoch: LeaderEpoch,
+    last_timestamp: i64,
+}
+
+/// What follows a batch in its segment. No checksum covers a batch's offset and leader epoch, so
+/// they must fit between those of its neighbours.
+#[derive(Clone, Copy)]
+struct Successor {
+    offset: Option<Offset>,
+    epoch: Option<LeaderEpoch>,
+}
+
+impl Salvage {
+    pub fn plan(input: &Input<'_>) -> io::Result<Salvage> {
+        let (log, dir, journaled) = (input.log, input.dir, input.journaled);
+        let small_file = |name: &str| files::read(&log.path.join(name)).ok();
+        let partition = parse_log_name(files::name(&log.path));
+        let checkpoint = |kind| dir.checkpoint(kind, partition.as_ref()?);
+        let recorded = small_file(truncation::FILE).and_then(TruncationFile::decode);
+        let truncations = recorded.map_or(journaled.truncations, |file| file.truncations);
+        let recorded = recorded.unwrap_or_default();
+        let pending = recorded.pending.filter(|_| !dir.is_clean);
+        let is_current = truncations == journaled.truncations;
+        let log_start = checkpoint(CheckpointKind::StartOffsets).unwrap_or_default();
+        let gap_limit = small_file(gaps::FILE).map(|file| gaps::decode(file).unwrap_or(MAX));
+        let gap_limit = gap_limit.max(checkpoint(CheckpointKind::CleanerOffsets));
+        let epochs = small_file(LEADER_EPOCHS).and_then(|file| decode_epochs(&file));
+        let mut planner = Planner {
+            plan: Salvage::default(),
+            journal: is_current.then_some(&journaled.batches),
+            listed_epochs: Epochs::from_entries(epochs.unwrap_or_default()),
+            is_clean: dir.is_clean,
+            log_start,
+            gap_limit: if input.is_compacted {
+                MAX
+            } else {
+                gap_limit.unwrap_or_default()
+            },
+            cleaned: gap_limit.unwrap_or_default(),
+            truncated_at: pending.map_or(MAX, Target::offset),
+            follows_damage: false,
+            last_epoch: LeaderEpoch::NONE,
+            last_timestamp: 0,
+        };
+        let sources = segment_files(log);
+        let first = log.lost_first_segment().or(sources.keys().next().copied());
+        planner.start_at(first.unwrap_or(log_start));
+        planner.follows_damage = log.lost_first_segment().is_some();
+        for (base, path) in &sources {
+            let next_base = sources.range(base.next()..).next().map(|(next, _)| *next);
+            planner.add_segment(path, *base, next_base)?;
+        }
+
+        let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);
+        let mut durable = recovery_point.unwrap_or_default().max(recorded.synced);
+        if is_current {
+            durable = durable.max(journaled.durable);
+        }
+        // A crash leaves a torn tail by itself, but a clean stop does not.
+        let has_lost_tail = sources.is_empty() || (dir.is_clean && planner.follows_damage);
+        let high_watermark = checkpoint(CheckpointKind::HighWatermarks).unwrap_or_default();
+        if has_lost_tail || input.has_lost_journal || planner.plan.end < durable {
+            durable = durable.max(high_watermark);
+        }
+        planner.follows_damage = true;
+        planner.advance_to(durable.min(planner.truncated_at).max(log_start))?;
+
+        let mut plan = planner.plan;
+        let is_tail_filled = plan.lost.last().is_some_and(|lost| lost.end == plan.end);
+        let is_end_recorded = dir.is_clean && recovery_point.is_some();
+        plan.is_end_unknown =
+            input.has_lost_journal || ((has_lost_tail || is_tail_filled) && !is_end_recorded);
+        plan.truncation = TruncationFile {
+            truncations: truncations.max(journaled.truncations).saturating_add(1),
+            pending,
+            synced: plan.end.min(planner.truncated_at),
+        };
+        Ok(plan)
+    }
+
+    /// Whether the log has exactly the batches that its other replicas have.
+    pub fn is_lossless(&self) -> bool {
+        self.lost.is_empty() && !self.is_end_unknown && self.corrected == 0
+    }
+}
+
+const MAX: Offset = Offset(i64::MAX);
+
+/// The segments by base offset. The committed result of Apache Kafka's cleaner replaces its original.
+fn segment_files(log: &Listing) -> BTreeMap<Offset, PathBuf> {
+    let mut suffixes = vec![LOG.to_owned()];
+    if !log.names.iter().any(|name| name.ends_with(CLEANED)) {
+        suffixes.push(format!("{LOG}{SWAP}"));
+    }
+    let files = suffixes.iter().flat_map(|suffix| {
+        let bases = log.offsets(suffix).into_iter();
+        bases.map(|base| (base, log.file(base, suffix)))
+    });
+    files.collect()
+}
+
+impl Planner<'_> {
+    fn start_at(&mut self, start: Offset) {
+        // A tiered log needs the epochs of its remote records.
+        self.plan.epochs = self.listed_epochs.clone();
+        self.plan.epochs.truncate_end(start);
+        self.plan.end = start;
+        self.begin_segment(start);
+    }
+
+    fn add_segment(&mut self, path: &Path, base: Offset, next: Option<Offset>) -> io::Result<()> {
+        if base > self.truncated_at {
+            return Ok(());
+        }
+        // An interrupted compaction leaves the segments that its result covers.
+        let covered_end = Some(self.plan.end).filter(|end| base < *end);
+        if covered_end.is_none() {
+            self.advance_to(base)?;
+            self.begin_segment(base);
+            self.follows_damage = false;
+        }
+        let mut segment = Segment::open(path)?;
+        let mut item = segment.next_item()?;
+        while let Some(current) = item {
+            item = segment.next_item()?;
+            let successor = match &item {
+                Some(Item::Batch(_, next)) => Successor {
+                    offset: Some(next.header.base_offset),
+                    epoch: Some(next.header.leader_epoch),
+                },
+                Some(Item::Damage(_)) | None => Successor {
+                    offset: next.filter(|_| item.is_none()),
+                    epoch: None,
+                },
+            };
+            match current {
+                Item::Batch(_, batch) if Some(batch.header.base_offset) < covered_end => {}
+                Item::Batch(position, batch) if count_records(&batch).is_ok() => {
+                    self.add_batch(path, position, &batch, successor)?;
+                }
+                Item::Batch(..) | Item::Damage(_) => self.follows_damage = true,
+            }
+        }
+        let new = self.active();
+        if let [Chunk::File(source, range)] = &new.chunks[..]
+            && (source.as_path(), new.base, range) == (path, base, &(0..segment.length))
+        {
+            new.same_as = Some(path.to_owned());
+        }
+        Ok(())
+    }
+
+    fn add_batch(
+        &mut self,
+        path: &Path,
+        position: u64,
+        batch: &BatchView,
+        successor: Successor,
+    ) -> io::Result<()> {
+        let Some(base) = self.offset_of(batch, successor) else {
+            self.follows_damage = true;
+            return Ok(());
+        };
+        let mut header = batch.header;
+        header.base_offset = base;
+        if header.next_offset() > self.truncated_at {
+            return Ok(());
+        }
+        // A compressed v0 or v1 message has the offset of its last record.
+        if !batch.is_message() || self.follows_damage {
+            self.advance_to(base)?;
+        }
+        if !batch.is_message() {
+            header.leader_epoch = self.epoch_of(&header, successor);
+        }
+        let mut range = position..position + batch.bytes.len() as u64;
+        self.note_batch(&header);
+        if header != batch.header {
+            self.plan.corrected += 1;
+            let prefix = batch::prefix(base, header.length, header.leader_epoch);
+            let prefix = Chunk::Bytes(Bytes::copy_from_slice(&prefix));
+            self.active().chunks.push(prefix);
+            range.start += PREFIX_LEN as u64;
+        }
+        let chunks = &mut self.active().chunks;
+        match chunks.last_mut() {
+            Some(Chunk::File(source, last)) if last.end == range.start && source == path => {
+                last.end = range.end;
+            }
+            _ => chunks.push(Chunk::File(path.to_owned(), range)),
+        }
+        Ok(())
+    }
+
+    /// The true base offset of an intact batch; `None` if it is unknown.
+    fn offset_of(&self, batch: &BatchView, successor: Successor) -> Option<Offset> {
+        let (header, end) = (&batch.header, self.plan.end);
+        let (base, span) = (header.base_offset, i64::from(header.last_offset_delta) + 1);
+        let continues_at_end = match successor.offset {
+            Some(next) => next.0 == end.0.saturating_add(span),
+            None => base < end || base > self.gap_limit,
+        };
+        if span < 1 {
+            None
+        } else if base == end || (continues_at_end && !self.follows_damage && !batch.is_message()) {
+            Some(end)
+        } else {
+            let fits = successor
+                .offset
+                .is_none_or(|next| header.next_offset() <= next);
+            (base > end && fits && relative(end, base).is_some()).then_some(base)
+        }
+    }
+
+    /// The true leader epoch of a batch, or the nearest one that keeps the epochs in order.
+    fn epoch_of(&self, header: &BatchHeader, successor: Successor) -> LeaderEpoch {
+        let (epoch, last, listed) = (header.leader_epoch, self.last_epoch, &self.listed_epochs);
+        let next = successor.epoch.filter(|next| *next >= last);
+        let is_unlisted = self.is_clean && listed.latest().is_some_and(|latest| latest < epoch);
+        let is_plausible = match next {
+            Some(next) => epoch <= next,
+            None => listed.allows(header.base_offset, epoch) && !is_unlisted,
+        };
+        if epoch == last || (epoch > last && is_plausible) {
+            return epoch;
+        }
+        let listed = listed.at(header.base_offset).max(last);
+        next.map_or(listed, |next| listed.min(next))
+    }
+
+    /// Continues the log up to `target` with the journal's batches, and fills what they lack.
+    fn advance_to(&mut self, target: Offset) -> io::Result<()> {
+        if target <= self.gap_limit && !self.follows_damage {
+            self.plan.end = self.plan.end.max(target);
+        }
+        let journal = self.journal.into_iter();
+        let range = self.plan.end.max(self.cleaned).min(target)..target;
+        for (base, batch) in journal.flat_map(|batches| batches.range(range.clone())) {
+            let header = &batch.header;
+            let is_in_order = *base >= self.plan.end && header.leader_epoch >= self.last_epoch;
+            if is_in_order && header.next_offset() <= target {
+                self.fill(*base)?;
+                self.note_batch(header);
+                self.active().chunks.push(Chunk::Bytes(batch.bytes.clone()));
+                self.plan.journal_records += u64::from(header.count.unsigned_abs());
+            }
+        }
+        self.fill(target)
+    }
+
+    /// Appends empty batches for the lost offsets up to `target`.
+    fn fill(&mut self, target: Offset) -> io::Result<()> {
+        let start = self.plan.end;
+        if target.0.saturating_sub(start.0) > HOLE_MAX {
+            return Err(io::Error::other(format!(
+                "it ends at offset {start}, but a checkpoint or a file name has the implausible offset {target}. Correct that first"
+            )));
+        }
+        let lost = start.max(self.log_start)..target;
+        match self.plan.lost.last_mut() {
+            _ if lost.is_empty() => {}
+            Some(last) if last.end == lost.start => last.end = lost.end,
+            _ => self.plan.lost.push(lost),
+        }
+        while self.plan.end < target {
+            let (base, previous) = (self.plan.end, self.plan.epochs.latest());
+            let mut header = BatchHeader {
+                base_offset: base,
+                length: 0,
+                leader_epoch: previous.unwrap_or(LeaderEpoch(0)),
+                crc: 0,
+                attributes: 0,
+                last_offset_delta: i32::try_from(target.0 - base.0 - 1).unwrap_or(i32::MAX),
+                base_timestamp: self.last_timestamp,
+                max_timestamp: self.last_timestamp,
+                producer_id: ProducerId(-1),
+                producer_epoch: -1,
+                base_sequence: NO_SEQUENCE,
+                count: 0,
+            };
+            let empty = batch::header_and_body(&mut header, &[]);
+            self.note_batch(&header);
+            self.active().chunks.push(Chunk::Bytes(empty));
+        }
+        Ok(())
+    }
+
+    /// Accounts for the next batch, whose bytes the caller then adds to the active segment.
+    fn note_batch(&mut self, header: &BatchHeader) {
+        let (size, active) = (header.size() as u64, self.active());
+        // An intact file is kept as it is, so that it need not be copied.
+        if active.same_as.is_some()
+            || active.len + size > SEGMENT_BYTES_MAX
+            || relative(active.base, header.last_offset()).is_none()
+        {
+            self.begin_segment(header.base_offset);
+        }
+        self.active().len += size;
+        self.follows_damage = false;
+        self.last_epoch = self.last_epoch.max(header.leader_epoch);
+        self.last_timestamp = header.max_timestamp;
+        let plan = &mut self.plan;
+        plan.epochs.assign(header.leader_epoch, header.base_offset);
+        plan.end = header.next_offset();
+        plan.has_transactions |= header.is_transactional();
+        if !header.is_control() {
+            plan.records += u64::from(header.count.unsigned_abs());
+        }
+    }
+
+    fn begin_segment(&mut self, base: Offset) {
+        let segments = &mut self.plan.segments;
+        segments.pop_if(|last| last.base == base);
+        segments.push(NewSegment {
+            base,
+            chunks: Vec::new(),
+            len: 0,
+            same_as: None,
+        });
+    }
+
+    fn active(&mut self) -> &mut NewSegment {
+        let last = self.plan.segments.last_mut();
+        last.expect("a plan starts with a segment")
+    }
+}
