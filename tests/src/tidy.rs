@@ -456,6 +456,9 @@ const RESTRICTED: &[Restricted] = &[
             "core/src/api/context.rs",
             "core/base/src/keyring.rs",
             "sim/src/world/env/sasl.rs",
+            // Immutable older versions of a disk, which the forks of the storage world share.
+            "sim/src/storage/damage.rs",
+            "sim/src/storage/world.rs",
             "core/group/src/consumer/assignors/mod.rs",
             "core/group/src/consumer/expressions.rs",
             "core/group/src/consumer/heartbeat.rs",

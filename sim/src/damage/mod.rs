@@ -85,17 +85,6 @@ pub enum Outcome {
     ForgottenVote,
 }
 
-impl Outcome {
-    /// Whether the node may lose acknowledged records without noticing.
-    #[must_use]
-    pub fn may_lose_records(self) -> bool {
-        matches!(
-            self,
-            Outcome::TornWrite | Outcome::ShortTail | Outcome::OlderLog | Outcome::Hole
-        )
-    }
-}
-
 /// The logs that damage to a kind of file can affect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {

@@ -150,7 +150,22 @@ impl Disk {
                 let dir = self.dirs[dir];
                 (dir, self.require_synced(dir, |_| true))
             }
-            _ => return Ok(()),
+            DiskOp::MakeDir { .. }
+            | DiskOp::OpenDir { .. }
+            | DiskOp::RemoveDir { .. }
+            | DiskOp::List { .. }
+            | DiskOp::Create { .. }
+            | DiskOp::Open { .. }
+            | DiskOp::Rename { .. }
+            | DiskOp::Unlink { .. }
+            | DiskOp::SyncDir { .. }
+            | DiskOp::Write { .. }
+            | DiskOp::WriteSynced { .. }
+            | DiskOp::Read { .. }
+            | DiskOp::Truncate { .. }
+            | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. }
+            | DiskOp::Sync { .. } => return Ok(()),
         };
         self.report(dir, op, result)
     }
@@ -174,7 +189,23 @@ impl Disk {
             DiskOp::Write { at, .. } if *at >= len && self.rules.scanned.contains_key(&segment) => {
                 self.check_append(dir)
             }
-            _ => Ok(()),
+            DiskOp::MakeDir { .. }
+            | DiskOp::OpenDir { .. }
+            | DiskOp::CloseDir { .. }
+            | DiskOp::RemoveDir { .. }
+            | DiskOp::List { .. }
+            | DiskOp::Create { .. }
+            | DiskOp::Open { .. }
+            | DiskOp::Close { .. }
+            | DiskOp::Rename { .. }
+            | DiskOp::Unlink { .. }
+            | DiskOp::SyncDir { .. }
+            | DiskOp::Write { .. }
+            | DiskOp::WriteSynced { .. }
+            | DiskOp::Read { .. }
+            | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. }
+            | DiskOp::Sync { .. } => Ok(()),
         }
     }
 

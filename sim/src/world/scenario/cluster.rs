@@ -91,7 +91,10 @@ impl Runner {
             let controller = runner.call(None, Call::Controller);
             (runner, ready, controller)
         });
-        let first = begun.find(|(.., controller)| controller == "controller 1");
+        // A mutant may violate an invariant before any election ends. The output then shows that.
+        let first = begun.find(|(.., controller)| {
+            controller == "controller 1" || controller.starts_with("VIOLATED")
+        });
         let (runner, ready, _) = first.ok_or("node 1 does not become the active controller")?;
         Ok((runner, ready))
     }
