@@ -419,12 +419,12 @@ mod tests {
     fn no_other_election_waits() {
         let (down, joined) = (state(-1, &[], &[1, 2]), state(2, &[1, 2], &[]));
         let failover = [down.clone(), joined.clone(), state(1, &[1], &[2])];
-        assert_eq!(awaited(2, &failover), []);
-        assert_eq!(awaited(2, &[joined, state(1, &[1], &[2])]), []);
+        assert!(awaited(2, &failover).is_empty());
+        assert!(awaited(2, &[joined, state(1, &[1], &[2])]).is_empty());
         let unclean = [state(-1, &[], &[2, 3]), state(1, &[1], &[])];
-        assert_eq!(awaited(1, &unclean), []);
+        assert!(awaited(1, &unclean).is_empty());
         let damaged_witness = [down, state(1, &[1], &[2]), state(1, &[1], &[])];
-        assert_eq!(awaited(2, &damaged_witness), []);
+        assert!(awaited(2, &damaged_witness).is_empty());
     }
 
     #[test]

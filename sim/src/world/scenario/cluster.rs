@@ -92,8 +92,8 @@ impl Runner {
             (runner, ready, controller)
         });
         // A mutant may violate an invariant before any election ends. The output then shows that.
-        let first = begun.find(|(.., controller)| {
-            controller == "controller 1" || controller.starts_with("VIOLATED")
+        let first = begun.find(|(_, ready, controller)| {
+            controller == "controller 1" || ready.contains("VIOLATED")
         });
         let (runner, ready, _) = first.ok_or("node 1 does not become the active controller")?;
         Ok((runner, ready))
