@@ -181,7 +181,9 @@ fn all_machines_lose_power_and_nothing_is_lost() {
 /// With one replica in sync and another eligible, the machine that comes back first leads, though neither was stopped cleanly (KIP-966).
 #[test]
 fn a_replica_that_proves_that_it_has_everything_leads_after_a_power_cut() {
-    let (mut cluster, topic) = replicated(&[("min.insync.replicas", "2")]);
+    // The other electable replica stays down, so both the voters and the new leader wait for it.
+    let wait = ("trialog.leader.verification.timeout.ms", "2000");
+    let (mut cluster, topic) = replicated(&[("min.insync.replicas", "2"), wait]);
     let first = cluster.led(topic, None, 3);
     assert_eq!(cluster.write(first, topic, &["a"]), ErrorCode::NONE);
     cluster.kill(first);
