@@ -60,12 +60,15 @@ impl Reader {
     }
 
     /// Whether it is the elected leader of `log`, which fetches from a follower with a longer log.
+    /// It must have its current broker epoch. Any other replica fetch needs the leader, as in Kafka.
     pub(super) fn is_elected_for(self, logs: &LocalLogs, log: LogId) -> bool {
-        let Reader::Follower(id, _) = self else {
+        let Reader::Follower(id, broker_epoch) = self else {
             return false;
         };
         let partition = logs.partitions.of(log);
         partition.is_some_and(|partition| partition.assignment().leader == id)
+            && broker_epoch >= 0
+            && broker_epoch == logs.image.broker_epoch(id)
     }
 
     /// Checks that a follower is a replica of `log` with a current broker epoch. Both errors are retriable.
