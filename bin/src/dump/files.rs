@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::log::format::checkpoint::{PARTITION_METADATA, decode_partition_metadata};
-use trialog_core::log::format::names::{
-    self, DELETED, LOG, OFFSET_INDEX, TIME_INDEX, parse_file_name, parse_log_name,
-};
+use trialog_core::log::format::length_marker::{LengthMarker, Mismatch};
+use trialog_core::log::format::names::{self, LOG, parse_file_name, parse_log_name};
+use trialog_core::log::format::truncation::Target;
 use trialog_core::quorum::SnapshotId;
 
 use crate::exit::Failure;
@@ -63,14 +63,15 @@ impl Listing {
         files.map(|file| file.0).collect()
     }
 
-    /// The first segment, if only its indexes are left although no deletion has renamed it.
-    pub fn lost_first_segment(&self) -> Option<Offset> {
-        let first = *self.offsets(LOG).first()?;
-        let has = |base, suffix: &str| self.names.contains(names::file_name(base, suffix).as_str());
-        let mut indexed = self.offsets(TIME_INDEX).into_iter();
-        indexed.find(|base| {
-            *base < first && has(*base, OFFSET_INDEX) && !has(*base, &format!("{LOG}{DELETED}"))
-        })
+    /// The closed segments that contradict their length markers, oldest first.
+    pub fn mismatches(&self, pending: Option<Target>) -> Vec<Mismatch> {
+        let length = |base| Some((base, fs::metadata(self.file(base, LOG)).ok()?.len()));
+        let lengths = self.offsets(LOG).into_iter().filter_map(length).collect();
+        let markers = self
+            .names
+            .iter()
+            .filter_map(|name| LengthMarker::parse(name));
+        Vec::from_iter(markers.filter_map(|marker| marker.check(&lengths, pending)))
     }
 
     /// The metadata snapshots, oldest first.

@@ -276,7 +276,12 @@ impl LocalLogs<'_> {
         if !comparison.witnesses.contains(&follower) && cx.mutants.has(Mutant::TrustAnyWitness) {
             comparison.witnesses.insert(follower);
         }
-        if position.current_leader_epoch == Some(epoch) && comparison.witnesses.contains(&follower)
+        // This epoch has no record yet. No checksum covers a batch's epoch, so such a report comes
+        // from a damaged log, and must not make this replica truncate.
+        let is_plausible = position.last_fetched_epoch < Some(epoch);
+        if position.current_leader_epoch == Some(epoch)
+            && comparison.witnesses.contains(&follower)
+            && is_plausible
         {
             let end = LogEnd {
                 epoch: position.last_fetched_epoch,

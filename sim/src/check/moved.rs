@@ -12,9 +12,10 @@ use crate::disk::Disk;
 pub fn equals_original(disk: &Disk, source: usize, log: &LogView<'_>) -> Result<(), String> {
     let dir = format!("{}-{}", log.topic, log.partition);
     let is_needed = |name: &&str| {
-        ![".deleted", ".tmp", ".cleaned"]
-            .iter()
-            .any(|end| name.ends_with(end))
+        name.contains(".length-")
+            || ![".deleted", ".tmp", ".cleaned"]
+                .iter()
+                .any(|end| name.ends_with(end))
     };
     let (copies, originals) = (
         disk.durable_files(log.dir, &dir),

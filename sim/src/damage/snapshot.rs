@@ -28,22 +28,11 @@ pub struct Damage {
     pub path: String,
     /// The changes to the log directory.
     pub edits: Vec<Edit>,
-    outcome: Outcome,
-    /// A closed segment loses complete batches, and keeps no part of one.
-    leaves_hole: bool,
+    /// What a lone node must do.
+    pub outcome: Outcome,
 }
 
 impl Damage {
-    /// What a lone node must do. In a compacted log, a hole between two segments looks like the work of Kafka's cleaner.
-    #[must_use]
-    pub fn outcome(&self, is_compacted: bool) -> Outcome {
-        if is_compacted && self.leaves_hole {
-            Outcome::Hole
-        } else {
-            self.outcome
-        }
-    }
-
     /// The name of the folder that it is in, or is; empty for the log directory and its own files.
     #[must_use]
     pub fn folder(&self) -> &str {
@@ -163,7 +152,9 @@ impl Snapshot {
             // The first record of a file names the last round of its predecessor.
             Kind::Journal if self.has_later_journal(content) => Outcome::Reported,
             Kind::Segment | Kind::MetadataSegment if content.starts_with(left) => {
-                if self.looks_deleted(cell, path) {
+                if self.has_length_marker(path) {
+                    Outcome::Reported
+                } else if self.is_closed_segment(path) {
                     Outcome::Hole
                 } else {
                     cell.kind.outcome(How::Shortened)
@@ -188,13 +179,12 @@ impl Snapshot {
         }
     }
 
-    /// Whether a log's first segment is missing, and leaves no indexes behind.
-    fn looks_deleted(&self, cell: Cell, path: &str) -> bool {
-        let has = |suffix| self.contains(&path.replace(".log", suffix));
-        cell.how == How::Missing
-            && self.segments_beside(path).next() == Some(path)
-            && self.is_closed_segment(path)
-            && !(has(".index") && has(".timeindex"))
+    /// Whether a marker has the length of the segment at `path`. A closed segment lacks one only if
+    /// its node crashed while it closed, compacted or deleted that segment, or had a full disk.
+    fn has_length_marker(&self, path: &str) -> bool {
+        let prefix = path.replace(".log", ".");
+        let mut files = self.below(folder_of(path)).map(|(path, _)| path);
+        files.any(|file| file.starts_with(&prefix) && Kind::of(file) == Some(Kind::LengthMarker))
     }
 
     /// Whether the path is a segment that a later one follows.
@@ -222,19 +212,11 @@ impl Snapshot {
     #[must_use]
     pub fn damage(&self, cell: Cell, path: &str, extent: Extent, older: &Snapshot) -> Damage {
         let edits = self.edits(cell, path, extent, older);
-        let is_boundary =
-            |left: &[u8]| left.is_empty() || units(cell.kind, &self.0[path]).contains(&left.len());
-        let leaves_hole = self.is_closed_segment(path)
-            && match edits.as_slice() {
-                [Edit::Write(_, left)] => is_boundary(left),
-                _ => true,
-            };
         Damage {
             cell,
             path: path.to_owned(),
             outcome: self.outcome(cell, path, &edits),
             edits,
-            leaves_hole,
         }
     }
 

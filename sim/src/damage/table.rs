@@ -1,5 +1,7 @@
 //! The rows of the table: each kind of file and folder, its names, and the outcome of damage to it.
 
+use trialog_core::log::format::length_marker::LengthMarker;
+
 use super::{How, Outcome, Scope};
 
 const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -102,6 +104,8 @@ table! {
     TopicMarker "topic-marker" in Partition ["trialog-topic-*"]: Unaffected;
     /// An empty file that says which journal may have the only copy of the log's newest records.
     JournalMarker "journal-marker" in Partition ["trialog-unsynced-*.tmp"]: Unaffected;
+    /// An empty file whose name has the length of a closed segment.
+    LengthMarker "length-marker" in Partition []: Unaffected;
     /// The offset below which compaction may have left gaps.
     Gaps "gaps" in Partition ["trialog-gaps"]: Reported;
     /// A pending truncation, and the count that voids older journal entries.
@@ -156,6 +160,7 @@ impl Kind {
                 index.parse::<u32>().ok().map(|_| Kind::PartitionFolder)
             }
             _ if name.starts_with("trialog-unsynced-") => named(Scope::Partition),
+            _ if LengthMarker::parse(name).is_some() => Some(Kind::LengthMarker),
             _ if TEMPORARY.iter().any(|suffix| name.ends_with(suffix)) => Some(Kind::Temporary),
             ("", _) => named(Scope::Directory),
             _ if is_metadata => named(Scope::Metadata).or_else(|| named(Scope::Partition)),

@@ -1,11 +1,14 @@
 //! Known bugs in the detection of damaged files.
 
 bank! {
-    /// A read skips the offsets of a closed segment that is missing, or has lost its last batches.
-    ReadAcrossHole: on storage [Lost],
+    /// A closed segment that is missing, or has lost its last batches, passes for a compacted one.
+    TakeLostBatchesForCompacted: on storage [Lost],
 
     /// A missing first segment passes for one that retention has deleted.
     TakeLostSegmentForDeleted: on storage [Lost],
+
+    /// Retention deletes a segment before the removal of its length marker is durable, so a power loss makes the log look corrupt.
+    DeleteSegmentBeforeItsMarker: on storage [Damaged],
 
     /// A log whose `leader-epoch-checkpoint` is missing or unreadable opens without its epochs.
     OpenWithoutEpochs: on storage [Derived],

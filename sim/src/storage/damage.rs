@@ -150,7 +150,7 @@ impl World {
         };
         let damage = now.damage(cell, path, Extent::draw(draws), older);
         self.process.disk.edit(root, &damage.edits);
-        let outcome = damage.outcome(false);
+        let outcome = damage.outcome;
         self.process
             .trace
             .note(|| format!("damage: {cell}, /d{root}/{path}; expected: {outcome:?}"));
@@ -165,7 +165,7 @@ impl World {
                 Scope::Partition | Scope::Metadata => path.starts_with(&folder),
             };
             if is_affected {
-                partition.on_damage(damage.outcome(partition.config.compact), &self.process.disk);
+                partition.on_damage(damage.outcome, &self.process.disk);
             }
         }
         Ok(())

@@ -144,8 +144,7 @@ impl Site {
                 Target::Oldest => targets.first(),
             };
             let damage = path.map(|path| now.damage(*cell, path, EXTENT, &older));
-            let Some(damage) = damage.filter(|damage| damage.outcome(false) != Outcome::Hole)
-            else {
+            let Some(damage) = damage.filter(|damage| damage.outcome != Outcome::Hole) else {
                 let is_essential = matches!(cell.kind, Kind::Journal | Kind::PartitionFolder);
                 assert!(!is_essential, "no file for {cell}");
                 println!("{topic}: no file for {cell}");

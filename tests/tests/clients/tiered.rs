@@ -200,6 +200,13 @@ fn a_segment_that_has_lost_records_is_not_uploaded() {
     }
     broker.stop();
     fs::remove_file(setup.data().join(format!("t-0/{:020}.log", 1))).expect("a segment");
+    // As in a log that an earlier release has written, no marker reveals the loss at the start.
+    for file in fs::read_dir(setup.data().join("t-0")).expect("a log") {
+        let path = file.expect("a file").path();
+        if path.to_string_lossy().contains(".length-") {
+            fs::remove_file(path).expect("a marker");
+        }
+    }
     let broker = setup.start();
     cli.text("topic alter t -X remote.storage.enable=true");
     until("the gap is reported", || {

@@ -166,10 +166,11 @@ fn a_broker_restored_from_a_copy_catches_up_instead_of_leading() {
 }
 
 #[test]
-fn a_replica_keeps_committed_records_that_a_rolled_back_leader_lacks() {
+fn a_rolled_back_leader_fetches_the_committed_records_that_it_lacks() {
     let site = Site::new("3000");
     let (intact, mut restored) = restore_follower(&site, true);
-    wait_for_log(&intact, "leader 3 lacks the committed offsets 10 to 99");
+    wait_for_log(&restored, "fetched the offsets 10 to 99 before leading");
+    wait_for_isr(&intact, 2);
     restored.stop();
     wait_for_end(&intact, 100);
     assert_eq!(

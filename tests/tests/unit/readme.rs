@@ -193,8 +193,8 @@ fn the_commands_of_the_operators_pages_work() {
     for page in ["upgrading", "production", "troubleshooting"] {
         all.extend(commands(&format!("docs/{page}.md")));
     }
-    // The text also mentions these two by name only.
-    all.retain(|command| command != "trialog dump" && command != "trialog recover");
+    // The text also mentions these by name only.
+    all.retain(|command| command != "trialog dump" && !command.starts_with("trialog recover"));
     all.retain(|command| !command.starts_with("trialog sim"));
     all.extend(blocks("docs/log-directories.md"));
     all.extend(blocks("docs/compaction.md"));

@@ -224,7 +224,7 @@ fn only_the_damaged_offsets_of_a_stopped_node_are_lost() {
     let offline = [
         (0, "is damaged at byte 0"),
         (1, "ends at offset"),
-        (2, "is missing, although its indexes exist"),
+        (2, "is missing, although it was closed"),
         (3, "t-3 is missing"),
     ];
     node.assert_offline(&offline).stop();

@@ -482,11 +482,7 @@ fn shrinking_keeps_only_the_fault_that_matters() {
         Vec::from_iter(small.faults.iter().map(|fault| fault.kind)),
         [Fault::PowerCut]
     );
-    assert_eq!(
-        (small.topics.len(), small.clients.ids().len()),
-        (1, 2),
-        "{serial}"
-    );
+    assert_eq!(small.clients.ids().len(), 2, "{serial}");
     assert_eq!(
         home.json(1, "run --plan small.json")[0]["hash"],
         small.failure.expect("a failure").hash

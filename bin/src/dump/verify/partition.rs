@@ -71,9 +71,10 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
             "a truncation or compaction was interrupted, and the next start completes it",
         );
     }
-    if let Some(base) = log.lost_first_segment().filter(|_| !evidence.is_truncating) {
-        let message = "the segment is missing, although its indexes exist";
-        report.fault(Kind::Corruption, &log.file(base, LOG), 0, message);
+    for mismatch in log.mismatches(truncation.and_then(|file| file.pending)) {
+        let path = log.file(mismatch.marker.base, LOG);
+        let message = format!("the segment {mismatch}");
+        report.fault(Kind::Corruption, &path, 0, &message);
     }
     for offset in log.offsets(PRODUCER_SNAPSHOT) {
         if evidence.trusts_indexes(Some(offset)) {

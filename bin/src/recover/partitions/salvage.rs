@@ -11,7 +11,7 @@
 //! | 40 to 49, 95 to 99 | lost: an empty batch each |
 //! | 80 to 94 | found in the journal |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -139,12 +139,18 @@ impl Salvage {
             last_timestamp: 0,
         };
         let sources = segment_files(log);
-        let first = log.lost_first_segment().or(sources.keys().next().copied());
-        planner.start_at(first.unwrap_or(log_start));
-        planner.follows_damage = log.lost_first_segment().is_some();
-        for (base, path) in &sources {
-            let next_base = sources.range(base.next()..).next().map(|(next, _)| *next);
-            planner.add_segment(path, *base, next_base)?;
+        let mismatches = log.mismatches(pending).into_iter();
+        let damaged = BTreeSet::from_iter(mismatches.map(|mismatch| mismatch.marker.base));
+        let bases = BTreeSet::from_iter(sources.keys().chain(&damaged).copied());
+        planner.start_at(bases.first().copied().unwrap_or(log_start));
+        for base in &bases {
+            let next_base = bases.range(base.next()..).next().copied();
+            match sources.get(base) {
+                Some(path) => planner.add_segment(path, *base, next_base)?,
+                None => planner.advance_to(*base)?,
+            }
+            // The offsets up to the next segment are lost, even in a compacted log.
+            planner.follows_damage |= damaged.contains(base);
         }
 
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);

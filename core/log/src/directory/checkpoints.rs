@@ -21,6 +21,8 @@ pub struct Checkpoints {
     files: [Checkpoint; CheckpointKind::ALL.len()],
     /// The entries of logs that are moving in or out, and have a copy here although they belong to the other directory.
     pinned: BTreeMap<Key, Checkpointed>,
+    /// The entries of logs whose directories have vanished. They show which offsets are lost.
+    vanished: BTreeMap<Key, Checkpointed>,
     /// Inherited files that the next checkpoint of recovery points supersedes.
     retired: Vec<Name>,
     /// Inherited files that the checkpoint in progress supersedes.
@@ -67,6 +69,7 @@ impl Checkpoints {
             root,
             files: Default::default(),
             pinned: BTreeMap::new(),
+            vanished: BTreeMap::new(),
             retired: Vec::new(),
             retiring: Vec::new(),
         }
@@ -99,6 +102,26 @@ impl Checkpoints {
         entries
     }
 
+    /// Keeps the loaded entries of a vanished log in the files, until it is replaced or unassigned.
+    pub(super) fn keep_vanished(&mut self, key: Key) {
+        let entries = self.adopt(&key);
+        if entries.get(CheckpointKind::RecoveryPoints).is_some() {
+            self.vanished.insert(key, entries);
+        }
+    }
+
+    /// Hands the entries of a vanished log to the offline log that takes its place.
+    pub fn adopt_vanished(&mut self, key: &Key) -> Checkpointed {
+        self.vanished.remove(key).unwrap_or_default()
+    }
+
+    /// Leaves the entries of a vanished log out of later files.
+    pub fn forget_vanished(&mut self, key: &Key) {
+        if let Some(entries) = self.vanished.remove(key) {
+            self.add_orphan(key, entries);
+        }
+    }
+
     /// Remembers that the files may still have entries of a deleted log.
     pub fn orphan(&mut self, log: &Log) {
         for (kind, checkpoint) in CheckpointKind::ALL.into_iter().zip(&mut self.files) {
@@ -114,6 +137,7 @@ impl Checkpoints {
 
     /// Adds entries to every file that is built from now on. Returns the first versions that have them.
     pub fn pin(&mut self, key: Key, entries: Checkpointed) -> Versions {
+        self.vanished.remove(&key);
         self.pinned.insert(key, entries);
         self.files.each_ref().map(|file| file.started_version + 1)
     }
@@ -121,6 +145,10 @@ impl Checkpoints {
     /// Leaves the entries out of later files, like those of a deleted log.
     pub fn unpin(&mut self, key: &Key) {
         let entries = self.pinned.remove(key).unwrap_or_default();
+        self.add_orphan(key, entries);
+    }
+
+    fn add_orphan(&mut self, key: &Key, entries: Checkpointed) {
         for (kind, checkpoint) in CheckpointKind::ALL.into_iter().zip(&mut self.files) {
             // An earlier version may have an entry that these lack.
             let orphan = (
@@ -223,7 +251,7 @@ impl Checkpoints {
                     self.retiring.append(&mut self.retired);
                 }
                 let mut draft = Draft::default();
-                for ((topic, partition), entries) in &self.pinned {
+                for ((topic, partition), entries) in self.pinned.iter().chain(&self.vanished) {
                     if let Some(offset) = entries.get(kind) {
                         draft.file.add(topic, *partition, offset);
                     }

@@ -377,6 +377,12 @@ impl Directory {
         missing.extend(
             checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
         );
+        for key in vanished
+            .iter()
+            .filter_map(|key| self.manifest.checkpoint_key(*key))
+        {
+            self.checkpoints.keep_vanished(key);
+        }
         let ids = logs.in_directory(self.root.dir).iter();
         let has_gap = ids
             .filter_map(|id| logs.get(*id))

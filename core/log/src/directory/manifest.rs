@@ -9,6 +9,7 @@ use trialog_base::io::Cx;
 
 use super::journal_files::JournalFiles;
 use crate::disk::{DirectoryPlan, Folder, Io, Stage, files};
+use crate::format::checkpoint::Key;
 use crate::format::frontier::LogKey;
 use crate::format::manifest::{FILE, ListedFile, ListedJournal, Manifest};
 use crate::partition::{Log, Logs};
@@ -74,6 +75,11 @@ impl ManifestWriter {
 
     pub fn vanished(&self) -> &BTreeSet<LogKey> {
         &self.vanished
+    }
+
+    /// The name under which a listed log is in the checkpoint files.
+    pub fn checkpoint_key(&self, key: LogKey) -> Option<Key> {
+        Some((self.manifest.logs.get(&key)?.clone(), key.1))
     }
 
     pub(super) fn is_busy(&self) -> bool {

@@ -201,7 +201,8 @@ fn sync_logs(
             return true;
         }
         for id in std::iter::from_fn(|| remaining.pop_first()).take(GROUP_LOGS) {
-            group.extend(logs.get_mut(id).map(|log| (id, log.write_back(cx, io))));
+            let log = logs.get_mut(id).filter(|log| log.dir() == dir);
+            group.extend(log.map(|log| (id, log.write_back(cx, io))));
         }
     }
 }

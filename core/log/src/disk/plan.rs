@@ -56,6 +56,10 @@ impl Plan {
         self.deferred > 0
     }
 
+    pub fn is_optional(&self, step: usize) -> bool {
+        self.current[step].optional
+    }
+
     pub fn complete_step(&mut self, step: usize, result: &DiskResult) {
         self.in_flight -= 1;
         match result {
@@ -68,6 +72,7 @@ impl Plan {
                 }
             }
             Err(DiskError::NotFound | DiskError::Exists) if self.current[step].lenient => {}
+            Err(DiskError::Full | DiskError::TooManyOpen) if self.is_optional(step) => {}
             // Both shortages are temporary, and are handled alike.
             Err(DiskError::TooManyOpen) => self.stop_waiting(),
             Err(error) => self.error = self.error.or(Some(*error)),

@@ -15,6 +15,8 @@ pub struct Step {
     pub(super) lenient: bool,
     /// The plan closes the file that this step opens when it ends, even if it fails.
     pub(super) scoped: bool,
+    /// A shortage of space or of file descriptors skips the step.
+    pub(super) optional: bool,
 }
 
 /// Steps that are issued together.
@@ -26,6 +28,7 @@ impl Step {
             op,
             lenient: false,
             scoped: false,
+            optional: false,
         }
     }
 
@@ -47,6 +50,14 @@ impl Step {
     pub fn scoped(self) -> Step {
         Step {
             scoped: true,
+            ..self
+        }
+    }
+
+    /// Has the plan continue without this step if the disk is full.
+    pub fn optional(self) -> Step {
+        Step {
+            optional: true,
             ..self
         }
     }

@@ -95,7 +95,9 @@ impl fmt::Display for Purpose {
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
             Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
-            Log(_, LeftoversRemoved | SwapRecovered | Replayed) => "recovering a log",
+            Log(_, LeftoversRemoved | SwapRecovered | Replayed | LengthsMarked) => {
+                "recovering a log"
+            }
             Log(_, JournaledSaved) => "writing a segment",
             Log(_, MarkerCreated | MarkerRemoved) => "changing a journal marker",
             Directory(DirectoryPlan::FormatLocked) => "writing meta.properties",
@@ -148,6 +150,8 @@ pub enum LogPlan {
     SwapRecovered,
     /// Recovery has copied a block of batches from the journal.
     Replayed,
+    /// Recovery has created the missing length markers of some segments.
+    LengthsMarked,
     /// The segments of a log that is out of service have all its journaled batches, durably.
     JournaledSaved,
     /// The log durably has the marker of the journal.

@@ -10,6 +10,7 @@ pub mod journal;
 pub mod journal_check;
 pub mod journal_marker;
 pub mod journal_summary;
+pub mod length_marker;
 pub mod manifest;
 pub mod names;
 pub mod recovery_snapshot;

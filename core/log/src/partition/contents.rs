@@ -18,12 +18,12 @@ use super::segment::Segment;
 use super::tail::Tail;
 use super::tier::{RestorePoint, Tier};
 use crate::config::LogConfig;
-use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
-use crate::format::checkpoint::CheckpointKind;
+use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, Step, files};
 use crate::format::checkpoint::LEADER_EPOCHS;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
 use crate::format::index::{EntryCounts, SegmentIndex};
+use crate::format::length_marker::LengthMarker;
 use crate::format::names::METADATA_TOPIC;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::{self, Target, TruncationFile};
@@ -198,6 +198,19 @@ impl Contents {
         &self.segments[..self.segments.len() - self.pending_rolls.len()]
     }
 
+    /// The markers of the closed segments.
+    pub fn length_markers(&self) -> impl Iterator<Item = LengthMarker> {
+        let pairs = self.created_segments().windows(2);
+        pairs.map(|pair| pair[0].length_marker())
+    }
+
+    /// The step that creates the marker of a synced segment. If the disk is full, the next recovery
+    /// creates it instead.
+    pub fn create_length_marker(&self, io: &mut Io, marker: LengthMarker) -> Step {
+        let create = self.folder().create(marker.name(), io.ops.new_file());
+        create.scoped().if_exists().optional()
+    }
+
     pub fn is_active(&self, base: Offset) -> bool {
         self.segments
             .last()
@@ -237,13 +250,6 @@ impl Contents {
             (base, read.from) = (next, next.max(read.from));
         }
         base
-    }
-
-    /// Whether offsets may be missing between the segment at `base` and its predecessor. Trialog leaves
-    /// gaps only within a segment, but Apache Kafka's compaction also leaves them between segments.
-    pub fn may_have_gap_before(&self, base: Offset) -> bool {
-        let cleaned = self.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
-        self.config.compact || base <= self.gaps.limit.max(cleaned)
     }
 
     /// The base of the first segment above `offset`.

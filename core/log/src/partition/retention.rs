@@ -175,6 +175,8 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let last = [TRANSACTION_INDEX, PRODUCER_SNAPSHOT].map(|suffix| file_name(base, suffix));
     let rename = deleted_names(base).map(|(from, to)| folder.rename(from, to).if_exists());
     let mut stages = [
+        vec![folder.unlink(segment.length_marker().name())],
+        folder.sync_unless(Mutant::DeleteSegmentBeforeItsMarker, cx.mutants),
         rename.collect(),
         folder.sync_unless(Mutant::TrustRemovalOfSegment, cx.mutants),
         folder.unlink_all(last),

@@ -64,6 +64,16 @@ pub fn create_file(
     data.run(cx, io, preparation, LogPlan::SegmentCreated(base, file));
 }
 
+/// Marks the length of the segment before the new file `base`, and makes both names durable.
+/// [`LogPlan::DirectorySynced`] follows.
+pub fn sync_name(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {
+    let closed = data.segment_at(Offset(base.0 - 1));
+    let marker = closed.map(|index| data.segments[index].length_marker());
+    let mark = Vec::from_iter(marker.map(|marker| data.create_length_marker(io, marker)));
+    let sync = (data.folder()).sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
+    data.run(cx, io, [mark, sync], LogPlan::DirectorySynced);
+}
+
 /// The name of the first pending segment is durable. Starts to seal its predecessor.
 pub fn finish_roll(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let previous = data.created_segments().last().map(|segment| segment.base);

@@ -11,6 +11,7 @@ use trialog_wire::ids::{FileId, LogId, Offset};
 
 use crate::config::LogConfig;
 use crate::format::index::{MaxTimestamp, SegmentIndex, relative};
+use crate::format::length_marker::LengthMarker;
 use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX, file_name};
 use crate::format::recovery_snapshot::BatchIdentity;
 
@@ -80,6 +81,14 @@ impl Segment {
     /// The bytes that a read may expect in the file.
     pub fn written_size(&self) -> u32 {
         self.size - self.unwritten
+    }
+
+    /// The marker that the segment has once it is closed.
+    pub fn length_marker(&self) -> LengthMarker {
+        LengthMarker {
+            base: self.base,
+            bytes: self.size.into(),
+        }
     }
 
     /// `segment.ms`, less a random jitter per segment, so that segments that started together do not roll together.

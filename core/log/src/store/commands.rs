@@ -96,6 +96,10 @@ impl LogStore {
 
     /// Creates a log. [`LogEvent::Opened`] or [`LogEvent::Offline`] follows.
     pub fn create(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
+        let key = (new.topic.clone(), new.partition);
+        for directory in &mut self.dirs {
+            directory.checkpoints.forget_vanished(&key);
+        }
         let online = (0..self.dirs.len()).filter(|dir| self.holds_partitions(*dir));
         let dir = new
             .dir

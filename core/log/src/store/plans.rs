@@ -25,7 +25,8 @@ impl LogStore {
         result: &DiskResult,
     ) {
         if let Err(shortage @ (DiskError::Full | DiskError::TooManyOpen)) = *result
-            && let Some(dir) = self.io.plan(id).map(|plan| plan.dir)
+            && let Some(plan) = self.io.plan(id).filter(|plan| !plan.is_optional(step))
+            && let dir = plan.dir
             && self.dirs[dir].reserve.defer_step(
                 cx,
                 &mut self.io,
@@ -143,6 +144,7 @@ impl LogStore {
             LogPlan::RolledBack => log.on_rolled_back(cx, io),
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed
+            | LogPlan::LengthsMarked
             | LogPlan::MarkerCreated
             | LogPlan::MarkerRemoved
             | LogPlan::Cleaned

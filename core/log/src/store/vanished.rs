@@ -25,7 +25,9 @@ impl LogStore {
             new.topic,
             new.partition
         );
+        let key = (new.topic.clone(), new.partition);
         let mut log = self.dirs[dir].empty_log(cx, &mut self.io, &self.logs, new, 0);
+        log.inherit_checkpoints(self.dirs[dir].checkpoints.adopt_vanished(&key));
         let (id, topic_id) = (log.identity().id, log.identity().topic_id);
         log.on_corruption(cx, &mut self.io, message);
         self.logs.insert(log);
@@ -39,6 +41,9 @@ impl LogStore {
         for directory in &mut self.dirs {
             for key in directory.manifest.vanished().clone() {
                 if !is_assigned(key.0, key.1) {
+                    if let Some(name) = directory.manifest.checkpoint_key(key) {
+                        directory.checkpoints.forget_vanished(&name);
+                    }
                     directory.manifest.remove_log(key);
                 }
             }

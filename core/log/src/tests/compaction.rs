@@ -282,7 +282,7 @@ fn only_the_latest_committed_value_of_each_key_stays() {
 }
 
 fn cleans_transactions(mutants: Mutants) {
-    for seed in 0..8 {
+    for seed in 0..16 {
         let mut log = Fixture::new(seed, mutants);
         for round in 0..7 {
             if round < 4 {
@@ -660,6 +660,7 @@ fn a_swap_that_kafka_began_is_completed_unless_a_cleaned_file_remains() {
             let name = format!("{first}{suffix}{stage}");
             log.world.disk.put(&name, content);
         }
+        log.world.remove_length_markers();
         log.restart(false);
         let expected = match is_committed {
             true => cleaned.check(),

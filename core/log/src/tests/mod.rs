@@ -770,7 +770,7 @@ fn leftovers_of_interrupted_operations_are_tidied() {
     assert_eq!(world.values(id), values(0, 40));
     let tree = world.disk.tree();
     for gone in [
-        ".deleted",
+        ".log.deleted",
         ".cleaned",
         ".tmp",
         "00900.index",

@@ -433,6 +433,7 @@ fn vouches(mutants: Mutants) {
 #[test]
 fn frontier_files_of_version_1_still_prove() {
     let mut world = world_with(3, 60);
+    world.sleep(world.config.writeback_delay_ms + 1);
     world.crash(false);
     world.remove_journal_as_if_unused();
     // Incarnation 3: round 2 with round 1 durable, then the record that proves round 2. Both list 60 records of `t`.

@@ -152,6 +152,17 @@ impl World {
         self.disk.put("meta.properties", META);
     }
 
+    /// Removes the length markers, as Apache Kafka and earlier releases do when they open a log.
+    pub(super) fn remove_length_markers(&mut self) {
+        for path in self.disk.tree().into_keys() {
+            if let Some((dir, name)) = path.rsplit_once('/')
+                && name.contains(".length-")
+            {
+                self.disk.remove(dir, name);
+            }
+        }
+    }
+
     /// Time passes.
     pub(super) fn sleep(&mut self, ms: u64) {
         self.now.mono = self.now.mono + Duration::from_millis(ms);

@@ -38,8 +38,10 @@ pub(super) struct TailCopies {
 
 impl TailCopies {
     pub fn start(&mut self, cx: &mut Cx, store: &mut LogStore, tail: Tail) {
+        // The end of an earlier copy would disturb this one, which therefore starts again later.
+        let is_copying = self.running.values().any(|(old, _)| old.log == tail.log);
         match store.view(tail.log) {
-            Some(view) if self.running.len() < COPIES_MAX => {
+            Some(view) if self.running.len() < COPIES_MAX && !is_copying => {
                 let first = tail.from.max(view.start);
                 self.read(cx, store, tail, first);
             }

@@ -27,12 +27,6 @@ impl Model {
         matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
     }
 
-    /// Whether the log in this directory may have been compacted. The checkers know the settings of the clients' topics only.
-    #[must_use]
-    pub fn may_be_compacted_dir(&self, dir: &str) -> bool {
-        self.was_compacted(dir) || self.subject_of_dir(dir, None) == Subject::Node
-    }
-
     pub(in crate::check) fn records_history(&self, tp: TopicPartition) -> bool {
         self.rules(tp.topic).compact && !self.is_rolled_back(tp) && !self.is_gone(tp.topic)
     }

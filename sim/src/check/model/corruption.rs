@@ -26,7 +26,7 @@ impl Model {
         if kind.scope() == Scope::Partition && !kind.is_folder() {
             self.replica_corrupted(machine, tp);
         }
-        match damage.outcome(false) {
+        match damage.outcome {
             Outcome::WrongLookups => self.time_index_corrupted(tp),
             Outcome::Undeleted | Outcome::OlderLog => {
                 self.partitions

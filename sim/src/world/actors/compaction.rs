@@ -30,7 +30,8 @@ impl Actor for Compaction {
 
 /// The node has issued `op`, which has not taken effect yet.
 fn before_disk_op(env: &mut Env, machine: MachineId, op: &DiskOp) {
-    if matches!(op, DiskOp::Rename { from, .. } if from.as_str().ends_with(".log.cleaned")) {
+    // Reads use a cleaned segment before its file is renamed, but only after it has its indexes.
+    if matches!(op, DiskOp::Create { name, .. } if name.as_str().ends_with(".timeindex.swap")) {
         each_compacted(env, machine, Checker::learn_committed);
     }
 }

@@ -13,7 +13,7 @@ use crate::net::{Link, Net};
 use crate::plan::Properties;
 use crate::plan::hosted::Layout;
 use crate::trace::{Rank, Tracer};
-use crate::world::actors::inject::Injector;
+use crate::world::actors::inject::{FileDamage, Injector};
 use crate::world::actors::tiering::Tiering;
 use crate::world::env::Env;
 
@@ -87,7 +87,11 @@ impl Hosted {
             setup.seed,
             machines,
             net,
-            vec![Box::new(Injector::default()), Box::new(Tiering::default())],
+            vec![
+                Box::new(Injector::default()),
+                Box::new(FileDamage::default()),
+                Box::new(Tiering::default()),
+            ],
         );
         env.clients.external = Some(Vec::new());
         if setup.is_observed {

@@ -7,9 +7,10 @@
 //! The directory is synced after each step, and no step relies on an atomic rename:
 //!
 //! 1. The new transaction index replaces the old one. After a crash, recovery rebuilds it if it covers later segments.
+//!    The group loses its length markers.
 //! 2. The new segment replaces the group's first. From here on, `recovery/swap` completes the swap after a crash.
 //! 3. The other segments of the group are removed.
-//! 4. The `.swap` indexes get their final names.
+//! 4. The `.swap` indexes get their final names, and the new segment its length marker.
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -17,6 +18,7 @@ use trialog_wire::ids::Offset;
 
 use super::output::{Output, temporary_name};
 use crate::disk::{Io, LogPlan};
+use crate::format::length_marker::LengthMarker;
 use crate::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name,
 };
@@ -68,6 +70,10 @@ pub(super) fn start(
         .snapshots
         .extract_if(..end, |offset| *offset > base || removed_marker);
     prepare.extend(folder.unlink_all(snapshots.map(|offset| file_name(offset, PRODUCER_SNAPSHOT))));
+    let markers = data.length_markers();
+    let markers = markers.filter(|marker| output.offsets.contains(&marker.base));
+    prepare.extend(folder.unlink_all(markers.map(LengthMarker::name)));
+    let mark = data.create_length_marker(io, output.segment.length_marker());
 
     let others = data.segments.iter();
     let others = others.filter(|segment| base < segment.base && segment.base < end);
@@ -84,7 +90,7 @@ pub(super) fn start(
     }
     stages.extend([
         folder.sync(cx.mutants),
-        vec![install(OFFSET_INDEX), install(TIME_INDEX)],
+        vec![install(OFFSET_INDEX), install(TIME_INDEX), mark],
         folder.sync(cx.mutants),
     ]);
     data.run(cx, io, stages, LogPlan::Swapped);

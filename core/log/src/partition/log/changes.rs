@@ -21,7 +21,7 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
-use crate::disk::{Io, LogPlan, Signal};
+use crate::disk::{Io, Signal};
 use crate::instrumentation::Mutant;
 use crate::partition::rolling;
 
@@ -86,11 +86,7 @@ impl Log {
             segment.file = Some(file);
         }
         if !self.is_out_of_service() {
-            let sync = self
-                .data
-                .folder()
-                .sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
-            self.data.run(cx, io, [sync], LogPlan::DirectorySynced);
+            rolling::sync_name(cx, io, &self.data, base);
         }
     }
 

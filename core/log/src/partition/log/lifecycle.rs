@@ -144,6 +144,11 @@ impl Log {
         self.data.identity.topic_id = topic_id;
     }
 
+    /// Gives an offline log without files the checkpoint entries of the one that has vanished.
+    pub fn inherit_checkpoints(&mut self, entries: Checkpointed) {
+        self.data.checkpointed = entries;
+    }
+
     pub fn forget_metadata_snapshot(&mut self, file: &Name) {
         self.data.metadata_snapshots.retain(|known| known != file);
     }

@@ -380,15 +380,6 @@ impl Cursor {
 
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         let mut next = data.next_base(self.segment);
-        if let (Some(next), Goal::Records(read)) = (next, &self.goal)
-            && read.from < next
-            && !data.tail.covers(read.from)
-            && !data.may_have_gap_before(next)
-            && !cx.mutants.has(Mutant::ReadAcrossHole)
-        {
-            let defect = "the file ends before the next segment begins";
-            return Status::Invalid(self.position, defect);
-        }
         if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
             *base = data.skip_empty_segments(*base, read);
         }

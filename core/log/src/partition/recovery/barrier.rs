@@ -9,6 +9,7 @@
 //! 2. The segments that recovery has opened are synced in a round, which the logs of a log directory
 //!    share.
 //! 3. The rebuilt indexes and the leader epochs are written and synced.
+//! 4. The closed segments that have no length marker get one.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,7 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::evidence::Evidence;
+use super::lengths::Lengths;
 use super::scanner::Findings;
 use crate::disk::{Io, Lane, LogPlan, Stage};
 use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
@@ -52,6 +54,7 @@ impl Barrier {
         data: &mut Contents,
         evidence: &Evidence,
         found: &mut Findings,
+        lengths: &mut Lengths,
     ) -> Barrier {
         let (folder, end) = (data.folder(), data.offsets.end);
         let last_epoch = data.epochs.entries().last();
@@ -61,9 +64,12 @@ impl Barrier {
                 || last_epoch.is_some_and(|(_, start)| *start > end),
         };
         data.epochs.truncate_end(end);
-        let is_settled =
-            evidence.clean && evidence.truncation.is_none() && data.snapshots.last() <= Some(&end);
-        let unlink = remove_stale_snapshots(data, evidence, found);
+        let mut unlink = lengths.reconcile(data);
+        let is_settled = evidence.clean
+            && evidence.truncation.is_none()
+            && data.snapshots.last() <= Some(&end)
+            && unlink.is_empty();
+        unlink.extend(remove_stale_snapshots(data, evidence, found));
 
         if data.segments.is_empty() {
             let base = data.offsets.start;
@@ -116,6 +122,7 @@ impl Barrier {
         data: &mut Contents,
         sync: &mut SyncState,
         (evidence, found): (&Evidence, &Findings),
+        lengths: &mut Lengths,
     ) -> bool {
         if self.step == Step::DirectorySynced {
             self.write_epochs(cx, io, data, evidence);
@@ -144,6 +151,7 @@ impl Barrier {
         // Retention can free space only in a log that is open. Until the other files are written,
         // the recovery point stays below them.
         io.plans_of(data.id()).all(|plan| plan.waits_for_space())
+            && !lengths.create_next(cx, io, data)
     }
 
     fn write_epochs(self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, evidence: &Evidence) {

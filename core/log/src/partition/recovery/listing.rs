@@ -8,9 +8,10 @@ use trialog_wire::ids::{Offset, Uuid};
 
 use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::journal_marker::{self, JournalId};
+use crate::format::length_marker::LengthMarker;
 use crate::format::names::{
-    DELETED, LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX,
-    TRANSACTION_INDEX, file_name, name, parse_file_name, parse_topic_marker, staged_name,
+    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
+    file_name, name, parse_file_name, parse_topic_marker,
 };
 use crate::format::{gaps, recovery_snapshot, truncation};
 use crate::partition::segment::Segment;
@@ -23,16 +24,13 @@ pub(super) struct Listing {
     pub(super) metadata_snapshots: Vec<Name>,
     pub(super) topic_marker: Option<Uuid>,
     pub(super) journal_markers: Vec<JournalId>,
+    pub(super) length_markers: Vec<LengthMarker>,
     pub(super) recovery_snapshot_len: Option<u64>,
     /// The entries in the index files of the last segment.
     pub(super) active_entries: EntryCounts,
     pub(super) has_truncation_file: bool,
     pub(super) has_gaps_file: bool,
-    /// A segment before the first whose indexes exist, although no deletion has renamed it.
-    pub(super) lost_segment: Option<Offset>,
     pub(super) unlink: Vec<Name>,
-    /// Renamed segments that explain such indexes, and so must outlast them.
-    pub(super) unlink_last: Vec<Name>,
 }
 
 impl Listing {
@@ -83,28 +81,11 @@ impl Listing {
                 }
                 OFFSET_INDEX | TIME_INDEX | TRANSACTION_INDEX if len_of(LOG).is_none() => {
                     listing.unlink.push(name(*text));
-                    if suffix == TIME_INDEX
-                        && len_of(OFFSET_INDEX).is_some()
-                        && listing.segments.is_empty()
-                    {
-                        listing.note_orphaned_indexes(offset);
-                    }
                 }
                 _ => {}
             }
         }
         listing
-            .lost_segment
-            .take_if(|_| listing.segments.is_empty());
-        listing
-    }
-
-    fn note_orphaned_indexes(&mut self, base: Offset) {
-        let deleted = staged_name(base, LOG, DELETED);
-        match self.unlink.iter().position(|file| *file == deleted) {
-            Some(index) => self.unlink_last.push(self.unlink.remove(index)),
-            None => self.lost_segment = Some(base),
-        }
     }
 
     /// Returns the files that remain. Interrupted swaps have already been recovered.
@@ -115,6 +96,8 @@ impl Listing {
             self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
             if let Some(journal) = journal_marker::parse(text) {
                 self.journal_markers.push(journal);
+            } else if let Some(marker) = LengthMarker::parse(text) {
+                self.length_markers.push(marker);
             } else if text.contains(".checkpoint") {
                 self.metadata_snapshots.push(entry.name.clone());
             } else if LEFTOVER_SUFFIXES

@@ -8,13 +8,14 @@ use trialog_base::io::{Cx, DiskDone, Entry, Name};
 use trialog_wire::ids::{Offset, Uuid};
 
 use super::evidence::{Evidence, Truncation};
+use super::lengths::Lengths;
 use super::listing::Listing;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
 use crate::format::index::EntryCounts;
 use crate::format::journal_check::REMEDY;
-use crate::format::names::{LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
+use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
 use crate::format::truncation::{self, Target, TruncationFile};
 use crate::format::{gaps, recovery_snapshot};
 use crate::instrumentation::Mutant;
@@ -32,12 +33,11 @@ pub(super) struct Loader {
     transaction_indexes: VecDeque<Offset>,
     /// The first segment with an unusable transaction index. Producer state is replayed from there, to rebuild it.
     replay_from: Option<Offset>,
-    /// A segment before the first, of which only the indexes are left.
-    lost_segment: Option<Offset>,
     has_corrupt_snapshot: bool,
     tried_recovery_snapshot: bool,
     /// The entries in the index files of the active segment.
     pub(super) active_entries: EntryCounts,
+    pub(super) lengths: Lengths,
     /// While this is in progress, it gets all results. The directory is then listed again.
     pub(super) swap: Option<InterruptedSwap>,
 }
@@ -95,9 +95,7 @@ impl Loader {
         io.signal(Signal::Listed(dir, data.id(), markers));
         // The marker names the topic even if `partition.metadata` is unreadable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
-        self.lost_segment = listing
-            .lost_segment
-            .filter(|_| !cx.mutants.has(Mutant::TakeLostSegmentForDeleted));
+        self.lengths = Lengths::new(listing.length_markers);
         data.segments = listing.segments;
         data.segments.shrink_to_fit();
         data.recovery_snapshot_len = listing.recovery_snapshot_len;
@@ -115,24 +113,13 @@ impl Loader {
             .extend(listing.has_truncation_file.then_some(truncation::FILE));
         self.small_files
             .extend(listing.has_gaps_file.then_some(gaps::FILE));
-        // The indexes of a lost segment are the only evidence of it.
-        let leftovers = listing
-            .unlink
-            .into_iter()
-            .filter(|_| self.lost_segment.is_none());
-        let unlink = data.folder().unlink_all(leftovers);
-        let sync_indexes = match listing.unlink_last.is_empty() {
-            true => Vec::new(),
-            false => data.folder().sync(cx.mutants),
-        };
-        let unlink_last = data.folder().unlink_all(listing.unlink_last);
+        let unlink = data.folder().unlink_all(listing.unlink);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
         let sync = match unlink.is_empty() || evidence.clean {
             true => Vec::new(),
             false => data.folder().sync(cx.mutants),
         };
-        let stages = [sync, unlink, sync_indexes, unlink_last];
-        data.run(cx, io, stages, LogPlan::LeftoversRemoved);
+        data.run(cx, io, [sync, unlink], LogPlan::LeftoversRemoved);
     }
 
     pub(super) fn read_small_files(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
@@ -182,14 +169,6 @@ impl Loader {
         }
         self.small_files.retain(|pending| *pending != file);
         if self.small_files.is_empty() {
-            // A pending truncation may have been removing all segments.
-            let removes_all = matches!(evidence.target(), Some(Target::All(_)));
-            if let Some(base) = self.lost_segment.filter(|_| !removes_all) {
-                let (path, file) = (data.identity.path(io), file_name(base, LOG));
-                return Err(format!(
-                    "{path}/{file} is missing, although its indexes exist: records were lost on the disk. {REMEDY}"
-                ));
-            }
             io.signal(self.identify(io, data)?);
         }
         Ok(())

@@ -8,6 +8,7 @@
 
 mod barrier;
 mod evidence;
+mod lengths;
 mod listing;
 mod loader;
 mod process;

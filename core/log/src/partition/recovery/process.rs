@@ -12,6 +12,7 @@ use trialog_wire::message_set;
 
 use super::barrier::Barrier;
 use super::evidence::{Evidence, Truncation};
+use super::lengths::Lengths;
 use super::loader::Loader;
 use super::replay::Replay;
 use super::scanner::{ScanStatus, Scanner};
@@ -124,7 +125,9 @@ impl Recovery {
             }
             segment.index = None;
         }
-        Recovery::new(evidence)
+        let mut recovery = Recovery::new(evidence);
+        recovery.loader.lengths = Lengths::new(data.length_markers());
+        recovery
     }
 
     pub fn advance(
@@ -177,6 +180,8 @@ impl Recovery {
                 ScanStatus::Waiting
             }
             RecoveryInput::Journal(log) => {
+                let checked = (self.loader.lengths).check(cx, io, data, self.evidence.target());
+                checked.inspect_err(|_| cx.out.mark(Mark::RotDetected))?;
                 self.evidence
                     .add_journal(&log, data.offsets.truncations, cx.mutants);
                 self.replay = Replay::new(cx, data, &self.evidence, log);
@@ -577,6 +582,7 @@ impl Recovery {
             data,
             &self.evidence,
             &mut self.scanner.found,
+            &mut self.loader.lengths,
         ));
         Ok(())
     }
@@ -609,7 +615,8 @@ impl Recovery {
         let Phase::Barrier(barrier) = &mut self.phase else {
             return false;
         };
-        if !barrier.poll(cx, io, data, sync, (&self.evidence, &self.scanner.found)) {
+        let findings = (&self.evidence, &self.scanner.found);
+        if !barrier.poll(cx, io, data, sync, findings, &mut self.loader.lengths) {
             return false;
         }
         if self.evidence.truncation.is_some() {

@@ -188,10 +188,7 @@ impl FileDamage {
             self.may_reject_disk |= may_reject_disk(&damage);
             apply(env, machine, root, &damage);
             env.count(fault.name());
-            if matches!(
-                damage.outcome(false),
-                Outcome::ShortTail | Outcome::OlderLog
-            ) {
+            if matches!(damage.outcome, Outcome::ShortTail | Outcome::OlderLog) {
                 env.count("undetectable-damage");
             }
         }
@@ -280,7 +277,7 @@ fn is_replaceable(env: &Env, machine: MachineId) -> bool {
 fn may_reject_disk(damage: &Damage) -> bool {
     let is_of_node =
         damage.cell.kind.scope() == Scope::Directory || damage.folder() == METADATA_LOG;
-    is_of_node && damage.cell.kind != Kind::Journal && damage.outcome(false) != Outcome::Unaffected
+    is_of_node && damage.cell.kind != Kind::Journal && damage.outcome != Outcome::Unaffected
 }
 
 /// Whether replication must hide this damage from the clients.
@@ -292,7 +289,7 @@ fn is_guaranteed(
     is_replaceable: bool,
 ) -> bool {
     let (Cell { kind, how }, log) = (damage.cell, damage.folder());
-    match damage.outcome(env.checker.may_be_compacted_dir(log)) {
+    match damage.outcome {
         // A leader serves these without noticing, and no other replica is consulted.
         Outcome::Hole | Outcome::WrongProducers | Outcome::ForgottenVote => false,
         // The checkers identify a voter by its directory id, which may change.

@@ -1,0 +1,112 @@
+//! `BASE.length-BYTES.deleted`: an empty file that records the length of a closed segment.
+//!
+//! Without it, a lost segment would look like the work of retention, and a shortened one like that
+//! of compaction. The marker is created after its segment is synced, and is durably removed before
+//! anything deletes or replaces the segment.
+//!
+//! Apache Kafka and releases before 0.5.0 remove all files that end in `.deleted` when they open a
+//! log, so no marker outlives a change that they make. The name begins like those of the segment's
+//! other files, so an operator who removes `BASE.*` to free a full disk removes the marker too.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use trialog_base::io::Name;
+use trialog_wire::ids::Offset;
+
+use super::names::{DELETED, file_name, parse_file_name};
+use super::truncation::Target;
+
+const PREFIX: &str = ".length-";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LengthMarker {
+    pub base: Offset,
+    pub bytes: u64,
+}
+
+/// A closed segment that contradicts its marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mismatch {
+    pub marker: LengthMarker,
+    /// `None` if the segment is missing.
+    pub found_bytes: Option<u64>,
+}
+
+impl LengthMarker {
+    pub fn name(self) -> Name {
+        file_name(self.base, &format!("{PREFIX}{}{DELETED}", self.bytes))
+    }
+
+    /// The inverse of [`name`](LengthMarker::name).
+    pub fn parse(text: &str) -> Option<LengthMarker> {
+        let (base, suffix) = parse_file_name(text)?;
+        let digits = suffix.strip_prefix(PREFIX)?.strip_suffix(DELETED)?;
+        let bytes = digits.parse().ok()?;
+        let marker = LengthMarker { base, bytes };
+        (marker.name().as_str() == text).then_some(marker)
+    }
+
+    /// Compares the marker with the `lengths` of the log's segments. A `pending` truncation may
+    /// already have shortened or removed the segment.
+    pub fn check(
+        self,
+        lengths: &BTreeMap<Offset, u64>,
+        pending: Option<Target>,
+    ) -> Option<Mismatch> {
+        let next = lengths.range(self.base.next()..).next();
+        let is_truncated = match pending {
+            None => false,
+            Some(Target::All(_)) => true,
+            Some(Target::To(end)) => next.is_none_or(|(next, _)| *next > end),
+        };
+        let found_bytes = lengths.get(&self.base).copied();
+        (!is_truncated && found_bytes != Some(self.bytes)).then_some(Mismatch {
+            marker: self,
+            found_bytes,
+        })
+    }
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.found_bytes {
+            None => write!(f, "is missing")?,
+            Some(bytes) => write!(f, "has {bytes} bytes")?,
+        }
+        let closed = self.marker.bytes;
+        write!(f, ", although it was closed with {closed} bytes")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn marker(base: i64, bytes: u64) -> LengthMarker {
+        let base = Offset(base);
+        LengthMarker { base, bytes }
+    }
+
+    #[test]
+    fn only_the_exact_name_is_a_marker() {
+        let name = "00000000000000000007.length-300.deleted";
+        assert_eq!(marker(7, 300).name().as_str(), name);
+        assert_eq!(LengthMarker::parse(name), Some(marker(7, 300)));
+        for (from, to) in [("300", "0300"), ("300", ""), ("length-300", "log")] {
+            assert_eq!(LengthMarker::parse(&name.replace(from, to)), None);
+        }
+    }
+
+    #[test]
+    fn a_truncation_excuses_only_the_segments_that_it_reaches() {
+        let lengths = BTreeMap::from([(Offset(0), 100), (Offset(10), 50), (Offset(20), 0)]);
+        let differs = |marker: LengthMarker, pending| marker.check(&lengths, pending).is_some();
+        assert!(!differs(marker(0, 100), None));
+        assert!(differs(marker(5, 100), None));
+        assert!(differs(marker(10, 100), None));
+        assert!(differs(marker(10, 100), Some(Target::To(Offset(20)))));
+        assert!(!differs(marker(10, 100), Some(Target::To(Offset(19)))));
+        assert!(!differs(marker(5, 100), Some(Target::All(Offset(30)))));
+    }
+}

@@ -1,0 +1,84 @@
+//! Compares a log's closed segments with their [length markers](crate::format::length_marker), and
+//! brings the markers up to date with the recovered log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_base::io::Cx;
+
+use crate::disk::{Io, LogPlan, Stage};
+use crate::format::journal_check::REMEDY;
+use crate::format::length_marker::LengthMarker;
+use crate::format::names::{LOG, file_name};
+use crate::format::truncation::Target;
+use crate::instrumentation::Mutant;
+use crate::partition::contents::Contents;
+
+/// One plan creates so many markers. Each keeps a file descriptor until the plan ends.
+const MARKERS_PER_PLAN: usize = 16;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lengths {
+    /// The markers on disk.
+    found: BTreeSet<LengthMarker>,
+    /// The markers that the recovered log lacks.
+    missing: Vec<LengthMarker>,
+}
+
+impl Lengths {
+    pub(super) fn new(found: impl IntoIterator<Item = LengthMarker>) -> Lengths {
+        Lengths {
+            found: found.into_iter().collect(),
+            missing: Vec::new(),
+        }
+    }
+
+    /// Fails if a closed segment is missing or has another length.
+    pub(super) fn check(
+        &self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        data: &Contents,
+        pending: Option<Target>,
+    ) -> Result<(), String> {
+        let segments = data.segments.iter();
+        let lengths = BTreeMap::from_iter(segments.map(|file| (file.base, file.size.into())));
+        let mut mismatches = (self.found.iter()).filter_map(|it| it.check(&lengths, pending));
+        let mismatch = mismatches.find(|mismatch| {
+            let mutant = if mismatch.marker.base < data.oldest_base() {
+                Mutant::TakeLostSegmentForDeleted
+            } else {
+                Mutant::TakeLostBatchesForCompacted
+            };
+            !cx.mutants.has(mutant)
+        });
+        mismatch.map_or(Ok(()), |mismatch| {
+            let path = data.identity.path(io);
+            let file = file_name(mismatch.marker.base, LOG);
+            Err(format!(
+                "{path}/{file} {mismatch}: records were lost on the disk. {REMEDY}"
+            ))
+        })
+    }
+
+    /// Call when the segments are final. Returns the stage that removes the outdated markers, which
+    /// must be durable before the log grows.
+    pub(super) fn reconcile(&mut self, data: &Contents) -> Stage {
+        let closed = BTreeSet::from_iter(data.length_markers());
+        self.missing = closed.difference(&self.found).copied().collect();
+        let outdated = self.found.difference(&closed);
+        data.folder().unlink_all(outdated.map(|it| it.name()))
+    }
+
+    /// Starts to create some of the missing markers, once their segments are synced. Returns false if
+    /// none is left.
+    pub(super) fn create_next(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> bool {
+        let from = self.missing.len().saturating_sub(MARKERS_PER_PLAN);
+        let markers = self.missing.drain(from..);
+        let stage = Stage::from_iter(markers.map(|marker| data.create_length_marker(io, marker)));
+        let is_started = !stage.is_empty();
+        if is_started {
+            data.run(cx, io, [stage], LogPlan::LengthsMarked);
+        }
+        is_started
+    }
+}
