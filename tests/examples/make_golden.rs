@@ -26,7 +26,7 @@ fn main() {
         setup.format();
         let mut broker = setup.start();
         fill::fill(&broker);
-        if release.is_some() {
+        if golden::has_group(fixture) {
             Cli(broker.bootstrap()).text("consume librdkafka --group golden --exit --json");
         }
         if *ending == "clean" {

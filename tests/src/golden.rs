@@ -19,8 +19,20 @@ use std::time::Duration;
 /// The fixtures: how the broker that wrote each one ended.
 pub const FIXTURES: &[&str] = &["clean", "killed"];
 
-/// The same for the releases of Trialog that `tests/run` does not build. Their group `golden` has consumed the topic `librdkafka`.
-pub const RELEASE_FIXTURES: &[&str] = &["0.2.0-clean", "0.2.0-killed"];
+/// The same for the releases of Trialog that `tests/run` does not build.
+pub const RELEASE_FIXTURES: &[&str] = &[
+    "0.1.0-clean",
+    "0.1.0-killed",
+    "0.2.0-clean",
+    "0.2.0-killed",
+    "0.3.0-clean",
+    "0.3.0-killed",
+];
+
+/// Whether the group `golden` has consumed the topic `librdkafka`. Release 0.1.0 had no groups.
+pub fn has_group(fixture: &str) -> bool {
+    !FIXTURES.contains(&fixture) && !fixture.starts_with("0.1.0")
+}
 
 /// The archive of a fixture.
 pub fn archive(fixture: &str) -> PathBuf {

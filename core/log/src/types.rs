@@ -343,15 +343,15 @@ pub enum LogEvent {
     Offline(LogId, String),
     /// Everything below this offset survives a killed process.
     Written(LogId, Offset),
-    /// Everything below this offset is synced or, with relaxed flushing, written.
-    Durable(LogId, Offset),
+    /// Everything below this offset is durable or, with relaxed flushing, written.
+    Acknowledged(LogId, Offset),
     /// The appends from this offset on were rolled back, for the given reason.
     AppendsLost(LogId, Offset, String),
     /// A write waits for space in a full log directory whose reserve is gone. So may any append
     /// there that is not acknowledged yet. The event is repeated while the retries fail.
     WritesBlocked,
     /// A truncation is durable, and the log ends here. If it removed anything, all remaining records are durable, without a
-    /// [`LogEvent::Durable`].
+    /// [`LogEvent::Acknowledged`].
     Truncated(LogId, Offset),
     /// The result of a [`ReadOutcome::Later`].
     ReadDone(ReadId, Result<Records, ReadError>),

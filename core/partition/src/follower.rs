@@ -271,12 +271,15 @@ impl Followers {
     }
 
     /// A log has finished a sync. If it is synced to its end, the replica can fetch again.
-    pub fn on_synced(&mut self, cx: &mut Cx, store: &LogStore, log: LogId) {
+    pub fn on_acknowledged(&mut self, cx: &mut Cx, store: &LogStore, log: LogId) {
         let is_writing = |replica: &Replica| replica.phase == Phase::Writing;
         if !self.replicas.get(&log).is_some_and(is_writing) || self.is_checking(log) {
             return;
         }
-        if store.view(log).is_some_and(|view| view.durable >= view.end) {
+        if store
+            .view(log)
+            .is_some_and(|view| view.acknowledged >= view.end)
+        {
             self.set_phase(cx, log, Phase::Ready);
         }
     }
@@ -383,7 +386,7 @@ impl Followers {
             let replica = self.replicas.get(log);
             replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
         };
-        let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.durable < v.end);
+        let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.acknowledged < v.end);
         let behind = changed.into_iter().flatten();
         let behind = behind.filter(|log| is_ready(log) && is_behind(log));
         for log in behind.copied().collect::<Vec<LogId>>() {
@@ -752,7 +755,7 @@ impl Followers {
         if cx.mutants.has(Mutant::CopyBeforeSync) {
             return self.set_phase(cx, log, Phase::Ready);
         }
-        self.on_synced(cx, store, log);
+        self.on_acknowledged(cx, store, log);
     }
 
     /// Restarts a replica at the end of a remote segment. Its next fetch has the last restored epoch, so the leader detects a segment of

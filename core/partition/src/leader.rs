@@ -89,7 +89,7 @@ pub struct Partition {
     /// The first offset of the current leader epoch.
     epoch_start: Offset,
     written: Offset,
-    durable: Offset,
+    acknowledged: Offset,
     /// The log start offset that survives power loss.
     durable_start: Offset,
     /// The highest low watermark computed for DeleteRecords, or the durable log start offset when this leader epoch began. A follower with
@@ -127,7 +127,7 @@ impl Partition {
             in_sync: InSync::default(),
             epoch_start: Offset(0),
             written: Offset(0),
-            durable: Offset(0),
+            acknowledged: Offset(0),
             durable_start: Offset(0),
             low_watermark: Offset(0),
             watchers: Watchers::default(),
@@ -177,17 +177,17 @@ impl Partition {
         &mut self,
         start: Offset,
         high_watermark: Offset,
-        durable: Offset,
+        acknowledged: Offset,
         end: Offset,
         now: Instant,
     ) {
         self.open = true;
         self.in_sync.begin_epoch(now);
-        self.written = durable;
-        self.durable = durable;
+        self.written = acknowledged;
+        self.acknowledged = acknowledged;
         self.epoch_start = end;
         // Restore the log's stored high watermark: retention uses it until there is a leader.
-        self.high_watermark = high_watermark.min(durable).max(start);
+        self.high_watermark = high_watermark.min(acknowledged).max(start);
         self.advance();
     }
 
@@ -258,10 +258,10 @@ impl Partition {
         self.written
     }
 
-    /// The log is synced up to this offset.
+    /// Records below may be committed: they are durable or, with relaxed flushing, written.
     #[must_use]
-    pub fn durable(&self) -> Offset {
-        self.durable
+    pub fn acknowledged(&self) -> Offset {
+        self.acknowledged
     }
 
     /// Returns the low watermark for a DeleteRecords response: no live replica has a record below it. From now on a follower that has one cannot
@@ -351,10 +351,10 @@ impl Partition {
         self.watchers.take_reached(Watch::Written, self.written)
     }
 
-    /// The log is synced up to `end`. True if the high watermark moved.
-    pub fn on_durable(&mut self, end: Offset) -> bool {
-        self.durable = self.durable.max(end);
-        self.written = self.written.max(self.durable);
+    /// The log has acknowledged the records below `end`. True if the high watermark moved.
+    pub fn on_acknowledged(&mut self, end: Offset) -> bool {
+        self.acknowledged = self.acknowledged.max(end);
+        self.written = self.written.max(self.acknowledged);
         self.advance()
     }
 
@@ -368,15 +368,15 @@ impl Partition {
         let to = if self.leads() {
             self.committable(&self.in_sync)
         } else {
-            self.leader_high_watermark.min(self.durable)
+            self.leader_high_watermark.min(self.acknowledged)
         };
         let moves = to > self.high_watermark;
         assert!(
-            !moves || to <= self.durable,
-            "{}-{}: the high watermark moves to {to}, above the synced offset {}",
+            !moves || to <= self.acknowledged,
+            "{}-{}: the high watermark moves to {to}, above the acknowledged offset {}",
             self.topic,
             self.index,
-            self.durable
+            self.acknowledged
         );
         self.high_watermark = self.high_watermark.max(to);
         moves
@@ -389,7 +389,7 @@ impl Partition {
             return self.high_watermark;
         }
         let others = followers.min_end(self.node, isr);
-        others.map_or(self.high_watermark, |others| others.min(self.durable))
+        others.map_or(self.high_watermark, |others| others.min(self.acknowledged))
     }
 
     /// The broker to fetch from, if the local log is open: the leader, or a witness with a longer log.
@@ -405,7 +405,7 @@ impl Partition {
         self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
         // Without the ELR feature a restarted replica can stay in the ISR, so no leader admits it.
         if self.verification == Verification::Unverified
-            && high_watermark <= self.durable
+            && high_watermark <= self.acknowledged
             && self.assignment.isr.contains(&self.node)
         {
             self.verification = Verification::Verified;
@@ -427,7 +427,7 @@ impl Partition {
     /// The truncation has finished: the log starts at `start` and ends at `end`.
     pub fn truncated(&mut self, start: Offset, end: Offset) {
         self.truncating = false;
-        (self.written, self.durable) = (end, end);
+        (self.written, self.acknowledged) = (end, end);
         self.epoch_start = end;
         self.leader_high_watermark = self.leader_high_watermark.min(end);
         self.high_watermark = self.high_watermark.min(end).max(start);
@@ -645,18 +645,19 @@ impl Partition {
         self.watchers.take_lost(from)
     }
 
-    /// True if the log is not synced up to `end`, and no other member of the ISR is needed to commit that far.
+    /// True if the log has not acknowledged all records below `end`, and no other member of the ISR is needed to commit that far.
     #[must_use]
     pub fn commits_at_sync(&self, end: Offset) -> bool {
-        self.durable < end
+        self.acknowledged < end
             && self.usable(None).is_ok()
             && self.assignment.isr == [self.node]
             && self.has_enough_replicas()
     }
 
-    /// Removes and returns the requests whose sync has ended.
-    pub fn take_synced(&mut self) -> Vec<(Watch, Waiter)> {
-        self.watchers.take_reached(Watch::Synced, self.durable)
+    /// Removes and returns the requests whose records the log has acknowledged.
+    pub fn take_acknowledged(&mut self) -> Vec<(Watch, Waiter)> {
+        self.watchers
+            .take_reached(Watch::Acknowledged, self.acknowledged)
     }
 
     /// The durable log start offset is now `start`.
@@ -682,12 +683,12 @@ impl Partition {
             return;
         }
         assert!(
-            start <= self.high_watermark && self.high_watermark <= self.durable,
+            start <= self.high_watermark && self.high_watermark <= self.acknowledged,
             "high watermark out of range: start {start}, {self:?}"
         );
         assert!(
-            self.durable <= self.written && self.written <= end,
-            "durable or written out of range: end {end}, {self:?}"
+            self.acknowledged <= self.written && self.written <= end,
+            "acknowledged or written out of range: end {end}, {self:?}"
         );
     }
 }
@@ -740,13 +741,13 @@ mod tests {
         );
         assert!(!partition.await_acks(Acks::Leader, Offset(5), client(3), &mut no_mutants()));
         assert_eq!(partition.take_committed(), []);
-        assert!(partition.on_durable(Offset(6)));
+        assert!(partition.on_acknowledged(Offset(6)));
         assert_eq!(
             partition.take_committed(),
             [(Watch::Committed(Offset(5)), client(1))]
         );
         assert_eq!(partition.high_watermark(), Offset(6));
-        assert!(!partition.on_durable(Offset(5)), "it never goes back");
+        assert!(!partition.on_acknowledged(Offset(5)), "it never goes back");
         partition.check(Offset(0), Offset(6));
     }
 
@@ -764,7 +765,7 @@ mod tests {
     #[test]
     fn an_isr_member_that_has_not_fetched_holds_the_high_watermark() {
         let mut partition = partition(&[1, 2]);
-        assert!(!partition.on_durable(Offset(5)));
+        assert!(!partition.on_acknowledged(Offset(5)));
         assert_eq!(partition.high_watermark(), Offset(0));
         let alone = Assignment {
             isr: vec![NodeId(1)],
@@ -787,7 +788,7 @@ mod tests {
             partition.take_lost(Offset(5)),
             [client(2), client(3)].into()
         );
-        assert!(partition.on_durable(Offset(5)));
+        assert!(partition.on_acknowledged(Offset(5)));
         assert_eq!(
             partition.take_committed(),
             [(Watch::Committed(Offset(5)), client(1))]
@@ -799,7 +800,7 @@ mod tests {
         let mut partition = partition(&[1]);
         partition
             .watchers
-            .insert(Watch::Synced(Offset(9)), client(1));
+            .insert(Watch::Acknowledged(Offset(9)), client(1));
         assert_eq!(partition.take_lost(Offset(5)), [client(1)].into());
     }
 
@@ -847,7 +848,7 @@ mod tests {
         };
         let mut partition = partition(&[1]);
         for (offset, end) in [(10, 10), (12, 20)] {
-            partition.on_durable(Offset(end));
+            partition.on_acknowledged(Offset(end));
             partition.on_fetched(follower, state(offset, 7), at(0), &mut no_mutants());
             partition.in_sync.update_joining(at(0), lag, |_, _| true);
             partition.advance();

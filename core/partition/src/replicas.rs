@@ -415,7 +415,7 @@ impl Replicas {
             return;
         }
         let (start, committed) = (view.start, view.high_watermark);
-        partition.opened(start, committed, view.durable, view.end, cx.now.mono);
+        partition.opened(start, committed, view.acknowledged, view.end, cx.now.mono);
         partition.on_start_moved(view.durable_start);
         store.note_high_watermark(log, partition.high_watermark());
         if partition.leads() {

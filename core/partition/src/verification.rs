@@ -319,7 +319,8 @@ impl LocalLogs<'_> {
         let view = self.store.view(log)?;
         let end = view.end;
         // A full disk can still roll back the records that are not synced.
-        let is_settled = partition.is_open() && !partition.is_truncating() && view.durable == end;
+        let is_settled =
+            partition.is_open() && !partition.is_truncating() && view.acknowledged == end;
         let local = is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(end)));
         let (topic, index) = (partition.topic.clone(), partition.index);
         let comparison = partition.comparison_mut()?;

@@ -16,8 +16,8 @@ pub enum Watch {
     Committed(Offset),
     /// The log start offset of every live replica is durable at this offset.
     Deleted(Offset),
-    /// This node has synced its log up to this offset.
-    Synced(Offset),
+    /// This node's log has acknowledged the records below this offset.
+    Acknowledged(Offset),
     /// Every write. Followers read up to the written offset.
     Writes,
     /// Every move of the high watermark. Consumers read up to it.
@@ -121,14 +121,14 @@ impl Watchers {
 
     /// Removes the watches of the appends that are lost from offset `from` on, and returns each waiter once.
     pub(super) fn take_lost(&mut self, from: Offset) -> BTreeSet<Waiter> {
-        let lost = [Watch::Written, Watch::Committed, Watch::Synced].into_iter();
+        let lost = [Watch::Written, Watch::Committed, Watch::Acknowledged].into_iter();
         let lost = lost.flat_map(|kind| self.take(kind(from.next()), kind(MAX)));
         lost.map(|(_, waiter)| waiter).collect()
     }
 
     /// Removes and returns every watch that has an offset.
     pub(super) fn take_writers(&mut self) -> Vec<(Watch, Waiter)> {
-        self.take(Watch::Written(MIN), Watch::Synced(MAX))
+        self.take(Watch::Written(MIN), Watch::Acknowledged(MAX))
     }
 
     /// The watches of fetches and fetch sessions.
@@ -171,7 +171,7 @@ mod tests {
         watchers.insert(Watch::Committed(Offset(5)), request(2));
         watchers.insert(Watch::Committed(Offset(3)), Waiter::Markers);
         watchers.insert(Watch::Committed(Offset(6)), request(3));
-        watchers.insert(Watch::Synced(Offset(1)), request(4));
+        watchers.insert(Watch::Acknowledged(Offset(1)), request(4));
         let expected = [
             (Watch::Committed(Offset(3)), Waiter::Markers),
             (Watch::Committed(Offset(5)), request(2)),

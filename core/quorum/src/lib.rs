@@ -429,7 +429,7 @@ impl Quorum {
             LogEvent::FileReplaced(id, result) => self.on_file_replaced(cx, store, *id, result),
             LogEvent::ReadDone(id, result) => self.on_read(cx, store, *id, result),
             LogEvent::Written(log, end) => self.on_written(cx, store, *log, *end),
-            LogEvent::Durable(log, end) => self.on_durable(cx, store, *log, *end),
+            LogEvent::Acknowledged(log, end) => self.on_durable(cx, store, *log, *end),
             LogEvent::Truncated(log, end) if self.log == Some(*log) => {
                 self.on_truncated(cx, store, *end);
                 true

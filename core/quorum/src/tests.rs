@@ -452,7 +452,7 @@ impl World {
     }
 
     fn durable(&mut self, end: i64) {
-        assert!(self.event(LogEvent::Durable(LOG_ID, Offset(end))));
+        assert!(self.event(LogEvent::Acknowledged(LOG_ID, Offset(end))));
     }
 
     fn state(&self) -> QuorumState {
@@ -513,7 +513,7 @@ fn a_voter_elects_itself_and_commits_what_is_durable() {
         (Offset(3), Offset(3))
     );
     assert!(
-        !world.event(LogEvent::Durable(LogId(7), Offset(1))),
+        !world.event(LogEvent::Acknowledged(LogId(7), Offset(1))),
         "another log"
     );
 }

@@ -69,9 +69,9 @@ impl Node {
             }
             LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
             LogEvent::Written(log, end) => self.on_written(cx, log, end),
-            LogEvent::Durable(log, end) => {
-                self.on_durable(cx, log, end);
-                self.followers.on_synced(cx, &self.store, log);
+            LogEvent::Acknowledged(log, end) => {
+                self.on_acknowledged(cx, log, end);
+                self.followers.on_acknowledged(cx, &self.store, log);
             }
             LogEvent::AppendsLost(log, from, message) => {
                 self.followers.on_lost(cx, log);
@@ -170,7 +170,7 @@ fn changes_storage(event: &LogEvent) -> bool {
     !matches!(
         event,
         LogEvent::Written(..)
-            | LogEvent::Durable(..)
+            | LogEvent::Acknowledged(..)
             | LogEvent::ReadDone(..)
             | LogEvent::LookupDone(..)
     )

@@ -82,12 +82,15 @@ impl Node {
     }
 
     /// A log is synced up to `end`.
-    pub(super) fn on_durable(&mut self, cx: &mut Cx, log: LogId, end: Offset) {
+    pub(super) fn on_acknowledged(&mut self, cx: &mut Cx, log: LogId, end: Offset) {
         self.on_written(cx, log, end);
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
-        let (has_committed, synced) = (partition.on_durable(end), partition.take_synced());
+        let (has_committed, synced) = (
+            partition.on_acknowledged(end),
+            partition.take_acknowledged(),
+        );
         if has_committed {
             self.on_high_watermark(cx, log);
         }

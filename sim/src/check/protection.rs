@@ -104,7 +104,7 @@ fn is_behind(machines: &[Machine], machine: MachineId, log: &str) -> Option<bool
             leader.leads()
                 && leader.has_enough_replicas()
                 && is_member(&state.isr)
-                && replica.durable() >= leader.high_watermark()
+                && replica.acknowledged() >= leader.high_watermark()
         });
     Some(!is_in_sync)
 }

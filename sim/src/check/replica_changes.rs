@@ -51,7 +51,7 @@ impl ReplicaStates {
                 incarnation,
                 high_watermark: replica.high_watermark(),
                 written: replica.written(),
-                durable: replica.durable(),
+                durable: replica.acknowledged(),
                 epoch: replica.assignment().leader_epoch,
                 is_truncating: replica.is_truncating(),
             };

@@ -103,16 +103,16 @@ impl History {
                 && let Some(node) = machines.get(at).and_then(Machine::node)
                 && let Some(replica) = node.partitions().find(key.0, key.1)
                 && let Some(view) = log(node, replica)
-                && (view.durable < end || !self.agrees(node, replica, end))
+                && (view.acknowledged < end || !self.agrees(node, replica, end))
             {
                 let what = format!(
                     "the offsets below {end} are committed, but node {id}, which is in the ISR or ELR, {} {}",
-                    if view.durable < end {
+                    if view.acknowledged < end {
                         "has synced only those below"
                     } else {
                         "has different records in its log, which is synced up to"
                     },
-                    view.durable
+                    view.acknowledged
                 );
                 violate(model, replica, end, Invariant::Lost, &what);
             }

@@ -113,9 +113,9 @@ impl World {
     /// Raises the high watermark as far as possible.
     pub fn commit(&mut self, index: usize) {
         if let Some((id, view)) = self.serving(index)
-            && view.durable > view.high_watermark
+            && view.acknowledged > view.high_watermark
         {
-            let offset = view.durable;
+            let offset = view.acknowledged;
             self.note(index, format_args!("commit up to {offset}"));
             self.partitions[index].high_watermark = offset;
             self.process.store.note_high_watermark(id, offset);

@@ -119,7 +119,7 @@ impl World {
             if let Some((_, view)) = self.serving(index)
                 && self.partitions[index].may_be_rejected()
             {
-                self.read(index, view.start, view.durable)?;
+                self.read(index, view.start, view.acknowledged)?;
             }
         }
         self.wait_for("the reads", |world| world.requests.is_empty())?;

@@ -272,7 +272,7 @@ impl Partition {
         );
         self.start = view.start;
         self.durable_start = self.durable_start.max(view.durable_start);
-        self.on_synced(view.synced);
+        self.on_synced(view.durable);
         Ok(())
     }
 

@@ -30,7 +30,7 @@ impl World {
         self.process.call(|store, _| store.check())?;
         for index in 0..self.partitions.len() {
             if let Some((id, view)) = self.serving(index) {
-                let (start, below) = (view.start, view.durable);
+                let (start, below) = (view.start, view.acknowledged);
                 self.check_epochs(index, id)?;
                 self.check_producers(index, id)?;
                 self.look_up_any(index, below)?;
@@ -54,7 +54,9 @@ impl World {
                     let view = partition.id.and_then(|id| world.process.store.view(id));
                     view.filter(|view| view.offline.is_none())
                         .is_none_or(|view| {
-                            view.online && view.synced == view.end && partition.truncation.is_none()
+                            view.online
+                                && view.durable == view.end
+                                && partition.truncation.is_none()
                         })
                 })
             },

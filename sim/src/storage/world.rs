@@ -238,7 +238,7 @@ impl World {
             LogEvent::Opened(id)
             | LogEvent::Offline(id, _)
             | LogEvent::Written(id, _)
-            | LogEvent::Durable(id, _)
+            | LogEvent::Acknowledged(id, _)
             | LogEvent::AppendsLost(id, ..)
             | LogEvent::Truncated(id, _)
             | LogEvent::StartMoved(id, _) => self.on_log_event(id, event, has_cause)?,
@@ -272,11 +272,11 @@ impl World {
                 );
                 ("is offline, and was synced to", partition.synced)
             }
-            LogEvent::Durable(_, offset) if !partition.config.has_relaxed_flush() => {
+            LogEvent::Acknowledged(_, offset) if !partition.config.has_relaxed_flush() => {
                 partition.on_synced(offset);
                 ("is durable to", offset)
             }
-            LogEvent::Written(_, offset) | LogEvent::Durable(_, offset) => {
+            LogEvent::Written(_, offset) | LogEvent::Acknowledged(_, offset) => {
                 partition.on_written(offset);
                 ("is written to", offset)
             }

@@ -112,7 +112,7 @@ fn log_state(node: &Node, log: LogId, leads: bool, leader: Option<NodeId>) -> Op
         proposed_isr: None,
         start: view.log_start.0,
         end: view.end.0,
-        synced: view.synced.0,
+        synced: view.durable.0,
         high_watermark: view.high_watermark.0,
         last_epoch: node.store().epoch_at(log, Offset(view.end.0 - 1)).0,
     })

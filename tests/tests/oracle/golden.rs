@@ -122,9 +122,11 @@ fn opens_what_earlier_releases_left() {
         let setup = setup.with("offsets.retention.minutes", &i32::MAX.to_string());
         let mut running = setup.start();
         same(fixture, &expected(fixture), &content(&running));
-        let unread =
-            Cli(running.bootstrap()).text("consume librdkafka --group golden --exit --json");
-        assert_eq!(unread, "", "{fixture}: the committed offsets are gone");
+        if golden::has_group(fixture) {
+            let unread =
+                Cli(running.bootstrap()).text("consume librdkafka --group golden --exit --json");
+            assert_eq!(unread, "", "{fixture}: the committed offsets are gone");
+        }
         continues_producers(&mut running.client());
         let continued = content(&running);
         running.kill();

@@ -30,10 +30,10 @@ pub struct LogView<'a> {
     pub end: Offset,
     /// One past the last record that survives a killed process.
     pub written: Offset,
-    /// One past the last record that may be acknowledged: `synced` or, with relaxed flushing, `written`.
-    pub durable: Offset,
+    /// One past the last record that may be committed: `durable` or, with relaxed flushing, `written`.
+    pub acknowledged: Offset,
     /// One past the last record that survives power loss, however the log is flushed.
-    pub synced: Offset,
+    pub durable: Offset,
     /// The high watermark that was checkpointed at the last stop or noted since.
     pub high_watermark: Offset,
     /// The latest leader epoch of a batch or of [`LogStore::begin_epoch`](crate::LogStore::begin_epoch).

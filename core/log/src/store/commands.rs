@@ -236,7 +236,7 @@ impl LogStore {
         }
     }
 
-    /// Assigns offsets to a batch and writes it. [`LogEvent::Durable`] follows, after [`LogEvent::Written`] if it bypasses the journal.
+    /// Assigns offsets to a batch and writes it. [`LogEvent::Acknowledged`] follows, after [`LogEvent::Written`] if it bypasses the journal.
     ///
     /// # Errors
     /// See [`AppendError`]. The log is unchanged.

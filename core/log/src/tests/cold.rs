@@ -156,7 +156,7 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
     assert!((20..300).contains(&most), "{most}");
     world.disk.hung_root = None;
     world.settle();
-    assert_eq!(world.durable(id), 400);
+    assert_eq!(world.acknowledged(id), 400);
     world.put(id, &batch(&values(400, 1), 1000, None));
     world.settle();
     assert_eq!(written_end(&world), 401);

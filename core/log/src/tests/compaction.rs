@@ -553,7 +553,10 @@ fn a_replica_keeps_gaps_of_any_size_through_a_full_disk_and_a_power_loss() {
                 .call(|store, cx| store.append(cx, id, append.clone()));
             appended.expect("appended");
             log.world.settle();
-            assert_eq!((log.end(), log.world.durable(id)), (expected, expected.0));
+            assert_eq!(
+                (log.end(), log.world.acknowledged(id)),
+                (expected, expected.0)
+            );
         }
         log.committed.push((base.0, "a".into(), None));
         log.restart(true);

@@ -353,9 +353,9 @@ fn corrupts_while_journal_files_rotate(mutants: Mutants) {
                 });
             }
             world.step();
-            let round = world.durable(busy) + world.durable(quiet);
+            let round = world.acknowledged(busy) + world.acknowledged(quiet);
             if rounds.last().is_none_or(|(last, _)| *last != round) {
-                rounds.push((round, world.durable(quiet)));
+                rounds.push((round, world.acknowledged(quiet)));
             }
         }
         // A later round's record must say that a round is over.

@@ -216,7 +216,7 @@ fn a_log_may_be_deleted_at_any_moment() {
         );
         assert!(world.store.view(id).is_none());
         let end = world.store.view(other).expect("there").end;
-        assert_eq!(world.durable(other), end.0);
+        assert_eq!(world.acknowledged(other), end.0);
         world.stop();
         assert!(world.disk.tree().contains_key(".kafka_cleanshutdown"));
     }

@@ -68,7 +68,7 @@ fn a_full_disk_rejects_appends_and_serves_reads() {
             .append(id, &batch(&values(end, 2), 5, None))
             .expect("room again");
         world.settle();
-        assert_eq!(world.durable(id), end as i64 + 2);
+        assert_eq!(world.acknowledged(id), end as i64 + 2);
         let id = world.restart(true);
         assert_eq!(world.values(id), values(0, end + 2));
     }
@@ -123,12 +123,12 @@ fn the_metadata_log_continues_in_the_reserve() {
             append_internal(&mut world, metadata, nth).expect("taken");
         }
         world.settle();
-        assert_eq!(world.durable(metadata), 20, "seed {seed}");
+        assert_eq!(world.acknowledged(metadata), 20, "seed {seed}");
         assert!(!world.disk.tree().contains_key(RESERVE));
         assert!(world.store.view(metadata).expect("there").online);
         world.crash(true);
         world.start();
-        assert_eq!(world.durable(world.find_metadata()), 20);
+        assert_eq!(world.acknowledged(world.find_metadata()), 20);
         let id = world.find("t");
         assert_eq!(world.values(id), values(0, end));
     }
@@ -152,7 +152,7 @@ fn without_a_reserve_the_metadata_log_waits_for_space() {
         }
         let created = world.begin_create("t", small_log());
         world.settle();
-        assert_eq!(world.durable(metadata), 0);
+        assert_eq!(world.acknowledged(metadata), 0);
         assert!(
             !world
                 .reported
@@ -161,7 +161,7 @@ fn without_a_reserve_the_metadata_log_waits_for_space() {
         );
         world.disk.free_bytes = None;
         world.sleep(1001);
-        assert_eq!(world.durable(metadata), 10, "seed {seed}");
+        assert_eq!(world.acknowledged(metadata), 10, "seed {seed}");
         assert!(world.reported.contains(&LogEvent::Opened(created)));
     }
 }
@@ -193,7 +193,7 @@ fn a_full_disk_can_be_stopped_and_started() {
             .append(id, &batch(&values(end, 2), 5, None))
             .expect("room again");
         world.settle();
-        assert_eq!(world.durable(id), end as i64 + 2);
+        assert_eq!(world.acknowledged(id), end as i64 + 2);
     }
 }
 
@@ -261,7 +261,7 @@ fn a_segment_whose_creation_hit_a_full_disk_takes_batches_later() {
         world.sleep(1001);
         append_one(&mut world, id, 1).expect("room again");
         world.settle();
-        assert_eq!(world.durable(id), 2, "seed {seed}");
+        assert_eq!(world.acknowledged(id), 2, "seed {seed}");
         world.stop();
         assert!(world.disk.tree().contains_key(".kafka_cleanshutdown"));
         world.start();
@@ -287,7 +287,7 @@ fn a_stop_does_not_wait_for_space_for_a_segment() {
         assert_eq!(world.values(id), values(0, 1), "seed {seed}");
         append_one(&mut world, id, 1).expect("appended");
         world.settle();
-        assert_eq!(world.durable(id), 2);
+        assert_eq!(world.acknowledged(id), 2);
     }
 }
 
@@ -371,7 +371,7 @@ fn takes_a_segment_back(mutants: Mutants) {
             append_one(&mut world, id, nth).expect("room again");
             world.settle();
         }
-        assert_eq!((world.durable(id), world.values(id).len()), (3, 3));
+        assert_eq!((world.acknowledged(id), world.values(id).len()), (3, 3));
         let id = world.restart(true);
         assert_eq!(world.values(id), values(0, 3), "seed {seed}");
         for from in 0..3 {
@@ -397,7 +397,7 @@ fn a_log_that_retention_rolls_on_a_full_disk_takes_batches_later() {
         world.sleep(1001);
         append_one(&mut world, id, 1).expect("room again");
         world.settle();
-        assert_eq!(world.durable(id), 2, "seed {seed}");
+        assert_eq!(world.acknowledged(id), 2, "seed {seed}");
     }
 }
 
@@ -433,7 +433,7 @@ fn no_clean_marker_without_space_for_the_leader_epochs() {
         world.stop();
         let tree = world.disk.tree();
         world.start();
-        let kept = world.durable(world.find("t")) == 2;
+        let kept = world.acknowledged(world.find("t")) == 2;
         if kept && tree.contains_key(".kafka_cleanshutdown") {
             let epochs = String::from_utf8_lossy(&tree["t-0/leader-epoch-checkpoint"]);
             assert!(
@@ -534,12 +534,12 @@ fn stops_without_space_for_indexes(mutants: Mutants) {
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
         world.disk.free_bytes = Some(rolls.len());
         world.append(id, &rolls).expect("taken");
-        while world.durable(id) < 3 && world.step() {}
+        while world.acknowledged(id) < 3 && world.step() {}
         let seals = |world: &World| {
             let mut plans = world.store.io.plans();
             plans.any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::Sealed(_))))
         };
-        if world.durable(id) < 3 || !seals(&world) {
+        if world.acknowledged(id) < 3 || !seals(&world) {
             continue;
         }
         world.call(|store, cx| store.shutdown(cx, 5));
@@ -579,9 +579,9 @@ fn a_roll_that_waits_for_space_lets_a_deletion_go_first() {
     world.sleep(world.config.retention_check_interval_ms);
     let first = "__cluster_metadata-0/00000000000000000000.log";
     assert!(!world.disk.tree().contains_key(first));
-    assert_eq!(world.durable(id), 2);
+    assert_eq!(world.acknowledged(id), 2);
 
     world.disk.free_bytes = None;
     world.sleep(1001);
-    assert_eq!(world.durable(id), 3);
+    assert_eq!(world.acknowledged(id), 3);
 }

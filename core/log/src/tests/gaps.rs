@@ -118,5 +118,5 @@ fn a_gap_below_the_cleaner_checkpoint_is_explained() {
         .put("cleaner-offset-checkpoint", b"0\n1\nt 0 10\n");
     world.start();
     assert_eq!(gap(&world), None);
-    assert_eq!(world.durable(world.find("t")), 12);
+    assert_eq!(world.acknowledged(world.find("t")), 12);
 }

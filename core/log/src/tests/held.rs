@@ -35,12 +35,15 @@ fn a_directory_that_hangs_keeps_no_other_batches_in_memory() {
             world.put(sound, &batch(&values(n, 1), 1000, None));
             world.settle();
         }
-        assert_eq!((world.durable(hung), world.durable(sound)), (0, 200));
+        assert_eq!(
+            (world.acknowledged(hung), world.acknowledged(sound)),
+            (0, 200)
+        );
         let (held, limit) = (world.store.io.tails.bytes, world.config.hot_bytes);
         assert!(held <= limit + 500, "seed {seed}: {held} of {limit}");
         world.disk.hung_root = None;
         world.settle();
-        assert_eq!(world.durable(hung), 2);
+        assert_eq!(world.acknowledged(hung), 2);
         assert_eq!(world.values(sound), values(0, 200));
         assert_eq!(world.values(hung), values(0, 2));
     }

@@ -160,7 +160,7 @@ fn a_loosely_flushed_log_proves_nothing_after_a_power_cut() {
         world.store.configure(id, loose.clone());
         for nth in 0..5 {
             world.put(id, &batch(&values(nth, 1), 1000, None));
-            while world.durable(id) <= nth as i64 {
+            while world.acknowledged(id) <= nth as i64 {
                 assert!(
                     world.step(),
                     "seed {seed}: record {nth} is never acknowledged"

@@ -23,7 +23,7 @@ pub(super) fn journaled(config: StoreConfig) -> (World, LogId) {
         append(&mut world, id, n);
         world.settle();
     }
-    assert_eq!(world.durable(id), 10);
+    assert_eq!(world.acknowledged(id), 10);
     assert_eq!(records_in(&world, SEGMENT), 1);
     (world, id)
 }
@@ -74,7 +74,7 @@ fn a_round_commits_many_logs_with_one_sync() {
     }
     // The first append starts a round, and the others share the next.
     assert_eq!(world.disk.syncs, 2);
-    assert!(logs.iter().all(|id| world.durable(*id) == 2));
+    assert!(logs.iter().all(|id| world.acknowledged(*id) == 2));
 }
 
 #[test]
@@ -82,7 +82,10 @@ fn a_large_batch_bypasses_the_journal() {
     let (mut world, id) = journaled(StoreConfig::default());
     world.put(id, &batch(&["x".repeat(300_000)], 1000, None));
     world.settle();
-    assert_eq!((world.durable(id), records_in(&world, SEGMENT)), (11, 11));
+    assert_eq!(
+        (world.acknowledged(id), records_in(&world, SEGMENT)),
+        (11, 11)
+    );
     let file = journal::decode(&world.disk.tree()[&journal::name(1)]);
     assert!(file.expect("intact").end < 100_000);
 }

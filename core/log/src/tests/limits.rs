@@ -244,7 +244,7 @@ fn a_roll_that_finds_no_file_descriptor_is_tried_again() {
         );
         world.put(id, &batch(&values(end, 2), 5, None));
         world.settle();
-        assert_eq!(world.durable(id), end as i64 + 2);
+        assert_eq!(world.acknowledged(id), end as i64 + 2);
         assert_eq!(world.values(id), values(0, end + 2));
     }
 }

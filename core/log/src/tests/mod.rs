@@ -95,7 +95,7 @@ fn what_is_appended_is_durable_and_read_back() {
     for seed in 0..20 {
         let mut world = world_with(seed, 100);
         let id = world.find("t");
-        assert_eq!(world.durable(id), 100);
+        assert_eq!(world.acknowledged(id), 100);
         assert!(world.marked(Mark::SegmentRolled));
         assert!(world.marked(Mark::FrontierRotated));
         assert_eq!(world.values(id), values(0, 100));
@@ -144,7 +144,7 @@ fn a_clean_stop_is_trusted_and_leaves_kafkas_files() {
         assert!(world.marked(Mark::CleanStart));
         assert!(!world.marked(Mark::IndexRebuilt));
         let id = world.find("t");
-        assert_eq!(world.durable(id), 100);
+        assert_eq!(world.acknowledged(id), 100);
         assert_eq!(world.values(id), values(0, 100));
         world.put(id, &batch(&values(100, 3), 5, None));
         world.settle();
@@ -158,7 +158,7 @@ fn a_killed_process_loses_nothing_that_was_written() {
         let mut world = world_with(seed, 60);
         let id = world.restart(false);
         assert_eq!(world.values(id), values(0, 60));
-        assert_eq!(world.durable(id), 60, "seed {seed}");
+        assert_eq!(world.acknowledged(id), 60, "seed {seed}");
     }
 }
 
@@ -208,7 +208,7 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
             exists |= world.reported.contains(&LogEvent::Opened(log));
             if id != Some(log) {
                 id = Some(log);
-                let (end, now_durable) = (view.end.0 as usize, view.durable.0 as usize);
+                let (end, now_durable) = (view.end.0 as usize, view.acknowledged.0 as usize);
                 if end < durable {
                     return Err(format!(
                         "incarnation {incarnation}: {durable} were durable, {end} are there"
@@ -222,7 +222,12 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
                 }
                 accepted.truncate(end);
             }
-            durable = durable.max(world.store.view(log).map_or(0, |v| v.durable.0 as usize));
+            durable = durable.max(
+                world
+                    .store
+                    .view(log)
+                    .map_or(0, |v| v.acknowledged.0 as usize),
+            );
             if world.draws.one_in(3) {
                 let count = 1 + world.draws.below(4);
                 let records = long_values(accepted.len() + incarnation * 1000, count);
@@ -238,7 +243,12 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
                 }
                 accepted.extend(records);
             }
-            durable = durable.max(world.store.view(log).map_or(0, |v| v.durable.0 as usize));
+            durable = durable.max(
+                world
+                    .store
+                    .view(log)
+                    .map_or(0, |v| v.acknowledged.0 as usize),
+            );
         }
         let power = !world.draws.one_in(4);
         if world.draws.one_in(5) && exists {
@@ -402,7 +412,7 @@ fn a_failed_sync_fences_the_directory() {
         .append(id, &batch(&values(10, 2), 5, None))
         .expect("accepted");
     world.settle();
-    assert_eq!(world.durable(id), 10);
+    assert_eq!(world.acknowledged(id), 10);
     assert!(
         world
             .reported
@@ -718,7 +728,7 @@ fn a_loosely_flushed_log_does_not_wait_for_syncs() {
     let before = world.disk.syncs;
     world.put(id, &batch(&values(2, 2), 5, None));
     world.settle();
-    assert_eq!(world.durable(id), 4);
+    assert_eq!(world.acknowledged(id), 4);
     assert_eq!(world.disk.syncs, before);
     world.put(id, &batch(&values(4, 6), 5, None));
     world.settle();

@@ -82,7 +82,7 @@ fn a_truncated_tail_stays_truncated() {
         world.put(id, &batch(std::slice::from_ref(&large), 1002, None));
         world.settle();
         assert_eq!(world.store.view(id).expect("there").segments, 2);
-        assert_eq!(world.durable(id), 3);
+        assert_eq!(world.acknowledged(id), 3);
         let id = world.restart(true);
         let mut all = values(0, 2);
         all.push(large);
@@ -143,7 +143,7 @@ fn a_log_that_was_being_created_is_durable_before_it_is_written() {
         world.store.configure(id, small_log());
         let sent = batch(&values(0, 3), 1000, None);
         world.put(id, &sent);
-        while world.durable(id) < 3 {
+        while world.acknowledged(id) < 3 {
             assert!(world.step(), "seed {seed}, {steps} steps: never durable");
         }
         let id = world.restart(true);
@@ -171,7 +171,7 @@ fn rolls_and_trims(mut mutants: Mutants) {
         world.settle();
         let id = world.restart(true);
         world.store.configure(id, small_log());
-        let durable_end = world.store.view(id).expect("there").durable;
+        let durable_end = world.store.view(id).expect("there").acknowledged;
         world.store.note_high_watermark(id, durable_end);
         world.settle();
         world.sleep(world.config.checkpoint_interval_ms + 1);
@@ -276,7 +276,7 @@ fn interrupt_a_creation(mutants: Mutants) {
         let id = known.unwrap_or_else(|| world.create("t", small_log()));
         world.put(id, &batch(&values(0, 2), 1000, None));
         world.settle();
-        assert_eq!(world.durable(id), 2);
+        assert_eq!(world.acknowledged(id), 2);
         let id = world.restart(true);
         assert_eq!(world.values(id), values(0, 2), "seed {seed}");
     }
@@ -321,7 +321,7 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
         };
         let mut appended = 0;
         while world.step() {
-            let durable_end = world.store.view(id).expect("there").durable;
+            let durable_end = world.store.view(id).expect("there").acknowledged;
             world.store.note_high_watermark(id, durable_end);
             if appended < 8 {
                 let sent = batch(&values(appended, 1), 5000 + appended as i64, None);
@@ -485,7 +485,7 @@ fn what_was_known_of_lost_batches_does_not_come_back() {
         world.put(id, &of(8, 0));
         world.settle();
         let id = world.restart(true);
-        assert_eq!(world.durable(id), 2);
+        assert_eq!(world.acknowledged(id), 2);
         world.stop();
         world.start();
         let again = world.put(world.find("t"), &of(8, 0));
@@ -571,7 +571,7 @@ fn crashes_after_renaming_epochs(mutants: Mutants) {
     let id = world.create("t", small_log());
     world.put(id, &batch(&values(0, 2), 1000, None));
     settle_without_directory_syncs(&mut world, id);
-    assert_eq!(world.durable(id), 2);
+    assert_eq!(world.acknowledged(id), 2);
     // A later round proves that these records were synced, so recovery changes nothing.
     let other = world.create("u", small_log());
     world.put(other, &batch(&values(0, 2), 1000, None));
@@ -692,7 +692,7 @@ fn restarts_after_a_failed_sync(mutants: Mutants) {
         }
         assert!(world.marked(Mark::DirectoryFenced));
         let id = world.restart(false);
-        let durable = world.durable(id) as usize;
+        let durable = world.acknowledged(id) as usize;
         kept += usize::from(durable == sent);
         let id = world.restart(true);
         assert_eq!(world.values(id), long_values(0, durable), "seed {seed}");

@@ -166,9 +166,9 @@ fn a_new_segment_is_not_durable_while_a_torn_tail_can_come_back() {
             if seed % 4 == 0 {
                 world.disk.release_late();
                 world.settle();
-                assert_eq!(world.durable(id), 12);
+                assert_eq!(world.acknowledged(id), 12);
             }
-            let durable = world.durable(id);
+            let durable = world.acknowledged(id);
             let id = world.restart(true);
             assert!(world.values(id).len() as i64 >= durable, "seed {seed}");
         }

@@ -68,7 +68,7 @@ fn a_segment_is_created_only_when_its_predecessor_is_synced() {
         assert_eq!((files(&world), world.values(id).len()), (1, 3));
         world.disk.hung_root = None;
         world.settle();
-        assert_eq!((files(&world), world.durable(id)), (3, 3));
+        assert_eq!((files(&world), world.acknowledged(id)), (3, 3));
     }
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::RollBeforeSync, scenario));

@@ -67,7 +67,7 @@ fn a_truncated_log_has_no_trace_of_the_removed_records() {
         assert!(world.store.view(id).expect("there").segments > 3);
         assert_eq!(truncate(&mut world, id, Truncation::To(to)), end, "to {to}");
         assert_eq!(bounds(&world, id), (0, end));
-        assert_eq!(world.durable(id), end);
+        assert_eq!(world.acknowledged(id), end);
         let mut all = values(0, end as usize);
         assert_eq!(world.values(id), all, "to {to}");
         let last = Some((998 + end, end - 2)).filter(|_| end > 0);
@@ -350,7 +350,7 @@ fn power_cut_after(
     if steps.is_multiple_of(2) {
         world.sleep(world.config.checkpoint_interval_ms + 1);
     }
-    let durable_end = world.durable(id);
+    let durable_end = world.acknowledged(id);
     start_truncation(&mut world, id, what);
     for _ in 0..steps {
         world.step();
@@ -394,7 +394,7 @@ fn power_cut_after(
         world.settle();
         all.extend(more);
         found.1 += 7;
-        assert_eq!(world.durable(id), found.1, "{context}");
+        assert_eq!(world.acknowledged(id), found.1, "{context}");
         world.crash(true);
         world.start();
         id = find(&world);
@@ -420,13 +420,13 @@ fn vouches(mutants: Mutants) {
     world.disk.hung_root = Some(super::ROOT);
     world.put(id, &batch(&values(2, 6), 5, None));
     world.settle();
-    assert_eq!(world.durable(id), 2);
+    assert_eq!(world.acknowledged(id), 2);
     let log = world.contents(id);
     // As it would be if the truncation needed no sync of its own.
     log.offsets.truncations += 1;
     world.disk.hung_root = None;
     world.settle();
-    assert_eq!(world.durable(id), 2);
+    assert_eq!(world.acknowledged(id), 2);
 }
 
 /// Logs of earlier releases, whose frontier files did not count truncations.

@@ -346,8 +346,8 @@ impl World {
         self.events.contains(&Event::Mark(mark.into()))
     }
 
-    pub(super) fn durable(&self, id: LogId) -> i64 {
-        self.store.view(id).map_or(-1, |view| view.durable.0)
+    pub(super) fn acknowledged(&self, id: LogId) -> i64 {
+        self.store.view(id).map_or(-1, |view| view.acknowledged.0)
     }
 }
 

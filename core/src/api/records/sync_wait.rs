@@ -74,7 +74,7 @@ impl<R: AfterSync> Deferred<R> {
 impl<R: AfterSync> DelayedOperation for Deferred<R> {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
         for (log, end) in &self.unsynced {
-            visit(Key::Partition(*log, Watch::Synced(*end)));
+            visit(Key::Partition(*log, Watch::Acknowledged(*end)));
         }
     }
 
@@ -83,11 +83,11 @@ impl<R: AfterSync> DelayedOperation for Deferred<R> {
             // The appends before the lost ones still have to be synced.
             Progress::AppendsLost(log, from, _)
                 if let Some(partition) = env.logs.partitions.of_mut(log)
-                    && partition.durable() < from =>
+                    && partition.acknowledged() < from =>
             {
                 partition
                     .watchers
-                    .insert(Watch::Synced(from), Waiter::Request(self.ctx.id));
+                    .insert(Watch::Acknowledged(from), Waiter::Request(self.ctx.id));
                 self.unsynced.insert(log, from);
             }
             Progress::AppendsLost(log, ..) | Progress::Reached(Key::Partition(log, _)) => {

@@ -69,7 +69,7 @@ impl Cluster {
         let copied = self.until(SOON, |cluster| {
             let store = cluster.members[at].node.as_ref().map(|node| node.store());
             let log = store.and_then(|store| store.view(store.find(topic, PartitionIndex(0))?));
-            log.is_some_and(|log| log.durable == Offset(end))
+            log.is_some_and(|log| log.acknowledged == Offset(end))
         });
         assert!(copied, "{}", self.summary());
     }
@@ -99,7 +99,7 @@ fn the_response_waits_until_every_isr_member_has_synced() {
         let store = cluster.members[at].node.as_ref().map(|node| node.store());
         let log = store.and_then(|store| store.view(store.find(topic, PartitionIndex(0))?));
         assert_eq!(
-            log.map(|log| log.durable),
+            log.map(|log| log.acknowledged),
             Some(Offset(1)),
             "node {}",
             at + 1

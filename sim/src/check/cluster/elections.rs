@@ -209,7 +209,7 @@ impl VoterModel {
             .log()
             .and_then(|log| cx.node.store().view(log));
         let local = log
-            .filter(|log| log.durable.0 >= end)
+            .filter(|log| log.acknowledged.0 >= end)
             .map(|_| cx.machine.replica());
         let followers = self
             .role

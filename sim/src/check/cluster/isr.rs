@@ -464,7 +464,7 @@ impl IsrModel {
         }
         // A leader whose own syncs are far behind withholds its newest batches. A follower that has all that it can fetch does not lag,
         // in Kafka either (`ReplicaState.isCaughtUp`).
-        let fetchable = match log.durable < log.written {
+        let fetchable = match log.acknowledged < log.written {
             true => log.written.min(replica.written()).0,
             false => log.written.0,
         };

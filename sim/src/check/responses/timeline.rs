@@ -97,7 +97,7 @@ impl Responses {
         }
         let (before, written) = (term.written.last(), replica.written().0);
         term.written.advance(now, written);
-        term.synced = replica.durable().0;
+        term.synced = replica.acknowledged().0;
         let committed = replica.high_watermark();
         term.committed.advance(now, committed.0);
         let stable = node.store().last_stable_offset(replica.log, committed);

@@ -130,7 +130,7 @@ impl Log {
                 || cx.mutants.has(Mutant::AckBeforeSync)
             {
                 self.data.offsets.acknowledged = written;
-                io.notify(LogEvent::Durable(self.data.id(), written));
+                io.notify(LogEvent::Acknowledged(self.data.id(), written));
             }
         }
         self.data.allow_eviction(io);
@@ -211,7 +211,7 @@ impl Log {
     pub(super) fn report_durable(&self, io: &mut Io, before: &Offsets) {
         let offsets = &self.data.offsets;
         if before.acknowledged < offsets.acknowledged && !self.is_recovering() {
-            io.notify(LogEvent::Durable(self.data.id(), offsets.acknowledged));
+            io.notify(LogEvent::Acknowledged(self.data.id(), offsets.acknowledged));
         }
         if before.start_awaits_sync() && !offsets.start_awaits_sync() {
             io.signal(Signal::WriteCheckpoint(

@@ -32,7 +32,7 @@ impl PendingProduce {
         let full = Vec::from_iter(views.filter(|(_, view)| logs.store.is_full(view.dir)));
         for (log, view) in full {
             let error = || Outcome::because(ErrorCode::KAFKA_STORAGE_ERROR, BLOCKED);
-            self.resolve(log, |end, _| (end > view.durable).then(error));
+            self.resolve(log, |end, _| (end > view.acknowledged).then(error));
         }
         self.is_complete()
     }

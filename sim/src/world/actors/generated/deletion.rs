@@ -16,7 +16,8 @@ pub(super) fn check(series: &mut Series) -> Result<(), Stop> {
     // The request would sync an unsynced log first, and so move its high watermark.
     let candidates = node.partitions().iter().filter_map(|partition| {
         let log = node.store().view(partition.log)?;
-        let is_stable = partition.leads() && partition.is_open() && partition.durable() == log.end;
+        let is_stable =
+            partition.leads() && partition.is_open() && partition.acknowledged() == log.end;
         (is_stable && log.config.delete).then_some((partition, log.start.0))
     });
     let Some((partition, start)) = series.draws.choose(candidates) else {

@@ -78,7 +78,7 @@ fn unconverged_node(env: &Env, state: &mut PhaseState) -> Option<String> {
                 let log = quorum.log().and_then(|log| node.store().view(log));
                 quorum.epoch() == epoch
                     && quorum.high_watermark() >= end
-                    && log.is_some_and(|log| log.durable >= end)
+                    && log.is_some_and(|log| log.acknowledged >= end)
             });
             let is_stalled_leader = at < env.brokers
                 && machine.stall.is_some()
