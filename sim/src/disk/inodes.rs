@@ -8,6 +8,7 @@ use trialog_core::io::{DiskError, Name, Parts};
 use super::{InodeId, OpId, SECTOR, journal};
 
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "most inodes are files")]
 pub(super) enum Inode {
     Dir(Directory),
     File(File),

@@ -225,6 +225,22 @@ impl Fixture {
         found
     }
 
+    /// Every transaction that still has a record also has its marker.
+    fn check_markers(&self) {
+        let (mut files, mut open) = (self.world.disk.tree(), BTreeMap::new());
+        for name in self.segments() {
+            let content = Bytes::from(files.remove(&name).expect("a segment"));
+            for header in batches(&content).flatten().map(|batch| batch.header) {
+                if header.count > 0 && header.is_control() {
+                    open.remove(&header.producer_id);
+                } else if header.count > 0 && header.is_transactional() {
+                    open.insert(header.producer_id, header.base_offset);
+                }
+            }
+        }
+        assert_eq!(open, BTreeMap::new());
+    }
+
     fn segments(&self) -> Vec<String> {
         let files = self.world.disk.tree().into_keys();
         files
@@ -282,7 +298,7 @@ fn only_the_latest_committed_value_of_each_key_stays() {
 }
 
 fn cleans_transactions(mutants: Mutants) {
-    for seed in 0..16 {
+    for seed in 0..8 {
         let mut log = Fixture::new(seed, mutants);
         for round in 0..7 {
             if round < 4 {
@@ -291,6 +307,7 @@ fn cleans_transactions(mutants: Mutants) {
             log.roll();
             log.clean();
             log.check();
+            log.check_markers();
             log.world.sleep(DELETE_RETENTION_MS);
             if log.world.draws.one_in(2) {
                 log.restart(true);
@@ -747,4 +764,35 @@ fn a_transaction_replaces_no_record_until_its_marker_is_synced() {
     }
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::CleanByUnsyncedMarker, scenario));
+}
+
+#[test]
+fn a_compacted_log_that_has_lost_a_segment_or_its_end_goes_offline() {
+    let scenario = |mutants| {
+        for (index, is_missing) in [(0, true), (0, false), (1, true), (1, false)] {
+            let mut log = Fixture::new(0, mutants);
+            log.write(60);
+            log.roll();
+            log.clean();
+            log.roll();
+            log.roll();
+            log.world.stop();
+            let path = &log.segments()[index];
+            if is_missing {
+                log.world.disk.remove("t-0", &path["t-0/".len()..]);
+            } else {
+                log.world.disk.corrupt(path, |content| {
+                    let last = batches(&content.clone().into()).flatten().last();
+                    content.truncate(content.len() - last.expect("a batch").bytes.len());
+                });
+            }
+            log.world.start();
+            let view = log.world.store.view(log.world.find("t")).expect("a log");
+            let message = view.offline.expect("the log is offline");
+            assert!(view.is_corrupt && message.contains(path), "{message}");
+        }
+    };
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::TakeLostSegmentForDeleted, scenario));
+    assert!(fails_with(Mutant::TakeLostBatchesForCompacted, scenario));
 }

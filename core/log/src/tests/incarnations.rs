@@ -139,7 +139,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
         world.start();
         assert!(!world.store.has_incarnation(ONE));
         // A journal that has batches of the log stays until a clean stop.
-        world.remember(TWO, None);
+        world.remember(Uuid([3; 16]), None);
         world.stop();
         world.start();
         assert!(world.has_everything(), "seed {seed}");
