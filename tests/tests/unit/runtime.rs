@@ -26,10 +26,19 @@ fn filled(home: &tempfile::TempDir, cache_bytes: &str) -> (Setup, Broker) {
     (setup, broker)
 }
 
-fn has_read_most_of_the_log(broker: &Broker) -> bool {
+/// The size of the journal files, which a start after a crash reads completely.
+fn journal_bytes(setup: &Setup) -> usize {
+    let files = fs::read_dir(setup.data()).unwrap().map(Result::unwrap);
+    let journals = files.filter(|file| file.file_name().to_string_lossy().contains("-journal-"));
+    journals
+        .map(|file| file.metadata().unwrap().len() as usize)
+        .sum()
+}
+
+fn has_read_most_of_the_log(broker: &Broker, other_bytes: usize) -> bool {
     let io = fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
     let bytes: usize = io.split_whitespace().nth(1).unwrap().parse().unwrap();
-    bytes > BATCHES * RECORD_BYTES * 3 / 4
+    bytes > other_bytes + BATCHES * RECORD_BYTES * 3 / 4
 }
 
 #[test]
@@ -38,7 +47,7 @@ fn the_cache_size_and_the_network_threads_take_effect() {
         let home = tempfile::tempdir().unwrap();
         let (_, broker) = filled(&home, cache_bytes);
         assert_eq!(broker.client().read_all("t", 0).unwrap().len(), BATCHES);
-        assert_eq!(has_read_most_of_the_log(&broker), reads_from_disk);
+        assert_eq!(has_read_most_of_the_log(&broker, 0), reads_from_disk);
         let threads = fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap();
         let names =
             threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("comm")).ok());
@@ -64,8 +73,9 @@ fn recovery_skips_what_a_matching_snapshot_covers() {
     for (snapshot, rescans) in [(&intact[..], false), (torn, true), (&of_another_log, true)] {
         let path = setup.data().join("t-0/trialog-recovery");
         fs::write(&path, snapshot).unwrap();
+        let journal_bytes = journal_bytes(&setup);
         let mut broker = setup.start();
-        assert_eq!(has_read_most_of_the_log(&broker), rescans);
+        assert_eq!(has_read_most_of_the_log(&broker, journal_bytes), rescans);
         assert_eq!(broker.client().read_all("t", 0).unwrap().len(), BATCHES);
         broker.kill();
     }

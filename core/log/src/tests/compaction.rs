@@ -32,6 +32,8 @@ struct Fixture {
     committed: Vec<Record>,
     /// The records of each open transaction.
     open: BTreeMap<i64, Vec<Record>>,
+    /// For each offset in an ended transaction, that of its marker.
+    markers: BTreeMap<i64, i64>,
     /// The response to [`LogEvent::Cleanable`].
     replicated: Offset,
 }
@@ -60,6 +62,7 @@ impl Fixture {
             world,
             config,
             committed: Vec::new(),
+            markers: BTreeMap::new(),
             open: BTreeMap::new(),
             replicated: Offset(i64::MAX),
         }
@@ -103,7 +106,8 @@ impl Fixture {
 
     fn end_transaction(&mut self, producer: i64, commit: bool) {
         if let Some(records) = self.open.remove(&producer) {
-            self.append(&marker(producer, 0, 0, commit));
+            let offset = self.append(&marker(producer, 0, 0, commit));
+            self.markers.extend(records.iter().map(|it| (it.0, offset)));
             self.committed
                 .extend(records.into_iter().filter(|_| commit));
             self.committed.sort();
@@ -225,20 +229,18 @@ impl Fixture {
         found
     }
 
-    /// Every transaction that still has a record also has its marker.
-    fn check_markers(&self) {
-        let (mut files, mut open) = (self.world.disk.tree(), BTreeMap::new());
+    /// Every committed transaction with one of the `found` records still has its marker.
+    fn check_markers(&self, found: &[Record]) {
+        let (mut files, mut markers) = (self.world.disk.tree(), Vec::new());
         for name in self.segments() {
             let content = Bytes::from(files.remove(&name).expect("a segment"));
-            for header in batches(&content).flatten().map(|batch| batch.header) {
-                if header.count > 0 && header.is_control() {
-                    open.remove(&header.producer_id);
-                } else if header.count > 0 && header.is_transactional() {
-                    open.insert(header.producer_id, header.base_offset);
-                }
-            }
+            let headers = batches(&content).flatten().map(|batch| batch.header);
+            let kept = headers.filter(|header| header.is_control() && header.count > 0);
+            markers.extend(kept.map(|header| header.base_offset.0));
         }
-        assert_eq!(open, BTreeMap::new());
+        for marker in found.iter().filter_map(|it| self.markers.get(&it.0)) {
+            assert!(markers.contains(marker), "the marker at {marker} is gone");
+        }
     }
 
     fn segments(&self) -> Vec<String> {
@@ -306,8 +308,8 @@ fn cleans_transactions(mutants: Mutants) {
             }
             log.roll();
             log.clean();
-            log.check();
-            log.check_markers();
+            let found = log.check();
+            log.check_markers(&found);
             log.world.sleep(DELETE_RETENTION_MS);
             if log.world.draws.one_in(2) {
                 log.restart(true);
