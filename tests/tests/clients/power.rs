@@ -285,6 +285,14 @@ fn every_sync_is_needed() {
     );
 }
 
+#[test]
+fn a_start_repairs_what_these_syncs_protect() {
+    for sync in table::REPAIRED {
+        let (result, omitted, _) = play(sync.scenario, Some(sync));
+        assert_eq!((result, omitted), (Ok(()), 1), "{}", sync.site);
+    }
+}
+
 /// Wherever the power fails while a directory is formatted: it is formatted, or can be.
 #[test]
 fn a_format_completes_or_can_be_repeated() {

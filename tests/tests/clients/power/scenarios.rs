@@ -111,35 +111,6 @@ pub fn proven(s: &mut Stage) -> Checked {
     s.check_corruption_is_detected()
 }
 
-/// The recovery point checkpoint covers a previous incarnation's journal before its files are removed.
-fn journal_checkpointed(s: &mut Stage, plan: Plan) -> Checked {
-    s.begin()?;
-    s.topic(TOPIC, &[])?;
-    s.produce("first")?;
-    s.topic("later", &[])?;
-    s.idle();
-    s.kill();
-    s.arm();
-    s.start()?;
-    s.until("the old journal goes", |s| {
-        let journals = s.names("").into_iter().filter(|n| n.contains("journal"));
-        journals.count() == 1
-    })?;
-    s.power_cut(plan);
-    s.check_corruption_is_detected()
-}
-
-pub fn recovery_points_written(s: &mut Stage) -> Checked {
-    journal_checkpointed(s, NAMES_ONLY())
-}
-
-pub fn recovery_points_named(s: &mut Stage) -> Checked {
-    journal_checkpointed(
-        s,
-        plan(WriteOutcome::Lost, Entries::Only("trialog-journal")),
-    )
-}
-
 /// From a start on a crash is a crash: the marker of the clean stop before it does not come back.
 pub fn unclean_from_the_start(s: &mut Stage) -> Checked {
     s.begin()?;
@@ -424,7 +395,7 @@ pub fn space_for_a_segment(s: &mut Stage) -> Checked {
     s.check()
 }
 
-/// A clean stop loses nothing, and leaves only Kafka's files and the list of this broker's incarnations, which Kafka ignores.
+/// A clean stop loses nothing, and leaves only Kafka's files, the manifest and the list of this broker's incarnations, which Kafka ignores.
 fn stopped(s: &mut Stage, plan: Plan) -> Checked {
     s.begin()?;
     s.topic(TOPIC, &[])?;
@@ -433,7 +404,8 @@ fn stopped(s: &mut Stage, plan: Plan) -> Checked {
     s.arm();
     s.stop()?;
     s.power_cut(plan);
-    let is_ours = |name: &String| name.starts_with("trialog-") && name != "trialog-incarnations";
+    let stays = |name: &str| name == "trialog-incarnations" || name.starts_with("trialog-manifest");
+    let is_ours = |name: &String| name.starts_with("trialog-") && !stays(name);
     let ours = s.names("").into_iter().find(is_ours);
     if let Some(ours) = ours {
         return Err(format!("{ours} is left after a clean stop"));

@@ -44,7 +44,10 @@ macro_rules! syncs {
 
 /// The kinds of files and directories that the table covers, as [`of`] names them.
 pub fn kinds() -> BTreeSet<(SyncKind, String)> {
-    let shown = SYNCS.iter().map(|sync| (sync.kind, of(sync.path)));
+    let shown = SYNCS
+        .iter()
+        .chain(REPAIRED)
+        .map(|sync| (sync.kind, of(sync.path)));
     let spared = SPARED.iter().map(|spared| (spared.kind, of(spared.path)));
     shown.chain(spared).collect()
 }
@@ -115,6 +118,24 @@ pub const SPARED: &[Spared] = &[
         why: "one that is damaged proves nothing, and of a single node nobody asks for a proof: its replicas lead all the same",
     },
     Spared {
+        site: "log/directory: the recovery points, before and after their rename",
+        kind: File,
+        path: "/data/recovery-point-offset-checkpoint.tmp",
+        why: "each recovery repeats the proof in its new journal, so it takes the reuse of a journal file: the storage simulation shows it (RetireFrontierTooSoon)",
+    },
+    Spared {
+        site: "log/directory: the manifest before its rename",
+        kind: File,
+        path: "/data/trialog-manifest.tmp",
+        why: "a damaged manifest is written again; only a second damage, to the journal, would go unnoticed",
+    },
+    Spared {
+        site: "log/partition: a length marker leaves before its segment",
+        kind: Directory,
+        path: "/t-0",
+        why: "it takes a disk that reorders two changes of one directory: the storage simulation shows it (DeleteSegmentBeforeItsMarker)",
+    },
+    Spared {
         site: "log/directory: the index intervals before their rename",
         kind: File,
         path: "/data/trialog-index-intervals.tmp",
@@ -140,8 +161,6 @@ pub const SYNCS: &[Sync] = syncs! {
     "log/directory: a journal round, its batches": File "/data/trialog-journal-00000000000000000001" 0 + 100, journaled => "second was promised at offset 1, and is lost";
     "log/directory: the version that keeps Apache Kafka out": File "/data/meta.properties" 0 + 1, locked => "does not keep other readers out";
     "log/directory: a new journal, and that the clean marker is gone": Directory "/data" 0 + 3, unclean_from_the_start => "does not start";
-    "log/directory: a checkpoint before its rename, recovery points": File "/data/recovery-point-offset-checkpoint.tmp" 0 + 1, recovery_points_written => "rot passed for a torn tail";
-    "log/directory: a checkpoint's rename, recovery points": Directory "/data" ["recovery-point-offset-checkpoint"] 0 + 2, recovery_points_named => "rot passed for a torn tail";
     "log/directory: a checkpoint before its rename, start offsets": File "/data/log-start-offset-checkpoint.tmp" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
     "log/directory: a checkpoint's rename, start offsets": Directory "/data" ["log-start-offset-checkpoint"] 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
     "log/directory: a checkpoint before its rename, high watermarks": File "/data/replication-offset-checkpoint.tmp" 0 + 1, stopped_and_hollow => "damaged";
@@ -155,14 +174,13 @@ pub const SYNCS: &[Sync] = syncs! {
     "log/partition: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
     "log/partition: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
     "log/partition: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
-    "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
-    "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, space_again => "is lost";
+    "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, space_again => "cannot be read";
     "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, space_for_a_segment => "is lost";
 
-    "log/partition: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
+    "log/partition: a segment leaves its log": Directory "/t-0" 1 + 1, expired => "the log begins at 0 again";
 
     "log/partition: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
-    "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_truncated => "is lost";
+    "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_truncated => "cannot be read";
 
     "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
     "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
@@ -174,4 +192,9 @@ pub const SYNCS: &[Sync] = syncs! {
     "quorum: the rename of quorum-state": Directory "/__cluster_metadata-0" 0 + 1, epoch_taken => "was taken twice";
     "quorum: a snapshot before its rename": File ".checkpoint.tmp" 0 + 1, snapshot_taken => "does not start";
     "quorum: the rename of a snapshot": Directory "/__cluster_metadata-0" 0 + 2, snapshot_taken => "does not start";
+};
+
+/// The syncs whose damage a start repairs.
+pub const REPAIRED: &[Sync] = syncs! {
+    "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "";
 };
