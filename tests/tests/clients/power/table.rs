@@ -167,8 +167,8 @@ pub const SYNCS: &[Sync] = syncs! {
 
     "log/partition: partition.metadata before its rename": File "t-0/partition.metadata.tmp" 0 + 1, created => "cannot be read";
     "log/partition: the first names in a log's directory": Directory "/t-0" 0 + 2, created => "first was promised at offset 0, and is lost";
-    "log/partition: the name of a log's directory": Directory "/data" ["t-0"] 0 + 1, created => "first was promised at offset 0, and is lost";
-    "log/partition: the new name of a deleted log": Directory "/data" ["t-0"] 0 + 1, topic_deleted => "partition.metadata is missing";
+    "log/partition: the name of a log's directory": Directory "/data" ["t-0"] 0 + 100, created => "first was promised at offset 0, and is lost";
+    "log/partition: the new name of a deleted log": Directory "/data" ["t-0"] 0 + 100, topic_deleted => "partition.metadata is missing";
 
     "log/partition: the name of a new segment": Directory "/t-0" 0 + 2, rolled => "second was promised at offset 1, and is lost";
     "log/partition: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
@@ -184,7 +184,7 @@ pub const SYNCS: &[Sync] = syncs! {
 
     "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
     "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
-    "log/store/shutdown: the names of indexes and producers": Directory "/t-0" 0 + 1, stopped_and_lost => "a late retry was appended again";
+    "log/store/shutdown: the names of indexes and producers, and that the journal marker is gone": Directory "/t-0" 0 + 1, stopped_and_lost => "with error 56";
     "log/store/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
     "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" [".kafka_cleanshutdown"] 0 + 2, stopped_and_lost => "is left after a clean stop";
 
