@@ -10,10 +10,10 @@ mod replace;
 mod report;
 mod salvage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use trialog_core::config::{Config, LogConfig};
+use trialog_core::config::{Config, LogConfig, tiering};
 use trialog_core::format::recovery::MetadataCopy;
 use trialog_core::ids::Uuid;
 use trialog_core::log::format::frontier::LogKey;
@@ -42,6 +42,7 @@ struct Damaged {
     /// The first fault.
     cause: String,
     replicas: Replicas,
+    is_tiered: bool,
     salvage: Salvage,
 }
 
@@ -226,6 +227,7 @@ impl<'a> Survey<'a> {
                 salvage: Salvage::plan(&input).map_err(|error| unreadable(&log.path, &error))?,
                 name: crate::dump::files::name(&log.path).to_owned(),
                 replicas: self.replicas(key),
+                is_tiered: self.topic_has(key.0, |topic| tiering::is_enabled(self.config, topic)),
                 path: log.path,
                 key,
                 cause,
@@ -263,13 +265,22 @@ impl<'a> Survey<'a> {
     }
 
     fn is_compacted(&self, topic_id: Uuid) -> bool {
+        self.topic_has(topic_id, |topic| {
+            LogConfig::resolve(self.config, topic).compact
+        })
+    }
+
+    /// Whether the metadata knows the topic, and its configuration has the `setting`.
+    fn topic_has(
+        &self,
+        topic_id: Uuid,
+        setting: impl Fn(&BTreeMap<String, String>) -> bool,
+    ) -> bool {
         let Some(image) = self.metadata.as_ref().map(|copy| &copy.image) else {
             return false;
         };
-        image.topics.by_id(topic_id).is_some_and(|topic| {
-            let overrides = image.config(&Resource::topic(topic.name.clone()));
-            LogConfig::resolve(self.config, overrides).compact
-        })
+        let topic = image.topics.by_id(topic_id);
+        topic.is_some_and(|topic| setting(image.config(&Resource::topic(topic.name.clone()))))
     }
 
     fn replicas(&self, (topic_id, index): LogKey) -> Replicas {

@@ -34,6 +34,9 @@ pub fn partition(log: &Damaged) -> String {
             "Corrected: the offset or leader epoch in {headers}."
         ));
     }
+    if has_losses && log.is_tiered {
+        lines.push("Note: these figures cover only the local files. The object store may still have some of the lost offsets, so read them before you produce them again.".to_owned());
+    }
     if has_losses && salvage.has_transactions {
         lines.push("Warning: a transaction may be incomplete. One that has lost its marker stays open, or ends like the producer's next one.".to_owned());
     }
@@ -85,6 +88,7 @@ pub fn plan(accepted: &[&Damaged], left: &[&Damaged]) -> String {
     ));
     if !accepted.is_empty() {
         parts.push("If this is a restored backup, everything that was written after it is lost too, in every partition.".to_owned());
+        parts.push("The broker then counts as uncleanly stopped, and leaves the eligible leader replicas of all its partitions.".to_owned());
     }
     if !left.is_empty() {
         parts.push(format!(
@@ -100,7 +104,7 @@ pub fn plan(accepted: &[&Damaged], left: &[&Damaged]) -> String {
 pub fn metadata(cause: &str, is_rebuilt: bool) -> String {
     let outcome = match is_rebuilt {
         true => {
-            "Lost: the changes of topics, configs, ACLs, users and quotas from there on. The log is rebuilt from the earlier ones."
+            "Lost: the changes of topics, configs, ACLs, users and quotas from there on. The log is rebuilt from the earlier ones. They name no other node: continue only if this node is the whole cluster."
         }
         false => {
             "Not changed: other nodes may have the metadata. Run `trialog recover --join` to fetch it from a working quorum, or `trialog recover` if there is none."
