@@ -324,7 +324,8 @@ pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]
     }
 }
 
-fn has_other_nodes(config: &Config) -> bool {
+/// Whether the properties name another controller.
+pub fn has_other_nodes(config: &Config) -> bool {
     if !config.voters().is_empty() {
         return config
             .voters()

@@ -4,6 +4,7 @@
 //! `--partitions` instead recovers the node's damaged partitions.
 
 pub mod files;
+pub mod lost_metadata;
 mod partitions;
 mod plan;
 
@@ -26,7 +27,7 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Take the metadata from another stopped node, such as a broker. DIR has a copy of its meta.properties and __cluster_metadata-0.
-    /// With --partitions: also read the journal of DIR, a former log directory of this node.
+    /// With --partitions: also read the journal of DIR, a former log directory of this node, or another broker's __remote_log_metadata in it.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     /// Prepare this node to rejoin a quorum that was recovered on another node: set its metadata log aside. Its partitions stay.

@@ -27,6 +27,7 @@ use trialog_net::{machine, metrics};
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
+use crate::recover::lost_metadata;
 use crate::runtime::{self, IoDriver};
 use crate::{format, listeners, security, signals};
 
@@ -170,6 +171,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         roots.push((DirId(n), root));
     }
+    lost_metadata::check(&config)?;
     let tuning = runtime::tune(&config, serve.options.io)?;
     let for_log_dirs = roots.len() * tuning.disk.descriptors_per_dir();
     let for_metrics = serve

@@ -13,7 +13,7 @@ use trialog_core::log::format::checkpoint::{
 use trialog_core::log::format::journal_check::Found;
 use trialog_core::log::format::journal_summary::JournaledLog;
 use trialog_core::log::format::manifest::{self, Manifest};
-use trialog_core::log::format::names::parse_log_name;
+use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
 use trialog_core::log::format::{frontier, journal};
 
 use super::files::{self, Listing};
@@ -111,6 +111,15 @@ impl LogDir {
 
     pub fn checkpoint(&self, kind: CheckpointKind, partition: &Key) -> Option<Offset> {
         self.checkpoints.get(kind.file())?.get(partition).copied()
+    }
+
+    /// How far the metadata log was synced, if this directory has had records of it.
+    pub fn metadata_recovery_point(&self) -> Option<Offset> {
+        let point = self.checkpoint(
+            CheckpointKind::RecoveryPoints,
+            &parse_log_name(METADATA_LOG)?,
+        );
+        point.filter(|point| *point > Offset(0))
     }
 
     /// The names of the subdirectories.

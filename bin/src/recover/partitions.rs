@@ -6,6 +6,8 @@
 //! interruption leaves each partition either recovered or offline as before.
 
 mod journals;
+mod peers;
+mod remote;
 mod replace;
 mod report;
 mod salvage;
@@ -21,7 +23,7 @@ use trialog_core::log::format::names::{parse_log_name, parse_topic_marker};
 use trialog_core::metadata::Resource;
 
 use super::files::{self, METADATA_LOG};
-use super::{Args, confirm, directory_id, now_ms, open_source, plan};
+use super::{Args, confirm, directory_id, lost_metadata, now_ms, open_source, plan};
 use crate::client::address;
 use crate::dump::files::{Listing, topic_id, unreadable};
 use crate::dump::log_dir::LogDir;
@@ -31,6 +33,7 @@ use crate::exit::{self, Failure};
 use crate::format;
 use crate::output::counted;
 use journals::Journals;
+use remote::{Listings, Remote};
 use salvage::Salvage;
 
 /// A partition that the node would not open, or not serve completely.
@@ -42,7 +45,8 @@ struct Damaged {
     /// The first fault.
     cause: String,
     replicas: Replicas,
-    is_tiered: bool,
+    /// The partition of the remote metadata that the plan needs, but that the node lacks.
+    missing_listing: Option<String>,
     salvage: Salvage,
 }
 
@@ -53,7 +57,7 @@ enum Replicas {
         all: Vec<i32>,
         in_sync: Vec<i32>,
     },
-    /// That copy is unreadable, or lacks the partition.
+    /// That copy is damaged, or lacks the partition.
     Unknown,
 }
 
@@ -65,6 +69,9 @@ struct Survey<'a> {
     /// Those and the directory of `--from`.
     sources: Vec<LogDir>,
     metadata: Option<MetadataCopy>,
+    /// The first corruption in the metadata log. `metadata` is then outdated.
+    metadata_fault: Option<String>,
+    is_single_node: bool,
 }
 
 /// `metadata_dir` is the log directory of the metadata log. The caller holds all locks.
@@ -73,6 +80,7 @@ pub fn run(args: &Args, config: &Config, metadata_dir: &Path) -> Result<(), Fail
     let _lock = from
         .map(|from| open_source(from, metadata_dir))
         .transpose()?;
+    lost_metadata::check(config)?;
     let survey = Survey::read(config, metadata_dir, from)?;
     if !args.dry_run {
         survey
@@ -80,8 +88,8 @@ pub fn run(args: &Args, config: &Config, metadata_dir: &Path) -> Result<(), Fail
             .iter()
             .try_for_each(replace::finish_interrupted)?;
     }
-    let metadata_fault = survey.metadata_fault(metadata_dir);
-    let rebuilds_metadata = metadata_fault.is_some() && survey.is_single_node();
+    let metadata_fault = survey.metadata_fault.clone();
+    let rebuilds_metadata = metadata_fault.is_some() && survey.is_single_node;
     let damaged = survey.damaged()?;
     let (accepted, left): (Vec<_>, Vec<_>) = damaged.iter().partition(|log| log.is_accepted(args));
     if let Some(cause) = &metadata_fault {
@@ -89,7 +97,7 @@ pub fn run(args: &Args, config: &Config, metadata_dir: &Path) -> Result<(), Fail
     } else if damaged.is_empty() {
         return exit::print("No partition is damaged. Nothing was changed.");
     }
-    exit::print(report::plan(&accepted, &left))?;
+    exit::print(report::plan(&accepted, &left, survey.is_single_node))?;
     if args.dry_run {
         return Ok(());
     }
@@ -133,10 +141,11 @@ fn rebuild_metadata(
 
 impl Damaged {
     /// A replica with filled holes would pass for complete, and could later lead in the place of one
-    /// that has those records. So only the last replica may lose any.
+    /// that has those records. So only the last replica may lose any. Filled holes would also hide
+    /// remote records.
     fn is_accepted(&self, args: &Args) -> bool {
         let topic = self.name.rsplit_once('-').map_or("", |(topic, _)| topic);
-        matches!(self.replicas, Replicas::None)
+        (matches!(self.replicas, Replicas::None) && self.missing_listing.is_none())
             || self.salvage.is_lossless()
             || (args.last_replica.iter()).any(|name| *name == self.name || name == topic)
     }
@@ -170,30 +179,17 @@ impl<'a> Survey<'a> {
         if let Some(defect) = journals.next() {
             return Err(cannot_read(&defect));
         }
+        let metadata = files::read(metadata_dir).ok().map(|(copy, _)| copy);
+        let is_single_node = (metadata.as_ref())
+            .is_some_and(|copy| peers::is_single_node(config, metadata_dir, copy));
         Ok(Survey {
             config,
+            metadata_fault: metadata_fault(metadata_dir, &dirs),
             dirs,
             sources,
-            metadata: files::read(metadata_dir).ok().map(|(copy, _)| copy),
+            metadata,
+            is_single_node,
         })
-    }
-
-    /// Whether the metadata knows no other voter and no other broker.
-    fn is_single_node(&self) -> bool {
-        let id = self.config.node_id();
-        self.metadata.as_ref().is_some_and(|copy| {
-            let voters = copy.voters.ids();
-            let is_only_voter = matches!(voters[..], [only] if only.0 == id);
-            (is_only_voter || copy.stays_static(self.config))
-                && copy.image.brokers.keys().all(|broker| *broker == id)
-        })
-    }
-
-    fn metadata_fault(&self, metadata_dir: &Path) -> Option<String> {
-        let dir = (self.dirs.iter()).find(|dir| dir.listing.path == metadata_dir)?;
-        let log = Listing::read(&metadata_dir.join(METADATA_LOG)).ok()?;
-        let mut faults = verify::faults(&log, dir, &self.dirs);
-        faults.remove(&Kind::Corruption)
     }
 
     fn damaged(&self) -> Result<Vec<Damaged>, Failure> {
@@ -215,19 +211,32 @@ impl<'a> Survey<'a> {
         }
         let keys = found.iter().map(|(.., (key, _))| *key).collect();
         let journals = Journals::read(&self.sources, &keys)?;
+        let mut listings = Listings::default();
         let damaged = found.into_iter().map(|(log, dir, (key, cause))| {
+            let is_tiered = self.topic_has(key.0, |topic| tiering::is_enabled(self.config, topic));
+            let remote = match self.metadata.as_ref().filter(|_| is_tiered) {
+                Some(copy) => listings.of(key, &copy.image, &self.sources)?,
+                None => Remote::None,
+            };
+            let (listing, missing_listing) = match remote {
+                Remote::None => (None, None),
+                Remote::Listed(listing) => (Some(listing), None),
+                Remote::Elsewhere(name) => (None, Some(name)),
+            };
             let input = salvage::Input {
+                key,
                 log: &log,
                 dir,
                 journaled: journals.of(key),
                 has_lost_journal: node::lost_journal(&log, dir, &self.sources).is_some(),
                 is_compacted: self.is_compacted(key.0),
+                remote: listing,
             };
             Ok(Damaged {
                 salvage: Salvage::plan(&input).map_err(|error| unreadable(&log.path, &error))?,
                 name: crate::dump::files::name(&log.path).to_owned(),
                 replicas: self.replicas(key),
-                is_tiered: self.topic_has(key.0, |topic| tiering::is_enabled(self.config, topic)),
+                missing_listing,
                 path: log.path,
                 key,
                 cause,
@@ -287,6 +296,11 @@ impl<'a> Survey<'a> {
         let id = self.config.node_id();
         let metadata = self.metadata.as_ref();
         match metadata.and_then(|copy| copy.image.topics.partition(topic_id, index.0)) {
+            _ if self.is_single_node => Replicas::None,
+            // The lost metadata may have added replicas.
+            Some(state) if state.replicas == [id] && self.metadata_fault.is_some() => {
+                Replicas::Unknown
+            }
             Some(state) if state.replicas == [id] => Replicas::None,
             Some(state) => {
                 let all = Vec::from_iter(state.replicas.iter().copied().filter(|at| *at != id));
@@ -294,7 +308,6 @@ impl<'a> Survey<'a> {
                 in_sync.retain(|other| state.isr.contains(other) || state.elr.contains(other));
                 Replicas::Others { all, in_sync }
             }
-            None if self.is_single_node() => Replicas::None,
             None => Replicas::Unknown,
         }
     }
@@ -302,9 +315,15 @@ impl<'a> Survey<'a> {
     /// Fails if a broker runs that has another replica of a partition in `--last-replica`.
     fn require_stopped_replicas(&self, accepted: &[&Damaged]) -> Result<(), Failure> {
         let lossy = accepted.iter().filter(|log| !log.salvage.is_lossless());
+        let brokers = self
+            .metadata
+            .iter()
+            .flat_map(|copy| copy.image.brokers.keys());
+        let brokers = Vec::from_iter(brokers.copied().filter(|id| *id != self.config.node_id()));
         let others = lossy.flat_map(|log| match &log.replicas {
             Replicas::Others { all, .. } => all.as_slice(),
-            Replicas::None | Replicas::Unknown => &[],
+            Replicas::Unknown => &brokers,
+            Replicas::None => &[],
         });
         let running = BTreeSet::from_iter(others).into_iter().find(|id| {
             let broker = (self.metadata.as_ref()).and_then(|copy| copy.image.brokers.get(id));
@@ -317,6 +336,12 @@ impl<'a> Survey<'a> {
             )))
         })
     }
+}
+
+fn metadata_fault(metadata_dir: &Path, dirs: &[LogDir]) -> Option<String> {
+    let dir = dirs.iter().find(|dir| dir.listing.path == metadata_dir)?;
+    let log = Listing::read(&metadata_dir.join(METADATA_LOG)).ok()?;
+    verify::faults(&log, dir, dirs).remove(&Kind::Corruption)
 }
 
 fn cannot_read(cause: &str) -> Failure {

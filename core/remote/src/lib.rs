@@ -16,6 +16,7 @@ mod instrumentation;
 mod layout;
 mod load;
 mod lookup;
+mod offline;
 mod probes;
 mod reads;
 mod records;
@@ -30,6 +31,7 @@ mod verification;
 
 pub use health::StoreGauges;
 pub use instrumentation::{Mark, Mutant};
+pub use offline::{RemoteHistory, RemoteListing};
 pub use storage::{Actions, RemoteStorage};
 
 #[cfg(test)]

@@ -212,6 +212,20 @@ fn the_commands_of_the_operators_pages_work() {
     for command in offline {
         run(home, command);
     }
+
+    std::fs::write(home.join("disk2/orders-0/00000000000000000000.log"), []).expect("emptied");
+    let page = std::fs::read_to_string(root().join("docs/operations.md")).expect("the page");
+    let recoveries = page
+        .lines()
+        .filter(|line| line.starts_with("trialog recover --partitions"));
+    let [dry_run, recovery] = Vec::from_iter(recoveries)[..] else {
+        panic!("two commands");
+    };
+    let plan = run(home, dry_run);
+    assert!(plan.contains("Lost: offsets 0 to 9."), "{plan}");
+    // The test has no terminal for the confirmation.
+    assert!(run(home, &format!("{recovery} --yes")).starts_with(&plan));
+    run(home, "trialog dump --verify data disk2");
 }
 
 #[test]

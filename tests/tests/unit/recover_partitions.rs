@@ -10,17 +10,20 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 
+use kafka_protocol::messages::ListOffsetsRequest;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::records::Compression;
 use serde_json::Value;
 use trialog_core::wire::batch::batches;
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish, free_port, run};
 use trialog_tests::cli::Cli;
-use trialog_tests::client::{Client, PLAIN, batch};
+use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, TIMEOUT, until};
 use trialog_tests::metrics;
 
 const COMMAND: &str = "trialog recover --partitions";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
+const METADATA_LOG: &str = "__cluster_metadata-0";
 const UNDAMAGED: &str = "No partition is damaged";
 
 /// A single node with the topic `t`. Each record's value names its partition and offset.
@@ -144,6 +147,19 @@ fn read(broker: &Broker) -> BTreeMap<i32, Vec<i64>> {
         offsets.entry(partition).or_default().push(offset);
     }
     offsets
+}
+
+fn last_tiered_offset(client: &mut Client, partition: i32) -> i64 {
+    let partition = ListOffsetsPartition::default()
+        .with_partition_index(partition)
+        .with_timestamp(-5);
+    let topic = ListOffsetsTopic::default()
+        .with_name(text("t").into())
+        .with_partitions(vec![partition]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic]);
+    client.call(9, &request).unwrap().topics[0].partitions[0].offset
 }
 
 /// The lines that the command prints below a partition's name.
@@ -445,11 +461,7 @@ fn a_single_node_accepts_a_short_metadata_log() {
     let node = Node::new();
     let mut broker = node.create(1, &[]);
     write(&mut broker.client(), 0, 0..3);
-    let segment = node
-        .setup
-        .data()
-        .join("__cluster_metadata-0")
-        .join(FIRST_SEGMENT);
+    let segment = node.setup.data().join(METADATA_LOG).join(FIRST_SEGMENT);
     let older = fs::read(&segment).unwrap();
     broker.client().create_topic("later", 1, &[]).unwrap();
     broker.stop();
@@ -462,6 +474,155 @@ fn a_single_node_accepts_a_short_metadata_log() {
 
     assert_has(&node.accept_losses(""), "The metadata log: ");
     assert_eq!(read(&node.assert_offline(&[]))[&0], [0, 1, 2]);
+}
+
+#[test]
+fn a_single_node_does_not_start_without_its_metadata_log() {
+    for is_dynamic in [false, true] {
+        let mut node = Node::new();
+        if is_dynamic {
+            let servers = node.setup.controllers();
+            node.setup = node.setup.with_dynamic_quorum("--standalone", &servers);
+        }
+        let mut broker = node.create(1, &[]);
+        write(&mut broker.client(), 0, 0..3);
+        broker.stop();
+        let (data, backup) = (node.setup.data(), node.home.path().join("backup"));
+        let log = data.join(METADATA_LOG);
+        let assert_rejected = |cause: &str| {
+            let before = checksums(data);
+            let error = node.setup.try_start(TIMEOUT).err().expect("no start");
+            assert_has(&error, cause);
+            assert_has(&error, "Put the directory back");
+            let (code, text) = node.recover("--yes");
+            assert!(code == 1 && text.contains(cause), "{text}");
+            assert_eq!((verify(data).0, checksums(data)), (1, before));
+        };
+        fs::rename(&log, &backup).unwrap();
+        assert_rejected("-0 is missing, but");
+        fs::create_dir(&log).unwrap();
+        assert_rejected("holds the partition t-0");
+        // Without partitions, the users and ACLs would still be lost.
+        let partition = node.home.path().join("t-0");
+        fs::rename(node.log(0), &partition).unwrap();
+        assert_rejected("-0 is empty, but it was synced up to offset");
+
+        fs::rename(partition, node.log(0)).unwrap();
+        fs::rename(backup, log).unwrap();
+        assert_eq!(read(&node.assert_offline(&[]))[&0], [0, 1, 2]);
+    }
+}
+
+#[test]
+fn damaged_metadata_does_not_hide_a_broker_that_joined_later() {
+    let node = Node::new();
+    let mut first = node.create(1, &[]);
+    write(&mut first.client(), 0, 0..3);
+    let segment = node.setup.data().join(METADATA_LOG).join(FIRST_SEGMENT);
+    let alone = batches(&fs::read(&segment).unwrap().into()).count();
+    first.client().create_topic("later", 1, &[]).unwrap();
+    let home = node.home.path().join("2");
+    let voters = format!("1@{}", node.setup.controllers());
+    let second = Setup::new(Kind::Trialog, &home, &home.join("data"))
+        .only_broker()
+        .with("node.id", "2")
+        .with("controller.quorum.voters", &voters);
+    second.format();
+    second.start().stop();
+    first.stop();
+    flip(&segment, alone, 30);
+    flip(&node.log(0).join(FIRST_SEGMENT), 1, 80);
+
+    let before = checksums(node.setup.data());
+    let (code, text) = node.recover("--yes");
+    assert_eq!((code, checksums(node.setup.data())), (1, before), "{text}");
+    assert_has(&text, "Not changed: other nodes may have the metadata");
+    assert_has(&report_of(&text, 0), "this node's metadata is damaged");
+}
+
+#[test]
+fn a_tiered_partition_keeps_the_records_in_the_object_store() {
+    const END: i64 = 20;
+    const REMOTE_METADATA: &str = "__remote_log_metadata-0";
+    let mut node = Node::new();
+    let store = node.home.path().join("store");
+    node.setup = (node.setup)
+        .with("remote.log.storage.system.enable", "true")
+        .with("remote.log.manager.task.interval.ms", "50")
+        .with("trialog.remote.url", &format!("file://{}", store.display()))
+        .with("rlmm.config.remote.log.metadata.topic.num.partitions", "1");
+    let configs = [
+        ("internal.segment.bytes", "1100"),
+        ("remote.storage.enable", "true"),
+    ];
+    let mut broker = node.create(3, &configs);
+    (0..3).for_each(|partition| write(&mut broker.client(), partition, 0..8));
+    // The restart begins a leader epoch within the second segment.
+    broker.stop();
+    let mut broker = node.setup.start();
+    (0..3).for_each(|partition| write(&mut broker.client(), partition, 8..END));
+    let segments = |partition| files(&node.log(partition), ".log");
+    let bases = Vec::from_iter(segments(0).iter().map(|segment| base(segment)));
+    let active = bases[bases.len() - 1];
+    until("the closed segments are uploaded", || {
+        (0..3).all(|at| last_tiered_offset(&mut broker.client(), at) == active - 1)
+    });
+    broker.stop();
+    let epochs = |at| fs::read_to_string(node.log(at).join("leader-epoch-checkpoint")).unwrap();
+    let original = epochs(0);
+    assert!(original.starts_with("0\n2\n"), "{original}");
+    fs::remove_dir_all(node.log(0)).unwrap();
+    fs::remove_file(&segments(1)[1]).unwrap();
+    flip(&segments(2)[0], 1, 80);
+    flip(&segments(2)[bases.len() - 1], 0, 80);
+
+    // In a cluster, other brokers may have the list of remote segments.
+    let (data, other) = (node.setup.data(), node.home.path().join("other"));
+    fs::create_dir(&other).unwrap();
+    fs::copy(data.join("meta.properties"), other.join("meta.properties")).unwrap();
+    fs::rename(data.join(REMOTE_METADATA), other.join(REMOTE_METADATA)).unwrap();
+    let plan = node.recover("--dry-run").1;
+    assert_has(&report_of(&plan, 1), "Not changed: the object store may");
+    let from = format!("--dry-run --from {}", other.display());
+    assert_has(&report_of(&node.recover(&from).1, 1), "Lost: nothing.");
+    fs::rename(other.join(REMOTE_METADATA), data.join(REMOTE_METADATA)).unwrap();
+
+    let text = node.accept_losses("");
+    let remote = format!("offsets 0 to {}, which are read from the", active - 1);
+    assert_has(&report_of(&text, 0), &remote);
+    (0..3).for_each(|partition| assert_eq!(epochs(partition), original));
+    let broker = node.assert_offline(&[]);
+    (0..3).for_each(|partition| write(&mut broker.client(), partition, END..END + 1));
+    let served = read(&broker);
+    for (partition, lost) in (0..).zip([active..END, 0..0, active..active + 1]) {
+        let remaining = Vec::from_iter((0..=END).filter(|offset| !lost.contains(offset)));
+        assert_eq!(lost_offsets(&text, partition), lost.collect(), "{text}");
+        assert_eq!(served[&partition], remaining, "t-{partition}");
+    }
+}
+
+/// The recovered broker is the last leader of `t-0`, but leaves its ELR.
+#[test]
+fn an_intact_partition_of_a_recovered_broker_waits_for_an_eligible_replica() {
+    let mut cluster = Cluster::start_separate(1, &[]);
+    let cli = Cli(cluster.bootstraps().join(","));
+    cli.text("topic create t -p 1 -r 3 -X min.insync.replicas=2");
+    cli.text("topic create single -p 3 -r 1");
+    cli.pipe("produce t", value(0, 0));
+    (0..3).for_each(|partition| drop(cli.pipe(&format!("produce single -p {partition}"), "a")));
+    let log = cluster.running(2).log_path();
+    let config = log.with_file_name("server.properties");
+    (0..3).for_each(|at| cluster.stop(at));
+    let single = files(cluster.data(2), "single-").remove(0);
+    flip(&single.join(FIRST_SEGMENT), 0, 62);
+    let (code, text) = recover(&config, "--yes");
+    assert_eq!(code, 0, "{text}");
+    assert_has(&text, "waits for another eligible replica");
+
+    cluster.start_node(2);
+    assert_eq!(cluster.topics(2)["t"], [-1]);
+    cluster.start_node(1);
+    assert_eq!(read(cluster.running(2))[&0], [0]);
 }
 
 #[test]

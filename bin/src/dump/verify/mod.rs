@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use trialog_core::log::format::checkpoint::{META_PROPERTIES, decode_meta_properties};
-use trialog_core::log::format::names::parse_log_name;
+use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
 use trialog_core::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
 
 use super::files::{self, Listing, unreadable};
@@ -45,6 +45,7 @@ pub fn run(paths: &[PathBuf], output: &mut Output) -> Result<(), Failure> {
         for dir in dirs {
             log_directory(dir, dirs, &mut report);
             vanished_logs(dir, dirs, &mut report);
+            vanished_metadata_log(dir, dirs, &mut report);
         }
     }
     for listing in &partitions {
@@ -82,6 +83,22 @@ fn vanished_logs(dir: &LogDir, dirs: &[LogDir], report: &mut Report<'_>) {
     for log in node::vanished(dir, dirs, image) {
         let message = format!("the directory of the partition is missing: {reason}");
         report.fault(kind, &log.path, 0, &message);
+    }
+}
+
+fn vanished_metadata_log(dir: &LogDir, dirs: &[LogDir], report: &mut Report<'_>) {
+    // The prefix also matches a log that `trialog recover --join` has set aside.
+    let mut names = dirs.iter().flat_map(|dir| &dir.listing.names);
+    if let Some(synced) = dir.metadata_recovery_point()
+        && !names.any(|name| name.starts_with(METADATA_LOG))
+    {
+        let message = format!("the metadata log is missing. It was synced up to offset {synced}");
+        report.fault(
+            Kind::Corruption,
+            &dir.listing.path.join(METADATA_LOG),
+            0,
+            &message,
+        );
     }
 }
 

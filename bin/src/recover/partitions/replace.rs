@@ -42,6 +42,9 @@ pub fn kept_tag(now_ms: i64) -> String {
 
 /// Makes the next start treat the log directory as one that may have lost records: the broker then
 /// claims no earlier incarnation, and rebuilds the producer state from the segments.
+///
+/// That costs the intact partitions their eligibility too, because a registration has one previous
+/// epoch for the entire broker (KIP-966). A start that finds a corrupt log does the same.
 pub fn prepare(dir: &LogDir) -> Result<(), Failure> {
     try_prepare(dir).map_err(|error| failure(&dir.listing.path, &error))
 }

@@ -28,16 +28,26 @@ pub fn partition(log: &Damaged) -> String {
         salvage.journal_records,
         salvage.end
     ));
+    if let Some(remote) = &salvage.remote {
+        lines.push(format!(
+            "Also kept: offsets {} to {}, which are read from the object store.",
+            remote.start,
+            remote.end.0 - 1
+        ));
+    }
     if salvage.corrected > 0 {
         let headers = counted(salvage.corrected, "batch header");
         lines.push(format!(
             "Corrected: the offset or leader epoch in {headers}."
         ));
     }
-    if has_losses && log.is_tiered {
-        lines.push("Note: these figures cover only the local files. The object store may still have some of the lost offsets, so read them before you produce them again.".to_owned());
+    if has_losses && let Some(name) = &log.missing_listing {
+        lines.push(format!(
+            "Warning: {} They can no longer be read afterwards.",
+            unlisted(name)
+        ));
     }
-    if has_losses && salvage.has_transactions {
+    if (has_losses || salvage.remote.is_some()) && salvage.has_transactions {
         lines.push("Warning: a transaction may be incomplete. One that has lost its marker stays open, or ends like the producer's next one.".to_owned());
     }
     if has_losses && let Some(others) = others(&log.replicas) {
@@ -60,6 +70,12 @@ fn with_cause(log: &Damaged, lines: &[String]) -> String {
     format!("{}: {cause}.\n  {}", plain(&log.name), lines.join("\n  "))
 }
 
+fn unlisted(name: &str) -> String {
+    format!(
+        "the object store may have the lost records, but this node has no replica of {name}, which lists them."
+    )
+}
+
 fn others(replicas: &Replicas) -> Option<String> {
     match replicas {
         Replicas::None => None,
@@ -69,18 +85,21 @@ fn others(replicas: &Replicas) -> Option<String> {
             joined(in_sync)
         )),
         Replicas::Unknown => Some(
-            "other replicas may have the records: this node's metadata does not list the partition."
+            "other replicas may have the records: this node's metadata is damaged, or does not list the partition."
                 .to_owned(),
         ),
     }
 }
 
 /// The partitions that are recovered, and those that are left to replication.
-pub fn plan(accepted: &[&Damaged], left: &[&Damaged]) -> String {
+pub fn plan(accepted: &[&Damaged], left: &[&Damaged], is_single_node: bool) -> String {
     let mut parts = Vec::from_iter(accepted.iter().map(|log| partition(log)));
     parts.extend(left.iter().map(|log| {
-        let others = others(&log.replicas).unwrap_or_default();
-        with_cause(log, &[format!("Not changed: {others}")])
+        let unlisted = log.missing_listing.as_deref().map(|name| {
+            format!("{} Copy that directory and meta.properties from a cleanly stopped broker into a new directory, and pass it with --from.", unlisted(name))
+        });
+        let reasons = others(&log.replicas).into_iter().chain(unlisted);
+        with_cause(log, &Vec::from_iter(reasons.map(|reason| format!("Not changed: {reason}"))))
     }));
     parts.push(format!(
         "\n{} to recover. The files that are replaced are kept.",
@@ -88,13 +107,17 @@ pub fn plan(accepted: &[&Damaged], left: &[&Damaged]) -> String {
     ));
     if !accepted.is_empty() {
         parts.push("If this is a restored backup, everything that was written after it is lost too, in every partition.".to_owned());
-        parts.push("The broker then counts as uncleanly stopped, and leaves the eligible leader replicas of all its partitions.".to_owned());
     }
-    if !left.is_empty() {
+    if !accepted.is_empty() && !is_single_node {
+        parts.push("The broker then counts as uncleanly stopped, and leaves the eligible leader replicas of all its partitions, also of the intact ones. They keep their records. One that has no leader waits for another eligible replica, or else for its last leader, so start those brokers too.".to_owned());
+    }
+    let is_replicated = |log: &&&Damaged| !matches!(log.replicas, Replicas::None);
+    let replicated = left.iter().filter(is_replicated).count();
+    if replicated > 0 {
         parts.push(format!(
             "{} left to replication: start the node, and it fetches the records again once another in-sync replica leads.\n\
              If the other replicas are lost for good, name the partition or its topic with --last-replica.",
-            counted(left.len(), "partition")
+            counted(replicated, "partition")
         ));
     }
     parts.join("\n")
@@ -104,7 +127,7 @@ pub fn plan(accepted: &[&Damaged], left: &[&Damaged]) -> String {
 pub fn metadata(cause: &str, is_rebuilt: bool) -> String {
     let outcome = match is_rebuilt {
         true => {
-            "Lost: the changes of topics, configs, ACLs, users and quotas from there on. The log is rebuilt from the earlier ones. They name no other node: continue only if this node is the whole cluster."
+            "Lost: the changes of topics, configs, ACLs, users and quotas from there on. The log is rebuilt from the earlier ones. No file or property names another node, but the lost changes may have added one: continue only if this node is the whole cluster."
         }
         false => {
             "Not changed: other nodes may have the metadata. Run `trialog recover --join` to fetch it from a working quorum, or `trialog recover` if there is none."

@@ -10,6 +10,9 @@
 //! | 0 to 39, 50 to 79 | copied from the segment |
 //! | 40 to 49, 95 to 99 | lost: an empty batch each |
 //! | 80 to 94 | found in the journal |
+//!
+//! A local batch hides the remote one at its offset. So if the object store has lost offsets, the
+//! log instead begins after the last remote segment that it needs, with the store's leader epochs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,10 +23,12 @@ use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 use trialog_core::log::Epochs;
 use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS, decode_epochs};
+use trialog_core::log::format::frontier::LogKey;
 use trialog_core::log::format::gaps;
 use trialog_core::log::format::index::relative;
 use trialog_core::log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
 use trialog_core::log::format::truncation::{self, Target, TruncationFile};
+use trialog_core::remote::{RemoteHistory, RemoteListing};
 use trialog_core::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
 
 use super::journals::Journaled;
@@ -36,6 +41,7 @@ const HOLE_MAX: i64 = 1 << 40;
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
 pub struct Input<'a> {
+    pub key: LogKey,
     /// Without names if the directory is missing.
     pub log: &'a Listing,
     pub dir: &'a LogDir,
@@ -43,6 +49,8 @@ pub struct Input<'a> {
     /// A journal that the log needs is damaged or missing.
     pub has_lost_journal: bool,
     pub is_compacted: bool,
+    /// It lists the remote segments of a tiered log.
+    pub remote: Option<&'a RemoteListing>,
 }
 
 /// The contents of the recovered log.
@@ -57,6 +65,8 @@ pub struct Salvage {
     pub lost: Vec<Range<Offset>>,
     /// Nothing shows where the log ended, so records from `end` on may be lost too.
     pub is_end_unknown: bool,
+    /// The offsets that are read from the object store, if it has any that the files have lost.
+    pub remote: Option<Range<Offset>>,
     /// The records that stay, and those of them that only a journal had.
     pub records: u64,
     pub journal_records: u64,
@@ -108,6 +118,27 @@ struct Successor {
 
 impl Salvage {
     pub fn plan(input: &Input<'_>) -> io::Result<Salvage> {
+        let history = input.remote_history();
+        let local = Salvage::plan_from(input, &history, None)?;
+        let is_needed = |segment: &&Range<Offset>| {
+            let overlaps =
+                |lost: &Range<Offset>| lost.start < segment.end && segment.start < lost.end;
+            segment.end > local.end || local.lost.iter().any(overlaps)
+        };
+        let Some(last) = history.segments.iter().rfind(is_needed) else {
+            return Ok(local);
+        };
+        let mut plan = Salvage::plan_from(input, &history, Some(last.end))?;
+        plan.remote = Some(history.segments[0].start..last.end);
+        Ok(plan)
+    }
+
+    /// The log begins at `start`, or else with its first segment.
+    fn plan_from(
+        input: &Input<'_>,
+        history: &RemoteHistory,
+        start: Option<Offset>,
+    ) -> io::Result<Salvage> {
         let (log, dir, journaled) = (input.log, input.dir, input.journaled);
         let small_file = |name: &str| files::read(&log.path.join(name)).ok();
         let partition = parse_log_name(files::name(&log.path));
@@ -117,14 +148,13 @@ impl Salvage {
         let recorded = recorded.unwrap_or_default();
         let pending = recorded.pending.filter(|_| !dir.is_clean);
         let is_current = truncations == journaled.truncations;
-        let log_start = checkpoint(CheckpointKind::StartOffsets).unwrap_or_default();
+        let log_start = input.log_start();
         let gap_limit = small_file(gaps::FILE).map(|file| gaps::decode(file).unwrap_or(MAX));
         let gap_limit = gap_limit.max(checkpoint(CheckpointKind::CleanerOffsets));
-        let epochs = small_file(LEADER_EPOCHS).and_then(|file| decode_epochs(&file));
         let mut planner = Planner {
             plan: Salvage::default(),
             journal: is_current.then_some(&journaled.batches),
-            listed_epochs: Epochs::from_entries(epochs.unwrap_or_default()),
+            listed_epochs: input.listed_epochs(),
             is_clean: dir.is_clean,
             log_start,
             gap_limit: if input.is_compacted {
@@ -142,9 +172,13 @@ impl Salvage {
         let mismatches = log.mismatches(pending).into_iter();
         let damaged = BTreeSet::from_iter(mismatches.map(|mismatch| mismatch.marker.base));
         let bases = BTreeSet::from_iter(sources.keys().chain(&damaged).copied());
-        planner.start_at(bases.first().copied().unwrap_or(log_start));
+        let start = start.or(bases.first().copied()).unwrap_or(log_start);
+        planner.start_at(start, history);
         for base in &bases {
             let next_base = bases.range(base.next()..).next().copied();
+            if next_base.is_some_and(|next| next <= start) {
+                continue;
+            }
             match sources.get(base) {
                 Some(path) => planner.add_segment(path, *base, next_base)?,
                 None => planner.advance_to(*base)?,
@@ -180,9 +214,45 @@ impl Salvage {
         Ok(plan)
     }
 
-    /// Whether the log has exactly the batches that its other replicas have.
+    /// Whether the log has exactly the batches that its other replicas have. One that begins in the
+    /// object store may lack their producer state.
     pub fn is_lossless(&self) -> bool {
-        self.lost.is_empty() && !self.is_end_unknown && self.corrected == 0
+        self.lost.is_empty() && !self.is_end_unknown && self.corrected == 0 && self.remote.is_none()
+    }
+}
+
+impl Input<'_> {
+    fn log_start(&self) -> Offset {
+        let partition = parse_log_name(files::name(&self.log.path));
+        let start =
+            partition.and_then(|key| self.dir.checkpoint(CheckpointKind::StartOffsets, &key));
+        start.unwrap_or_default()
+    }
+
+    fn listed_epochs(&self) -> Epochs {
+        let file = files::read(&self.log.path.join(LEADER_EPOCHS)).ok();
+        Epochs::from_entries(
+            file.and_then(|file| decode_epochs(&file))
+                .unwrap_or_default(),
+        )
+    }
+
+    fn remote_history(&self) -> RemoteHistory {
+        let Some(listing) = self.remote else {
+            return RemoteHistory::default();
+        };
+        let history = |epochs: &Epochs| listing.history(self.key, epochs, self.log_start());
+        let (listed, newest) = (self.listed_epochs(), history(&Epochs::default()));
+        // After an unclean election the store has several histories, and the file selects one. But
+        // an outdated file lacks the later epochs of its own history.
+        let is_outdated = listed.entries().last().is_some_and(|(epoch, start)| {
+            newest.epochs.at(*start) == *epoch && newest.epochs.latest() > Some(*epoch)
+        });
+        if is_outdated {
+            newest
+        } else {
+            history(&listed)
+        }
     }
 }
 
@@ -202,9 +272,17 @@ fn segment_files(log: &Listing) -> BTreeMap<Offset, PathBuf> {
 }
 
 impl Planner<'_> {
-    fn start_at(&mut self, start: Offset) {
+    fn start_at(&mut self, start: Offset, history: &RemoteHistory) {
         // A tiered log needs the epochs of its remote records.
-        self.plan.epochs = self.listed_epochs.clone();
+        let is_remote = history
+            .segments
+            .last()
+            .is_some_and(|last| last.end >= start);
+        self.plan.epochs = if is_remote {
+            history.epochs.clone()
+        } else {
+            self.listed_epochs.clone()
+        };
         self.plan.epochs.truncate_end(start);
         self.plan.end = start;
         self.begin_segment(start);
@@ -214,7 +292,7 @@ impl Planner<'_> {
         if base > self.truncated_at {
             return Ok(());
         }
-        // An interrupted compaction leaves the segments that its result covers.
+        // The object store, or the result of an interrupted compaction, may cover its first batches.
         let covered_end = Some(self.plan.end).filter(|end| base < *end);
         if covered_end.is_none() {
             self.advance_to(base)?;
