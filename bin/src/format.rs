@@ -3,6 +3,7 @@
 //! Every file is written beside its place, synced, renamed, and its directory synced: a power cut at any moment leaves a
 //! directory that is formatted or is not. `meta.properties`, which makes it formatted, comes last.
 
+pub mod directory_id;
 mod discovery;
 mod release;
 mod variable;

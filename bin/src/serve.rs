@@ -181,6 +181,9 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         .map_or(0, |_| metrics::DESCRIPTORS);
     let descriptors = machine::descriptors(for_log_dirs + for_metrics, config.listeners().len());
     let disk = FileDisk::open(&roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
+    for (_, root) in &roots {
+        format::directory_id::add_if_missing(root, config.node_id());
+    }
     let listens = listeners::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
     listeners::warn_if_unreachable(&config, &bound);

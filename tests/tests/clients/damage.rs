@@ -10,6 +10,7 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
+use trialog_core::wire::batch::batches;
 use trialog_sim::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_tests::broker::full_or_smoke;
 use trialog_tests::client::{Client, PLAIN, batch, text};
@@ -27,6 +28,9 @@ fn a_damaged_journal_or_log_directory_file_loses_nothing() {
     let mut site = Site::with_separate_controller();
     site.round(&[cell("journal empty")], Target::Newest, &[]);
     site.round(&[cell("journal zeroed-end")], Target::Newest, &[]);
+    // The repair needs the directory id, which is among the zeroed bytes.
+    let cells = ["meta-properties zeroed", "journal empty"].map(cell);
+    site.round(&cells, Target::Newest, &[]);
     let cells = Cell::all().filter(|cell| cell.kind.scope() == Scope::Directory);
     site.rounds_of_node(full_or_smoke(cells.collect(), Vec::new()));
 }
@@ -52,6 +56,54 @@ fn damaged_metadata_of_a_voter_loses_nothing() {
     // The other voters wait this long for a node that has rejected its disk.
     let cluster = Cluster::start(&properties("5000"));
     Site::new(cluster, vec![vec![0, 1, 2]]).rounds_of_node(cells);
+}
+
+/// Apache Kafka and releases before 0.5.0 create a segment before its predecessor is synced.
+#[test]
+fn a_follower_fetches_a_gap_between_two_segments_again() {
+    const FOLLOWER: usize = 1;
+    let mut site = Site::with_separate_controller();
+    site.rounds = 1;
+    site.create("t", 1, &[SMALL_SEGMENTS]);
+    site.write("t", 1, 0..RECORDS);
+    site.cluster.stop(FOLLOWER);
+    // What a power loss of such a broker leaves: no evidence of a sync, and a short first segment.
+    let data = site.cluster.data(FOLLOWER).to_owned();
+    let first = data.join("t-0/00000000000000000000.log");
+    let intact = fs::read(&first).expect("a segment");
+    let last = batches(&intact.clone().into()).flatten().last();
+    fs::write(&first, &intact[..last.expect("a batch").at]).expect("written");
+    let entries = [data.clone(), data.join("t-0")].map(|dir| fs::read_dir(dir).expect("a listing"));
+    for path in entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+    {
+        let name = path
+            .strip_prefix(&data)
+            .expect("below it")
+            .to_string_lossy();
+        if matches!(
+            Kind::of(&name),
+            Some(
+                Kind::CleanShutdown
+                    | Kind::RecoveryPoints
+                    | Kind::LengthMarker
+                    | Kind::RecoverySnapshot
+            )
+        ) {
+            fs::remove_file(path).expect("removed");
+        }
+    }
+
+    site.cluster.restart(FOLLOWER);
+    site.await_full_isrs();
+    site.cluster.stop(0);
+    site.cluster.stop(2);
+    assert_eq!(site.read("t", 0), Vec::from_iter((0..RECORDS).map(value)));
+    let log = site.cluster.running(FOLLOWER).log_tail();
+    assert!(!log.contains("corrupt"), "it needs no repair: {log}");
 }
 
 fn cell(text: &str) -> Cell {
