@@ -141,6 +141,7 @@ trialog_base::mutants! {
     OpenWithoutEpochs = 499,
     AdoptUnknownEpoch = 500,
     DeleteSegmentBeforeItsMarker = 501,
+    JournalPastListedLength = 502,
     TrustDamagedJournal = 450,
     JournalWithoutMarker = 451,
     UnmarkJournaledLog = 452,

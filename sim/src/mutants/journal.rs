@@ -47,6 +47,9 @@ bank! {
     /// The journal takes a log's batches before its marker is durable. Nothing then shows that the log needed a journal that is lost.
     JournalWithoutMarker: on storage [Lost],
 
+    /// Batches extend a journal file beyond its length in the manifest. If the file is then shortened, it looks as if it had never grown.
+    JournalPastListedLength: on storage [Lost],
+
     /// A log's marker is removed while only the journal has some of its batches, with the same result.
     UnmarkJournaledLog: on storage [Lost],
 

@@ -54,7 +54,7 @@ fn store(draws: &mut Draws, log: LogConfig) -> StoreConfig {
         cold_bytes: draws.pick(&[500, 100_000]),
         cold_files: draws.pick(&[1, 8]),
         concurrency: draws.pick(&[1, 4]),
-        journal_file_bytes: draws.pick(&[2_048, 4_096, 4_096, 32_768]),
+        journal_file_bytes: draws.pick(&[4_096, 6_144, 6_144, 32_768]),
         journal_bypass_bytes: draws.pick(&[0, 300, 700, 700, 10_000, 10_000]),
         writeback_delay_ms: draws.pick(&[20, 100, 5_000]),
         recovery_snapshot_bytes: draws.pick(&[400, 100_000]),

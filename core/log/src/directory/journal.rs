@@ -15,12 +15,12 @@ use trialog_wire::ids::{LogId, Lsn};
 use super::journal_files::JournalFiles;
 use super::markers::Markers;
 use crate::disk::{DirectoryOp, Folder, Io, Step, Waiter};
-use crate::format::journal::{Entry, Table};
+use crate::format::journal::{Entry, Table, batch_capacity};
 use crate::instrumentation::Mark;
 use crate::partition::{Log, Logs};
 
 /// A round takes no further log once its batches have this size.
-const ROUND_BYTES: usize = 2 << 20;
+const ROUND_BYTES: u64 = 2 << 20;
 /// When the cached batches exceed their budget by this factor, the fills are too slow, and producers must wait for the segments.
 const BACKLOG_FACTOR: u64 = 2;
 
@@ -130,11 +130,10 @@ impl Journal {
         if !self.has_torn_record {
             self.files.advance(cx, io, has_disk_space);
         }
-        let has_space =
-            self.files.has_space(io) && io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes;
+        let has_backlog = io.tails.bytes > BACKLOG_FACTOR * io.config.hot_bytes;
         let may_mark = has_disk_space && !io.stopping;
         let (entries, batches) = self.take_batches(cx, io, logs, |cx, log| {
-            may_mark && markers.admit(cx, log) && is_locked && has_space
+            may_mark && markers.admit(cx, log) && is_locked && !has_backlog
         });
         let Some(current) = self
             .files
@@ -184,14 +183,22 @@ impl Journal {
         mut admit: impl FnMut(&mut Cx<'_>, &Log) -> bool,
     ) -> (Vec<(LogId, Entry)>, Parts) {
         let (mut entries, mut batches) = (Vec::new(), Parts::new());
+        let room = self.files.room(cx.mutants, io);
+        // The logs that may not fit any more wait for the next round, which has the next file.
+        let enough = room
+            .saturating_sub(self.files.margin(io))
+            .clamp(1, ROUND_BYTES);
         while entries.len() < Logs::CHUNK
-            && batches.len() < ROUND_BYTES
+            && (batches.len() as u64) < enough
             && let Some(id) = io.volumes[self.dir].journal_queue.pop_front()
         {
             if let Some(log) = logs.get_mut(id) {
+                let marks = io.volumes[self.dir].marks.len();
+                let capacity = batch_capacity(room, marks, entries.len() + 1)
+                    .saturating_sub(batches.len() as u64);
                 let record = (log.dir() == self.dir && admit(cx, log)).then_some(&mut batches);
                 entries.extend(
-                    log.commit_new_batches(cx, io, record)
+                    log.commit_new_batches(cx, io, record, capacity)
                         .map(|entry| (id, entry)),
                 );
             }
@@ -242,8 +249,9 @@ impl Journal {
             );
             invariant!(
                 cx.mutants,
-                current.is_listed || round.entries.is_empty(),
-                "{}: acknowledging batches in journal file {}, which the manifest does not list",
+                round.entries.is_empty()
+                    || current.listed_len >= Some(current.position + round.len),
+                "{}: acknowledging batches in a part of journal file {} that the manifest does not list",
                 io.path(self.dir),
                 current.number
             );

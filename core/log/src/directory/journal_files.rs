@@ -7,13 +7,15 @@
 //! The [manifest](super::manifest) brackets each use. For example, file 3 is created with its full
 //! length, is then listed, and only then takes batches. To give it back, the ring first waits for a
 //! manifest without it. So after any crash a listed file exists, and one that is missing or short
-//! was damaged.
+//! was damaged. Batches never go beyond the listed length: a file that lost such a tail would look
+//! like one that had never grown.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, Name};
+use trialog_base::mutant::Mutants;
 use trialog_base::rng::Purpose;
 use trialog_wire::ids::{FileId, Lsn};
 
@@ -73,10 +75,10 @@ pub(super) struct JournalFile {
     last_round: Lsn,
     /// The number of records in this use.
     records: u64,
-    /// Its durable length. A file grows with its last record, and while no spare file is ready.
+    /// Its durable length. Records without batches extend a file while no spare one is ready.
     pub(super) len: u64,
-    /// A durable manifest has it with this salt.
-    pub(super) is_listed: bool,
+    /// Its length in a durable manifest that has it with this salt.
+    pub(super) listed_len: Option<u64>,
     outcome: Outcome,
 }
 
@@ -183,7 +185,7 @@ impl JournalFiles {
                 last_round: Lsn(0),
                 records: 0,
                 len,
-                is_listed: false,
+                listed_len: None,
                 outcome: Outcome::Reuse,
             },
         );
@@ -201,13 +203,25 @@ impl JournalFiles {
         self.current.is_some() && !self.preparing.is_empty()
     }
 
-    /// Whether the journal may take more batches. It always takes marks.
-    pub(super) fn has_space(&self, io: &Io) -> bool {
-        self.current.is_some_and(|current| {
-            current.is_listed
-                && current.outcome != Outcome::Replace
+    /// The greatest length of the next record, if it has batches. The journal always takes marks.
+    pub(super) fn room(&self, mutants: &mut Mutants, io: &Io) -> u64 {
+        let current = self.current.filter(|current| {
+            current.outcome != Outcome::Replace
                 && self.full_bytes + current.position < io.space(self.root.dir).journal_bytes
-        })
+        });
+        let room = current.and_then(|file| {
+            let len = mutants.instead(Mutant::JournalPastListedLength, file.listed_len?, || {
+                u64::MAX
+            });
+            len.checked_sub(file.position)
+        });
+        room.unwrap_or(0)
+    }
+
+    /// A file with less room than this is full, so that a log's batches seldom find too little.
+    pub(super) fn margin(&self, io: &Io) -> u64 {
+        let record = io.config.journal_bypass_bytes + 2 * io.config.journal_block() as u64;
+        record.min(io.space(self.root.dir).journal_file_bytes / 4)
     }
 
     /// Whether the full files must be freed without delay.
@@ -250,15 +264,15 @@ impl JournalFiles {
 
     /// Call between rounds. Switches to a spare file if the current one is full, and creates one in time.
     pub(super) fn advance(&mut self, cx: &mut Cx<'_>, io: &mut Io, has_disk_space: bool) {
+        let margin = self.margin(io);
         let Some(current) = &mut self.current else {
             return;
         };
         let space = io.space(self.root.dir);
         let file_bytes = space.journal_file_bytes;
-        // A file that has grown is used nearly to its end. The margin keeps it from growing in every use.
-        let is_full = current.position >= file_bytes.max(current.len.saturating_sub(file_bytes));
+        let is_full = current.position + margin > current.len;
         if (is_full || current.outcome != Outcome::Reuse)
-            && let Some(next) = self.spare.pop_front_if(|next| next.is_listed)
+            && let Some(next) = self.spare.pop_front_if(|next| next.listed_len.is_some())
         {
             self.full_bytes += current.len;
             self.full.push_back(std::mem::replace(current, next));
@@ -399,11 +413,13 @@ impl JournalFiles {
 
     /// A manifest with these files is durable. Removes the discarded files that it omits.
     pub(super) fn on_listed(&mut self, cx: &mut Cx<'_>, io: &mut Io, listed: &[ListedFile]) {
-        let salts = BTreeMap::from_iter(listed.iter().map(|file| (file.number, file.salt)));
+        let listed = BTreeMap::from_iter(listed.iter().map(|file| (file.number, file)));
         for file in self.current.iter_mut().chain(&mut self.spare) {
-            file.is_listed |= salts.get(&file.number) == Some(&file.salt);
+            if let Some(entry) = listed.get(&file.number).filter(|it| it.salt == file.salt) {
+                file.listed_len = Some(entry.len);
+            }
         }
-        let is_omitted = |file: &mut JournalFile| !salts.contains_key(&file.number);
+        let is_omitted = |file: &mut JournalFile| !listed.contains_key(&file.number);
         for file in Vec::from_iter(self.discarded.extract_if(.., is_omitted)) {
             invariant!(
                 cx.mutants,

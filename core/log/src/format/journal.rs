@@ -131,9 +131,20 @@ pub fn header_len(block: usize) -> usize {
     block.max(2 * SECTOR)
 }
 
+fn table_len(marks: usize, entries: usize) -> usize {
+    TABLE_HEAD_LEN + marks * MARK_LEN + entries * ENTRY_LEN
+}
+
+/// The most bytes of batches with which a record has at most `len` bytes, a multiple of the block.
+pub fn batch_capacity(len: u64, marks: usize, entries: usize) -> u64 {
+    let table = table_len(marks, entries) as u64;
+    let copy_at = len.saturating_sub(table) / SECTOR as u64 * SECTOR as u64;
+    copy_at.saturating_sub(table)
+}
+
 impl Table {
     fn len(&self) -> usize {
-        TABLE_HEAD_LEN + self.marks.len() * MARK_LEN + self.entries.len() * ENTRY_LEN
+        table_len(self.marks.len(), self.entries.len())
     }
 
     /// The record with the `batches` of all entries, padded to a multiple of `block`.

@@ -38,11 +38,13 @@ impl Log {
     }
 
     /// Adds the batches that are not durable to the `record` of a journal round, or else writes them through.
+    /// The record has room for `capacity` more bytes.
     pub fn commit_new_batches(
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         record: Option<&mut Parts>,
+        capacity: u64,
     ) -> Option<Entry> {
         self.awaits_journal = false;
         let first_buffered = self.writer.first_buffered();
@@ -58,7 +60,7 @@ impl Log {
                 durable.max(first_buffered.unwrap_or_default())
             });
         let Some((record, entry)) =
-            record.and_then(|record| Some((record, self.entry_from(io, start)?)))
+            record.and_then(|record| Some((record, self.entry_from(io, start, capacity)?)))
         else {
             self.write_through(cx, io);
             return None;
@@ -74,7 +76,7 @@ impl Log {
     }
 
     /// Describes the batches from `start` on, if the journal may take them.
-    fn entry_from(&self, io: &Io, start: Offset) -> Option<Entry> {
+    fn entry_from(&self, io: &Io, start: Offset, capacity: u64) -> Option<Entry> {
         let (offsets, active) = (&self.data.offsets, self.data.segments.last()?);
         // A segment's first batch is written through. Replay then never creates a file, and recovery never takes the log for empty.
         if start <= active.base || start == offsets.end || !self.data.tail.covers(start) {
@@ -83,7 +85,7 @@ impl Log {
         let (mut len, mut digest) = (0, Digest::default());
         for batch in self.data.tail.iter_from(start) {
             len += batch.parts.len() as u64;
-            if len >= io.config.journal_bypass_bytes {
+            if len >= io.config.journal_bypass_bytes || len > capacity {
                 return None;
             }
             digest.add(batch.base, batch.epoch, batch.crc);
