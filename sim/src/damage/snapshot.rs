@@ -187,6 +187,13 @@ impl Snapshot {
         files.any(|file| file.starts_with(&prefix) && Kind::of(file) == Some(Kind::LengthMarker))
     }
 
+    /// A closed segment in `folder` whose loss no marker would reveal.
+    #[must_use]
+    pub fn unmarked_segment<'a>(&'a self, folder: &'a str) -> Option<&'a str> {
+        let mut paths = self.below(folder).map(|(path, _)| path.as_str());
+        paths.find(|path| self.is_closed_segment(path) && !self.has_length_marker(path))
+    }
+
     /// Whether the path is a segment that a later one follows.
     #[must_use]
     pub fn is_closed_segment(&self, path: &str) -> bool {

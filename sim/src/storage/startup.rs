@@ -207,6 +207,6 @@ impl World {
                 .map_err(|(_, message)| (Invariant::Derived, message))?;
             }
         }
-        Ok(())
+        self.check_length_markers()
     }
 }
