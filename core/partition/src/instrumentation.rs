@@ -53,6 +53,8 @@ trialog_base::mutants! {
     IgnoreLongerLog = 395,
     DiscardTailOfLateWitness = 396,
     ForgetProducersAtLeaderStart = 398,
+    AwaitRepeatedLeaderStart = 503,
+    LeadWhileBlocked = 504,
 }
 
 trialog_base::marks! {

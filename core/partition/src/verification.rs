@@ -20,7 +20,9 @@
 //! that, although it is usually intact.
 //!
 //! Without a witness the replica leads after `trialog.leader.verification.timeout.ms`.
-//! `follower/truncation_guard` then protects the records of a witness that comes later.
+//! `follower/truncation_guard` then protects the records of a witness that comes later. The same
+//! timeout ends a transfer that fails, because the witness may be the damaged one. It does not end
+//! a transfer that waits for this broker's disk or for the object store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -158,6 +160,8 @@ pub(super) struct Comparison {
     source: Option<NodeId>,
     /// `None` until the first examination.
     wait: Option<Wait>,
+    /// Since the time limit last started, the log has had to wait for the object store.
+    is_restoring: bool,
 }
 
 /// The time limit of a comparison. It starts again whenever the local log changes, so that a long
@@ -176,6 +180,8 @@ enum Outcome {
     /// The local log reaches that of this witness.
     Confirmed(NodeId),
     TimedOut,
+    /// The time is over, but only this broker keeps the replica from fetching a witness's log.
+    Blocked(NodeId),
     /// The replica fetches from another witness than before.
     NewSource,
     Waiting,
@@ -184,6 +190,11 @@ enum Outcome {
 impl Comparison {
     pub fn source(&self) -> Option<NodeId> {
         self.source
+    }
+
+    /// The source has moved the missing records to the object store, and the log requests them.
+    pub fn on_restore(&mut self) {
+        self.is_restoring = true;
     }
 
     fn retain(&mut self, is_witness: impl Fn(&NodeId) -> bool) {
@@ -201,18 +212,22 @@ impl Comparison {
         });
         if std::mem::replace(&mut wait.last_end, end) != end {
             wait.until = now + timeout;
+            self.is_restoring = false;
         }
         *wait
     }
 
     /// `local` is `None` while the log is not open, or has changes that are not synced.
-    fn examine(&mut self, now: Instant, timeout: Duration, local: Option<LogEnd>) -> Outcome {
+    fn examine(
+        &mut self,
+        now: Instant,
+        timeout: Duration,
+        local: Option<LogEnd>,
+        is_full: bool,
+    ) -> Outcome {
         let is_reached = |end: LogEnd| local.is_some_and(|local| !end.exceeds(local));
         if let Some((witness, _)) = self.reports.iter().find(|(_, (end, _))| is_reached(*end)) {
             return Outcome::Confirmed(*witness);
-        }
-        if self.wait.is_some_and(|wait| wait.until <= now) {
-            return Outcome::TimedOut;
         }
         // A witness repeats its rejected fetch, so a silent one is down or unreachable.
         let is_live = |id: &NodeId| {
@@ -220,6 +235,14 @@ impl Comparison {
             report.is_some_and(|(_, at)| now.since(*at) <= timeout / 4)
         };
         let next = self.witnesses.iter().copied().find(is_live);
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.until <= now) {
+            let is_blocked = std::mem::take(&mut self.is_restoring) || is_full || local.is_none();
+            let Some(witness) = next.filter(|_| is_blocked) else {
+                return Outcome::TimedOut;
+            };
+            wait.until = now + timeout;
+            return Outcome::Blocked(witness);
+        }
         if local.is_none() || self.source.as_ref().is_some_and(is_live) || next.is_none() {
             return Outcome::Waiting;
         }
@@ -325,7 +348,10 @@ impl LocalLogs<'_> {
         let (topic, index) = (partition.topic.clone(), partition.index);
         let comparison = partition.comparison_mut()?;
         let wait = comparison.wait(now, timeout, end);
-        let mut outcome = comparison.examine(now, timeout, local);
+        let mut outcome = comparison.examine(now, timeout, local, self.store.is_full(view.dir));
+        if matches!(outcome, Outcome::Blocked(_)) && cx.mutants.has(Mutant::LeadWhileBlocked) {
+            outcome = Outcome::TimedOut;
+        }
         if let Some(witness) = comparison.witnesses.first()
             && (cx.mutants.has(Mutant::LeadUnverified)
                 || outcome == Outcome::NewSource && cx.mutants.has(Mutant::IgnoreLongerLog))
@@ -337,6 +363,16 @@ impl LocalLogs<'_> {
                 let deadlines = &mut self.partitions.examinations.deadlines;
                 deadlines.insert((wait.until, log));
                 return Some(outcome);
+            }
+            Outcome::Blocked(witness) => {
+                let message = format!(
+                    "{topic}-{index} is unavailable: this replica must first fetch the records of broker {witness}, but its disk is full or slow, or the object store is unavailable. Correct that, or stop this broker so that another replica is elected"
+                );
+                let level = Level::Warn;
+                cx.out.event(Event::Note { level, message });
+                let deadlines = &mut self.partitions.examinations.deadlines;
+                deadlines.insert((now + timeout, log));
+                return Some(Outcome::Waiting);
             }
             Outcome::Confirmed(witness) if end > wait.first_end => {
                 cx.out.mark(Mark::TailAdopted);
@@ -441,6 +477,24 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_outlasts_the_timeout_while_the_witness_is_alive() {
+        let witness = NodeId(2);
+        let mut comparison = Comparison {
+            witnesses: [witness].into(),
+            ..Comparison::default()
+        };
+        comparison.wait(at(0), TIMEOUT, Offset(60));
+        comparison.reports.insert(witness, (end(3, 100), at(9)));
+        let mut examine = |seconds| {
+            comparison.on_restore();
+            comparison.examine(at(seconds), TIMEOUT, Some(end(3, 60)), false)
+        };
+        assert_eq!(examine(10), Outcome::Blocked(witness));
+        assert_eq!(examine(19), Outcome::Waiting);
+        assert_eq!(examine(20), Outcome::TimedOut);
+    }
+
+    #[test]
     fn a_transfer_outlasts_the_timeout_and_the_failure_of_its_source() {
         let mut comparison = Comparison {
             witnesses: [NodeId(2), NodeId(3)].into(),
@@ -450,7 +504,7 @@ mod tests {
             let report = reporter.map(|id| (NodeId(id), (end(3, 100), at(seconds))));
             comparison.reports.extend(report);
             comparison.wait(at(seconds), TIMEOUT, Offset(offset));
-            let outcome = comparison.examine(at(seconds), TIMEOUT, Some(end(3, offset)));
+            let outcome = comparison.examine(at(seconds), TIMEOUT, Some(end(3, offset)), false);
             (outcome, comparison.source.map(|id| id.0))
         };
         assert_eq!(examine(0, None, 60), (Outcome::Waiting, None));

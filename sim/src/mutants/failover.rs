@@ -61,6 +61,10 @@ bank! {
     /// Such a replica compares its log with any follower, also with one that lagged.
     TrustAnyWitness: on 3 [Lost],
 
+    /// Such a replica leads after the timeout although it knows a longer log, because it could not write the difference.
+    LeadWhileBlocked: on 3 [Lost]
+        missed "the disk that has lost a tail must also be full for the whole timeout; a scenario does it",
+
     /// Such a replica leads although another electable replica has a longer log.
     IgnoreLongerLog: on 3 [Lost],
 

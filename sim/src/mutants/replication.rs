@@ -85,6 +85,10 @@ bank! {
     ForgetProducersAtLeaderStart: on 3 [Order]
         missed "retention must empty a log while a follower is down and the epoch changes: one seed of thousands; a scenario does it",
 
+    /// Such a follower moves its own log start only when a fetch response repeats the leader's. It never rejoins the ISR of an idle partition.
+    AwaitRepeatedLeaderStart: on 3 [Progress]
+        missed "a partition must be emptied while a follower is down, and then stay idle: 2 seeds in 100; a scenario does it",
+
     /// A new leader remembers only a producer's last five batches, and rejects the retries of those that the old leader never acknowledged.
     ForgetBatchesOfOldLeader: on 3 [Order]
         missed "simulated producers do not write to a new leader while requests to the old one are pending; a scenario does",

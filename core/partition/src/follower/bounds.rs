@@ -5,7 +5,9 @@ use trialog_log::{LogStore, RemoteRequest};
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 use trialog_wire::{ErrorCode, ListOffsetsResponse};
 
-use super::{Bound, Followers, InFlight, Moved, Phase, RETRY_BACKOFF, Replica, requests};
+use super::{
+    Bound, Followers, InFlight, Moved, Phase, RETRY_BACKOFF, Replica, follow_start, requests,
+};
 use crate::instrumentation::{Mark, Mutant};
 use crate::verification::LogEnd;
 use crate::{Partition, Partitions};
@@ -54,6 +56,9 @@ impl Followers {
         }
         match bound {
             Bound::LocalStart => {
+                if let Some(comparison) = partition.comparison_mut() {
+                    comparison.on_restore();
+                }
                 store
                     .remote()
                     .request(cx, log, RemoteRequest::Restore(offset, epoch));
@@ -70,6 +75,13 @@ impl Followers {
             {
                 if partition.on_leader_high_watermark(offset) {
                     moved.push(log);
+                }
+                // An incremental fetch does not repeat the log start of an idle partition.
+                if !cx.mutants.has(Mutant::AwaitRepeatedLeaderStart) {
+                    self.replicas
+                        .entry(log)
+                        .and_modify(|replica| replica.leader_start = offset);
+                    follow_start(cx, store, partition, offset);
                 }
                 return self.set_phase(cx, log, Phase::Ready);
             }

@@ -6,6 +6,8 @@
 //!
 //! - A witness that comes late sets its conflicting tail aside before it truncates. Its stored high
 //!   watermark trails the last acknowledgement, so it cannot know that the tail was uncommitted.
+//! - So does an elected replica whose witness has a later epoch, because that disk may have been
+//!   rolled back to uncommitted records.
 //! - Any other follower does not truncate below its high watermark. Neither does a witness that is
 //!   still in the ELR: nothing was committed since, so it can lead without a loss.
 
@@ -126,6 +128,14 @@ impl TruncationGuard {
         let node = NodeId(settings.0.node_id());
         let is_committed = self.loses_committed(store, settings, partition, to)
             && !cx.mutants.has(Mutant::TruncateCommitted);
+        if partition.is_verifying() {
+            // A witness that lacks committed records is damaged, and the comparison times out.
+            return if is_committed {
+                Decision::Keep
+            } else {
+                Decision::SetAside
+            };
+        }
         let elections = self.elections.get_mut(&partition.topic_id);
         let elections = elections.and_then(|partitions| partitions.get_mut(&partition.index.0));
         let late = elections.filter(|elections| {
@@ -218,14 +228,24 @@ pub(super) fn report_set_aside(cx: &mut Cx, partition: &Partition, tail: Tail) {
     } else {
         (
             Level::Info,
-            "They were not committed, unless the leader's disk is damaged",
+            "They were not committed, unless that broker's disk is damaged",
         )
     };
+    let source = partition.follows().unwrap_or(NodeId::NONE);
+    let (other, cause) = match partition.is_verifying() {
+        true => (
+            format!("broker {source}"),
+            "but has records of a later leader epoch",
+        ),
+        false => (
+            format!("leader {source}"),
+            "and may have been elected without comparing its log",
+        ),
+    };
     let message = format!(
-        "{}-{}: leader {} lacks the offsets {} to {} of this replica, and may have been elected without comparing its log. {status}. They are truncated, and kept in the files {TAIL_FILE_PREFIX}*-{} of the partition's directory. Read those with `trialog dump`, and then remove them",
+        "{}-{}: {other} lacks the offsets {} to {} of this replica, {cause}. {status}. They are truncated, and kept in the files {TAIL_FILE_PREFIX}*-{} of the partition's directory. Read those with `trialog dump`, and then remove them",
         partition.topic,
         partition.index,
-        partition.assignment().leader,
         tail.from,
         tail.end.0 - 1,
         tail.epoch
