@@ -8,11 +8,12 @@ use trialog_core::io::{Component, Parts};
 use trialog_core::wire::frame::LENGTH_BYTES;
 use trialog_core::wire::{
     ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, ShareFetchRequest, decode_response, response_correlation_id,
+    SaslHandshakeRequest, ShareFetchRequest, StreamsGroupDescribeRequest, decode_response,
+    response_correlation_id,
 };
 
 use super::mask::{Mask, zeros};
-use super::{Fragment, Source, metadata, requests};
+use super::{Fragment, Source, metadata, requests, streams};
 
 /// The fixed id of `__cluster_metadata`.
 const METADATA_TOPIC_ID: Uuid = Uuid(1_u128.to_be_bytes());
@@ -109,6 +110,12 @@ impl Connection {
                 for block in partitions.flat_map(|partition| partition.records.slices()) {
                     mask.erase(block);
                 }
+                Some(None)
+            }
+            ApiKey::StreamsGroupDescribe if !keep_payloads => {
+                let (_, response) =
+                    decode_response::<StreamsGroupDescribeRequest>(frame.clone(), version).ok()?;
+                streams::redact_description(&mut mask, &response);
                 Some(None)
             }
             ApiKey::FetchSnapshot => fetch_snapshot(&mut mask, frame, version),

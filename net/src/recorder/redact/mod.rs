@@ -9,6 +9,7 @@ mod frames;
 mod mask;
 mod metadata;
 mod requests;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -35,7 +36,7 @@ pub use metadata::is_secret;
 /// Tracks what each file and connection carries.
 #[derive(Default)]
 pub(super) struct Redactor {
-    /// `--record-payloads`: client records stay. Secrets never do.
+    /// `--record-payloads`: client records stay. Secrets do not, except as `streams` says.
     keep_payloads: bool,
     files: Files,
     connections: Connections,
@@ -215,6 +216,10 @@ impl Redactor {
                 let mut mask = mask::Mask::new(&original);
                 mask.keep_first_header(&original);
                 *batch = mask.finish();
+            }
+            JobResult::Unpacked(Ok(batches)) if !self.keep_payloads => {
+                let records = batches.iter_mut().flat_map(|batch| &mut batch.records);
+                records.for_each(streams::redact_record);
             }
             JobResult::Mapped(Err(_))
             | JobResult::Cleaned(Err(_))

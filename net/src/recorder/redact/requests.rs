@@ -5,6 +5,7 @@ use trialog_core::wire::{self, ApiKey, DecodeError, Message, Reader, RequestHead
 
 use super::mask::Mask;
 use super::metadata::erase_if_secret;
+use super::streams;
 
 /// A request body under redaction.
 pub(super) struct Body<'a, 'b> {
@@ -91,7 +92,7 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::RemoveRaftVoter => keep::<wire::RemoveRaftVoterRequest>,
         ApiKey::SaslHandshake => keep::<wire::SaslHandshakeRequest>,
         ApiKey::StreamsGroupDescribe => keep::<wire::StreamsGroupDescribeRequest>,
-        ApiKey::StreamsGroupHeartbeat => keep::<wire::StreamsGroupHeartbeatRequest>,
+        ApiKey::StreamsGroupHeartbeat => streams_heartbeat,
         ApiKey::StreamsGroupTopologyDescriptionUpdate => {
             keep::<wire::StreamsGroupTopologyDescriptionUpdateRequest>
         }
@@ -219,6 +220,14 @@ fn create_topics(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
     let request: wire::CreateTopicsRequest = body.decode()?;
     for config in request.topics.iter().flat_map(|topic| &topic.configs) {
         erase_if_secret(body.mask, &config.name, config.value.as_ref());
+    }
+    Ok(())
+}
+
+fn streams_heartbeat(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
+    let request: wire::StreamsGroupHeartbeatRequest = body.decode()?;
+    if !body.keep_payloads {
+        streams::redact_heartbeat(body.mask, &request);
     }
     Ok(())
 }

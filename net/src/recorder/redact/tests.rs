@@ -131,6 +131,81 @@ fn a_redacted_request_does_not_depend_on_its_secret() {
 }
 
 #[test]
+fn a_topology_loses_its_secrets_in_requests_records_and_responses() {
+    use trialog_core::work::{JobResult, UnpackedBatch, UnpackedRecord};
+    macro_rules! subtopologies {
+        ($module:ident, $pair:ident, $secret:expr) => {{
+            let topics = vec![wire::$module::TopicInfo {
+                topic_configs: vec![wire::$module::$pair {
+                    key: "sasl.jaas.config".into(),
+                    value: $secret.into(),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }];
+            vec![wire::$module::Subtopology {
+                state_changelog_topics: topics.clone(),
+                repartition_source_topics: topics,
+                ..Default::default()
+            }]
+        }};
+    }
+    assert_hidden(|secret| wire::StreamsGroupHeartbeatRequest {
+        topology: Some(wire::streams_group_heartbeat_request::Topology {
+            subtopologies: subtopologies!(streams_group_heartbeat_request, KeyValue, secret),
+            ..Default::default()
+        }),
+        ..Default::default()
+    });
+
+    let [one, other] = SECRETS.map(|secret| {
+        let key = wire::GroupRecordKey::from(wire::StreamsGroupTopologyKey::default());
+        let value = wire::GroupRecordValue::from(wire::StreamsGroupTopologyValue {
+            subtopologies: subtopologies!(streams_group_topology_value, TopicConfig, secret),
+            ..Default::default()
+        });
+        let mut result = JobResult::Unpacked(Ok(vec![UnpackedBatch {
+            last: trialog_core::ids::Offset(0),
+            producer: None,
+            marker: None,
+            records: vec![UnpackedRecord {
+                key: key.encode().ok(),
+                value: value.encode(0).ok(),
+            }],
+        }]));
+        let token = Token {
+            component: Component::Log,
+            slot: 0,
+            generation: 0,
+        };
+        Redactor::new(false).job_result(token, &mut result);
+        format!("{result:?}")
+    });
+    assert!(one == other && one.contains("sasl.jaas.config"));
+
+    let [one, other] = SECRETS.map(|secret| {
+        use wire::streams_group_describe_response::{DescribedGroup, Topology};
+        let subtopologies = subtopologies!(streams_group_describe_response, KeyValue, secret);
+        let response = wire::StreamsGroupDescribeResponse {
+            groups: vec![DescribedGroup {
+                topology: Some(Topology {
+                    subtopologies: Some(subtopologies),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let (mut redactor, conn) = (Redactor::new(false), ConnId(1));
+        let frame = frame(0, &wire::StreamsGroupDescribeRequest::default());
+        redactor.input(&Input::Frame { conn, frame });
+        let response = wire::response_frame(ApiKey::StreamsGroupDescribe, 0, 1, &response);
+        redactor.sent(conn, &response.unwrap())
+    });
+    assert!(one == other && one.windows(4).any(|window| window == b"jaas"));
+}
+
+#[test]
 fn bytes_that_the_node_does_not_decode_are_erased() {
     let sasl_token = &b"\0alice\0"[..];
     let produce_v0 = b"\0\0\0\0\0\0\0\x01\xff\xff";
