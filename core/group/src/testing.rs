@@ -90,9 +90,16 @@ impl Bench {
             topic_id: id,
             ..Default::default()
         };
+        self.image
+            .apply(topic.into(), &mut Delta::default())
+            .expect("new");
+        self.add_partitions(id, 0..partitions);
+        id
+    }
+
+    pub(super) fn add_partitions(&mut self, id: Uuid, indexes: std::ops::Range<i32>) {
         let mut delta = Delta::default();
-        self.image.apply(topic.into(), &mut delta).expect("new");
-        for partition_id in 0..partitions {
+        for partition_id in indexes {
             let partition = PartitionRecord {
                 partition_id,
                 topic_id: id,
@@ -105,7 +112,6 @@ impl Bench {
             };
             self.image.apply(partition.into(), &mut delta).expect("new");
         }
-        id
     }
 
     /// Sends a request as `client_id`. Returns its waiter, and the responses of this step.

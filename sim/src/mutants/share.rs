@@ -58,6 +58,9 @@ bank! {
     /// A share group is assigned partitions whose state is not initialized yet.
     AssignUninitializedPartitions: on 1 [ShareDelivery],
 
+    /// A partition that is added to a share group's topic starts at `share.auto.offset.reset`, so its first records are skipped.
+    ResetAddedSharePartition: on 1 [ShareDelivery],
+
     /// An offset reset does not raise the state epoch, so it fences no leader. (KAFKA-20910.)
     ResetShareGroupInSameEpoch: on 1 [ShareDelivery],
 }

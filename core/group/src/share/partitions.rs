@@ -13,6 +13,7 @@ use trialog_wire::{ErrorCode, Str};
 
 use super::records::Entry;
 use super::{Partitions, Timer};
+use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -44,6 +45,11 @@ impl Stored {
             .any(|topic| image.topics.by_id(*topic).is_none())
     }
 
+    /// Whether the group has state for any partition of `topic`.
+    fn knows(&self, topic: Uuid) -> bool {
+        has_topic(&self.initialized, topic)
+    }
+
     pub fn start_initializing(&mut self, topic: &Topic, index: i32) {
         self.names.insert(topic.id, topic.name.clone());
         self.initializing.insert((topic.id, index));
@@ -59,6 +65,13 @@ impl Stored {
         self.initialized.retain(|(topic, _)| keep(topic));
         self.deleting.retain(keep);
     }
+}
+
+fn has_topic(partitions: &Partitions, topic: Uuid) -> bool {
+    partitions
+        .range((topic, 0)..=(topic, i32::MAX))
+        .next()
+        .is_some()
 }
 
 /// What a share coordinator is to do with one partition.
@@ -127,23 +140,29 @@ impl Groups {
             .into_iter()
             .filter_map(|name| topics.by_name(name))
         {
+            // Partitions that were added during a topic's first initialization wait for its end,
+            // because the stored intent could not tell them from the original ones.
+            if !stored.knows(topic.id) && has_topic(&stored.initializing, topic.id) {
+                continue;
+            }
             for index in topic.partitions.keys() {
                 if !stored.initialized.contains(&(topic.id, *index)) {
                     stored.start_initializing(topic, *index);
                 }
             }
         }
-        match stored.initializing.is_empty() {
-            true => self.put_stored(ctx, id, &stored),
-            false => {
-                let starts = stored
-                    .initializing
-                    .iter()
-                    .map(|partition| (*partition, NO_START))
-                    .collect();
-                self.initialize_share_state(ctx, id, &stored, starts, None);
-            }
+        if stored.initializing.is_empty() {
+            return self.put_stored(ctx, id, &stored);
         }
+        // A new partition of a known topic may have records before its first fetch, which `latest`
+        // would skip.
+        let starts = stored.initializing.iter().map(|partition @ (topic, _)| {
+            let is_added =
+                stored.knows(*topic) && !ctx.mutants.has(Mutant::ResetAddedSharePartition);
+            (*partition, if is_added { 0 } else { NO_START })
+        });
+        let starts = starts.collect();
+        self.initialize_share_state(ctx, id, &stored, starts, None);
     }
 
     /// Writes `stored`, and then sets these start offsets.
@@ -251,13 +270,15 @@ impl Groups {
     fn finish_change(&mut self, ctx: &mut CoordinatorContext, id: &Str, change: Change) {
         let group = &self.share.groups[id];
         let (mut stored, epoch) = (group.stored.clone(), group.epoch);
-        if !change.is_deletion {
+        // After a partial failure all partitions are repeated. Otherwise the failed ones of a new
+        // topic would look like additions to a known one.
+        if change.error.is_none() && change.is_deletion {
+            stored.deleting.clear();
+        } else if change.error.is_none() {
             stored
                 .initializing
                 .retain(|partition| !change.succeeded.contains(partition));
             stored.initialized.extend(change.succeeded);
-        } else if change.error.is_none() {
-            stored.deleting.clear();
         }
         self.put_stored(ctx, id, &stored);
         // A deleted group of the same id has left state with a higher epoch, whose value the response does not have.

@@ -79,6 +79,39 @@ fn partitions_are_assigned_once_a_repeated_initialization_succeeds() {
     assert_eq!(heartbeat(&mut bench, 0), Ok(2));
 }
 
+/// The start offsets of the calls so far, which succeed.
+fn finish_initialization(bench: &mut Bench) -> Vec<i64> {
+    let starts = finish_calls(bench, Ok(()))
+        .into_iter()
+        .map(|change| match change {
+            StateChange::Initialize { start, .. } => start,
+            StateChange::Delete => panic!("a deletion"),
+        });
+    starts.collect()
+}
+
+#[test]
+fn only_an_added_partition_starts_at_its_first_record() {
+    let mut bench = bench();
+    let topic = bench.image.topics.id("jobs").expect("it exists");
+    assert_eq!(heartbeat(&mut bench, 0), Ok(0));
+    // Neither a partial failure nor a new coordinator makes an original partition an added one.
+    let call = bench.calls.remove(0);
+    bench.step(|groups, ctx| {
+        groups.on_share_state(ctx, &call.group, call.id, call.partition, Ok(()))
+    });
+    finish_calls(&mut bench, Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    bench.add_partitions(topic, 2..3);
+    lose_calls_and_restart(&mut bench);
+    assert_eq!(finish_initialization(&mut bench), [-1, -1]);
+    assert_eq!(finish_initialization(&mut bench), [0]);
+
+    bench.add_partitions(topic, 3..5);
+    lose_calls_and_restart(&mut bench);
+    assert_eq!(finish_initialization(&mut bench), [0, 0]);
+    assert_eq!(heartbeat(&mut bench, 0), Ok(5));
+}
+
 #[test]
 fn a_new_coordinator_finishes_a_deletion() {
     let mut bench = bench();

@@ -114,6 +114,22 @@ impl Checker {
         self.shares.groups.entry(group).or_default().rules = rules;
     }
 
+    /// Whether a member of the group has fetched from `topic`, so that the group has state for it.
+    #[must_use]
+    pub fn share_group_knows(&self, id: &Str, topic: &Str) -> bool {
+        let group = self.shares.groups.get(id);
+        let mut partitions = group.into_iter().flat_map(|group| &group.partitions);
+        partitions.any(|((name, _), partition)| name == topic && partition.first_end.is_some())
+    }
+
+    /// A topic that the group knows is about to get this partition. The group must receive all its
+    /// records, whatever `share.auto.offset.reset` is.
+    pub fn share_partition_added(&mut self, id: &Str, partition: (Str, i32)) {
+        if let Some(group) = self.shares.groups.get_mut(id) {
+            group.added.insert(partition);
+        }
+    }
+
     /// The start offsets of a group have passed all of `logs`.
     pub fn share_group_finished(&mut self, id: &Str, logs: &Logs) {
         let Some(group) = self.shares.groups.get_mut(id) else {
@@ -128,7 +144,8 @@ impl Checker {
                 .copied()
                 .into_iter()
                 .chain(partition.first_end);
-            let start = if group.rules.from_earliest {
+            let is_added = group.added.contains(name);
+            let start = if group.rules.from_earliest || is_added {
                 0
             } else {
                 known_starts.min().unwrap_or(log.end)

@@ -6,7 +6,7 @@
 mod audit;
 mod partition;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_core::coordinator::TraceEvent;
@@ -63,6 +63,8 @@ struct Group {
     rules: ShareRules,
     /// By topic name and index.
     partitions: BTreeMap<(Str, i32), SharePartition>,
+    /// The partitions that were created after the group had state for their topic.
+    added: BTreeSet<(Str, i32)>,
     /// The connections that may have opened each member's current session, oldest first.
     sessions: BTreeMap<(MachineId, Str), Vec<ConnId>>,
 }

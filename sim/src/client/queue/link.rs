@@ -105,6 +105,11 @@ impl Link {
         }
     }
 
+    /// Has the next [`Link::reach`] request the metadata.
+    pub fn refresh_metadata(&mut self) {
+        self.metadata_expires_at = 0;
+    }
+
     pub fn restart(&mut self, cx: &mut Cx<'_>) {
         self.session.restart(cx);
     }

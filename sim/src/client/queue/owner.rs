@@ -19,6 +19,8 @@ const GROUP_RESOURCE: i8 = 32;
 const NAMED_VERSION: i16 = 12;
 /// The dead-letter topic is created after about this many writes.
 const WRITES_WITHOUT_DEAD_LETTERS: u64 = 20;
+/// This many writes in a row go to the same partition.
+const WRITES_PER_LEADER: usize = 4;
 /// A new leader may not show the last letters at once, so a missing one is looked for this often.
 const LETTER_READS: u32 = 20;
 
@@ -29,6 +31,7 @@ enum Stage {
     CreatingTopic,
     Writing,
     CreatingDeadLetterTopic,
+    AddingPartition,
     Reading,
     AwaitingGroup,
     ReadingLetters,
@@ -39,7 +42,10 @@ enum Stage {
 pub(super) struct Owner {
     stage: Stage,
     has_dead_letter_topic: bool,
+    has_added_partition: bool,
     writes: usize,
+    /// Counts the writes too, and chooses their partition.
+    position: usize,
     unread: VecDeque<(Str, Partition)>,
     logs: BTreeMap<(Str, i32), LogContents>,
     letters: LogContents,
@@ -69,6 +75,20 @@ impl Owner {
             }
             Stage::CreatingDeadLetterTopic => {
                 link.send(cx, &creation(queue, queue.dead_letter_topic(), 1))
+            }
+            Stage::AddingPartition => {
+                let topics = vec![message!(create_partitions_request::CreatePartitionsTopic {
+                    name: queue.topic(),
+                    count: queue.partitions + 1,
+                    assignments: None
+                })];
+                link.send(
+                    cx,
+                    &message!(CreatePartitionsRequest {
+                        topics,
+                        timeout_ms: 5_000
+                    }),
+                );
             }
             Stage::Done => link.pause(cx.now, u64::MAX),
             _ if !link.reach(cx, Target::Any) => {}
@@ -103,8 +123,7 @@ impl Owner {
     fn write(&mut self, cx: &mut Cx<'_>, common: &Common, link: &mut Link) {
         let queue = &common.queue;
         let partitions = link.partitions(&queue.topic());
-        // A few writes go to the same leader.
-        let partition = partitions[self.writes / 4 % partitions.len()];
+        let partition = partitions[self.position / WRITES_PER_LEADER % partitions.len()];
         if queue.dead_letters
             && !self.has_dead_letter_topic
             && (common.is_winding_down || cx.below(WRITES_WITHOUT_DEAD_LETTERS, 1) == 0)
@@ -119,8 +138,17 @@ impl Owner {
                 );
             }
             self.stage = Stage::Reading;
+        } else if !queue.from_earliest
+            && !self.has_added_partition
+            && cx.checker.share_group_knows(&queue.group(), &queue.topic())
+        {
+            let partition = (queue.topic(), queue.partitions);
+            cx.checker.share_partition_added(&queue.group(), partition);
+            self.has_added_partition = true;
+            self.stage = Stage::AddingPartition;
         } else if link.reach(cx, Target::Leader(partition)) {
             self.writes += 1;
+            self.position += 1;
             let (count, timestamp) = (1 + cx.below(20, 2), cx.wall_ms);
             let records = (0..count).map(|nth| RecordToWrite {
                 timestamp,
@@ -179,6 +207,13 @@ impl Owner {
                     .then_some(())?;
                 self.has_dead_letter_topic = self.stage == Stage::CreatingDeadLetterTopic;
                 self.stage = Stage::Writing;
+            }
+            // One attempt is enough, since the audit covers whichever partitions exist. The next
+            // writes go to the new one, to get ahead of the group's first fetch.
+            Stage::AddingPartition => {
+                self.position = WRITES_PER_LEADER * queue.partitions as usize;
+                self.stage = Stage::Writing;
+                link.refresh_metadata();
             }
             Stage::Writing => {
                 ok(reply
