@@ -45,6 +45,8 @@ pub struct LogConfig {
     pub flush_ms: Option<i64>,
     /// `max.message.bytes`.
     pub max_message_bytes: i32,
+    /// `max.decompressed.message.bytes`.
+    pub max_decompressed_message_bytes: u32,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`.
@@ -104,6 +106,7 @@ impl Default for LogConfig {
             flush_messages: None,
             flush_ms: None,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: trialog_base::work::DECOMPRESSED_RECORD_BYTES_MAX,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
@@ -341,6 +344,7 @@ impl From<&trialog_base::config::LogConfig> for LogConfig {
             flush_messages: looser(topic.flush_messages).filter(|messages| *messages > 1),
             flush_ms: looser(topic.flush_ms),
             max_message_bytes: i32::try_from(topic.max_message_bytes).unwrap_or(i32::MAX),
+            max_decompressed_message_bytes: topic.max_decompressed_message_bytes,
             timestamp_type: match topic.message_timestamp_type {
                 Stamp::CreateTime => TimestampType::CreateTime,
                 Stamp::LogAppendTime => TimestampType::LogAppendTime,
@@ -367,6 +371,7 @@ impl LogConfig {
             compression: self.compression,
             compression_level: self.compression_level,
             max_message_bytes: self.max_message_bytes.min(BATCH_MAX.cast_signed()),
+            max_decompressed_message_bytes: self.max_decompressed_message_bytes,
             record_errors_max: trialog_base::work::RECORD_ERRORS_MAX,
             detach: false,
             now,

@@ -60,6 +60,8 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `max.compaction.lag.ms`.
     pub max_compaction_lag_ms: i64,
+    /// `max.decompressed.message.bytes`: the longest record in a compressed batch.
+    pub max_decompressed_message_bytes: u32,
     /// `max.message.bytes`: the longest batch.
     pub max_message_bytes: u32,
     /// `message.timestamp.after.max.ms`.
@@ -323,6 +325,7 @@ impl Resolved {
             flush_ms: self.get(topic_key::FLUSH_MS),
             index_interval_bytes: self.size(topic_key::INDEX_INTERVAL_BYTES),
             max_compaction_lag_ms: self.get(topic_key::MAX_COMPACTION_LAG_MS),
+            max_decompressed_message_bytes: self.size(topic_key::MAX_DECOMPRESSED_MESSAGE_BYTES),
             max_message_bytes: self.size(topic_key::MAX_MESSAGE_BYTES),
             message_timestamp_after_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
             message_timestamp_before_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),

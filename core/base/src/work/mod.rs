@@ -146,6 +146,8 @@ pub struct ValidateRules {
     pub compression_level: i32,
     /// `max.message.bytes`, which limits the batch.
     pub max_message_bytes: i32,
+    /// `max.decompressed.message.bytes`, which limits each record of a compressed batch.
+    pub max_decompressed_message_bytes: u32,
     /// The maximum number of per-record errors to report. A client assumes that an unlisted record is valid, and failed only with its batch.
     pub record_errors_max: usize,
     /// Return a copy of the batch, so that it does not keep the rest of its request in memory.
@@ -157,6 +159,9 @@ pub struct ValidateRules {
 /// The default limit on per-record errors. An ordinary batch has fewer records.
 pub const RECORD_ERRORS_MAX: usize = 10_000;
 
+/// The default and maximum of `max.decompressed.message.bytes`: the longest array in a JVM.
+pub const DECOMPRESSED_RECORD_BYTES_MAX: u32 = 2_147_483_639;
+
 impl Default for ValidateRules {
     fn default() -> ValidateRules {
         ValidateRules {
@@ -167,6 +172,7 @@ impl Default for ValidateRules {
             compression: None,
             compression_level: 0,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: DECOMPRESSED_RECORD_BYTES_MAX,
             record_errors_max: RECORD_ERRORS_MAX,
             detach: false,
             now: WallMs(0),

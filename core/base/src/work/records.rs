@@ -124,6 +124,12 @@ impl<S: Source> Records<S> {
         Ok(self.source.fill(1)?.is_empty())
     }
 
+    /// The length that the next record claims, without its length field; `None` if that field is
+    /// malformed. Consumes nothing.
+    pub fn next_len(&mut self) -> Result<Option<i64>, RecordError> {
+        Ok(take_varint(&mut self.source.fill(10)?))
+    }
+
     fn varint(&mut self) -> Result<i64, RecordError> {
         let (value, len) = varlong(self.source.fill(10)?)
             .ok_or(RecordError::Malformed("a varint is truncated or too long"))?;

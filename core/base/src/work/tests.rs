@@ -350,6 +350,31 @@ fn a_topics_codec_replaces_the_producers() {
 }
 
 #[test]
+fn each_record_of_a_compressed_batch_is_limited() {
+    let limit = |max_decompressed_message_bytes| ValidateRules {
+        max_decompressed_message_bytes,
+        ..rules()
+    };
+    let long = record(NOW, None, &"x".repeat(1_000));
+    // The record's length field takes two bytes, and does not count.
+    let alone = encode_batch(BatchOptions::default(), std::slice::from_ref(&long));
+    let len = (alone.len() - HEADER_LEN - 2) as u32;
+    let records = [record(NOW, None, "short"), long.clone(), long];
+    let plain = encode_batch(BatchOptions::default(), &records);
+    assert!(validate(&plain, limit(1)).is_ok());
+    for codec in [
+        Compression::Gzip,
+        Compression::Snappy,
+        Compression::Lz4,
+        Compression::Zstd,
+    ] {
+        let batch = packed(&plain, codec);
+        assert!(validate(&batch, limit(len)).is_ok());
+        assert_eq!(fault(&batch, limit(len - 1)).0, 87, "INVALID_RECORD");
+    }
+}
+
+#[test]
 fn a_bomb_costs_time_but_no_memory() {
     // 64 MiB of zeros in one value, compressed to a few KiB; walked through a window of 16 KiB.
     let value = vec![0; 64 << 20];

@@ -199,7 +199,11 @@ fn check_records(
     let mut faults: Vec<(i32, String)> = Vec::new();
     let mut fault_count: u32 = 0;
     let mut bad_timestamp = false;
+    let is_compressed = header.compression() != Some(Compression::None);
     for index in 0..header.count {
+        if is_compressed {
+            check_len(index, records.next_len().map_err(bad_records)?, rules)?;
+        }
         let record = records.next_record().map_err(bad_records)?;
         if record.offset_delta != i64::from(index) {
             return Err(fault(
@@ -253,6 +257,20 @@ fn check_records(
             records: faults,
         }
     })
+}
+
+/// Rejects a record by its length field, before the rest of it is decompressed.
+fn check_len(index: i32, len: Option<i64>, rules: &ValidateRules) -> Result<(), RecordsFault> {
+    let limit = rules.max_decompressed_message_bytes;
+    match len.filter(|len| *len > i64::from(limit)) {
+        Some(len) => Err(fault(
+            RecordsFaultKind::InvalidRecord,
+            format!(
+                "record {index} of the batch has {len} bytes, which exceeds the configured maximum record size: max.decompressed.message.bytes allows {limit}"
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn is_out_of_range(timestamp: i64, rules: &ValidateRules) -> bool {
