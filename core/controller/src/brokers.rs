@@ -20,6 +20,9 @@ use super::startup::Job;
 use super::{Controller, Registration};
 use crate::instrumentation::Mutant;
 
+/// Directory ids below this number have special meanings, such as "lost".
+const RESERVED_DIRECTORY_IDS: u128 = 100;
+
 /// The session of each broker, by broker id.
 pub(super) type Sessions = BTreeMap<i32, Session>;
 
@@ -60,17 +63,11 @@ impl Controller {
         if request.cluster_id.as_str() != cluster_id {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
-        let covers = |name: &str, level: i16| {
-            let mut known = request.features.iter();
-            let range = known.find(|feature| feature.name.as_str() == name);
-            range.is_some_and(|range| {
-                (range.min_supported_version..=range.max_supported_version).contains(&level)
-            })
-        };
-        let mut finalized = self.image.features.iter();
-        if !finalized.all(|(name, level)| covers(name, *level)) {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        if request.is_migrating_zk_broker {
+            return Err(ErrorCode::BROKER_ID_NOT_REGISTERED);
         }
+        self.check_directory_ids(request)?;
+        self.check_features(request)?;
         let id = request.broker_id;
         let listener = |requested: &trialog_wire::broker_registration_request::Listener| {
             Some(Listener {
@@ -115,6 +112,46 @@ impl Controller {
         self.sessions.insert(id, Session::new(now));
         self.register(registration, is_clean);
         Ok(())
+    }
+
+    /// Each id must name one directory in the cluster (KIP-858). Unlike in Kafka the list may be
+    /// empty, because a broker omits the directories that hold no partitions for now.
+    fn check_directory_ids(&self, request: &BrokerRegistrationRequest) -> Result<(), ErrorCode> {
+        if self.image.metadata_version() < features::DIRECTORIES_FROM {
+            return Ok(());
+        }
+        let is_of_other_broker = |directory| {
+            let brokers = self.image.brokers.values();
+            let mut owners = brokers.filter(|broker| broker.log_dirs.contains(directory));
+            // Earlier releases let brokers share an id, and those must still be able to restart.
+            owners.clone().next().is_some()
+                && owners.all(|owner| owner.broker_id != request.broker_id)
+        };
+        let mut seen = BTreeSet::new();
+        let is_valid = request.log_dirs.iter().all(|directory| {
+            u128::from_be_bytes(directory.0) >= RESERVED_DIRECTORY_IDS
+                && seen.insert(directory)
+                && !is_of_other_broker(directory)
+        });
+        is_valid
+            .then_some(())
+            .ok_or(ErrorCode::INVALID_REGISTRATION)
+    }
+
+    /// The broker must support every finalized feature level.
+    fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), ErrorCode> {
+        let range = |name: &str| {
+            let mut known = request.features.iter();
+            let feature = known.find(|feature| feature.name.as_str() == name)?;
+            Some(feature.min_supported_version..=feature.max_supported_version)
+        };
+        range(features::METADATA_VERSION).ok_or(ErrorCode::INVALID_REGISTRATION)?;
+        let mut finalized = self.image.features.iter();
+        let is_supported =
+            finalized.all(|(name, level)| range(name).is_some_and(|range| range.contains(level)));
+        is_supported
+            .then_some(())
+            .ok_or(ErrorCode::UNSUPPORTED_VERSION)
     }
 
     /// Is the process that registered as `known` gone, so that `new` need not wait for its session to expire? Two processes cannot hold the same

@@ -40,8 +40,7 @@ impl Controller {
             ));
         }
         let brokers = self.image.brokers.values();
-        let usable =
-            brokers.filter(|broker| !broker.in_controlled_shutdown && has_open_directory(broker));
+        let usable = brokers.filter(|broker| !is_stopping(broker) && has_open_directory(broker));
         let usable: Vec<(i32, Option<&str>, bool)> = usable
             .map(|broker| (broker.broker_id, broker.rack.as_deref(), broker.fenced))
             .collect();
@@ -154,6 +153,12 @@ impl Controller {
             .filter(|id| self.image.is_active(*id))
             .collect()
     }
+}
+
+/// Whether the broker is handing over its leaderships. The flag stays set until its next
+/// registration, but once it is fenced it gets replicas like any other broker that is down.
+fn is_stopping(broker: &RegisterBrokerRecord) -> bool {
+    broker.in_controlled_shutdown && !broker.fenced
 }
 
 /// Whether the broker has a log directory that is not cordoned. One that has registered no directories is assumed to.

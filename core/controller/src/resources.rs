@@ -2,7 +2,7 @@
 //!
 //! Reads no other resource, and writes no record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::config::log::{check_topic, inherited};
 use trialog_base::config::table::{self, Property};
@@ -13,6 +13,8 @@ use trialog_wire::ErrorCode;
 use super::{ApiError, check_topic_name};
 
 type Properties = BTreeMap<String, String>;
+/// The broker property that limits a group property, if there is one.
+type Bound = Option<BrokerKey<i64>>;
 
 /// Time between two pushes of a client's metrics, in ms.
 const PUSH_INTERVAL: std::ops::RangeInclusive<i64> = 100..=3_600_000;
@@ -28,71 +30,81 @@ const MATCHED: [&str; 6] = [
 
 /// Group properties, each with the broker properties for its minimum and maximum. They are checked in Kafka's order, and the first error is
 /// returned.
-const GROUP_BOUNDS: [(GroupKey<i64>, Option<BrokerKey<i64>>, BrokerKey<i64>); 13] = [
+const GROUP_BOUNDS: [(GroupKey<i64>, Bound, Bound); 15] = [
     (
         group_key::CONSUMER_HEARTBEAT_INTERVAL_MS,
         Some(broker_key::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS),
-        broker_key::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS),
     ),
     (
         group_key::CONSUMER_SESSION_TIMEOUT_MS,
         Some(broker_key::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS),
-        broker_key::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS),
     ),
     (
         group_key::CONSUMER_ASSIGNMENT_INTERVAL_MS,
         Some(broker_key::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS),
-        broker_key::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS),
     ),
     (
         group_key::SHARE_HEARTBEAT_INTERVAL_MS,
         Some(broker_key::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS),
-        broker_key::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS),
     ),
     (
         group_key::SHARE_SESSION_TIMEOUT_MS,
         Some(broker_key::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS),
-        broker_key::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS),
     ),
     (
         group_key::SHARE_RECORD_LOCK_DURATION_MS,
         Some(broker_key::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS),
-        broker_key::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
+        Some(broker_key::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS),
     ),
     (
         group_key::SHARE_DELIVERY_COUNT_LIMIT,
         Some(broker_key::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT),
-        broker_key::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
+        Some(broker_key::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT),
     ),
     (
         group_key::SHARE_PARTITION_MAX_RECORD_LOCKS,
         Some(broker_key::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS),
-        broker_key::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
+        Some(broker_key::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS),
     ),
     (
         group_key::SHARE_ASSIGNMENT_INTERVAL_MS,
         Some(broker_key::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS),
-        broker_key::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS),
     ),
     (
         group_key::STREAMS_HEARTBEAT_INTERVAL_MS,
         Some(broker_key::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS),
-        broker_key::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
+        Some(broker_key::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS),
     ),
     (
         group_key::STREAMS_SESSION_TIMEOUT_MS,
         Some(broker_key::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS),
-        broker_key::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
+        Some(broker_key::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS),
     ),
     (
         group_key::STREAMS_NUM_STANDBY_REPLICAS,
         None,
-        broker_key::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
+        Some(broker_key::GROUP_STREAMS_MAX_STANDBY_REPLICAS),
     ),
     (
         group_key::STREAMS_ASSIGNMENT_INTERVAL_MS,
         Some(broker_key::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS),
-        broker_key::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
+        Some(broker_key::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS),
+    ),
+    (
+        group_key::STREAMS_TASK_OFFSET_INTERVAL_MS,
+        Some(broker_key::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS),
+        None,
+    ),
+    (
+        group_key::STREAMS_NUM_WARMUP_REPLICAS,
+        None,
+        Some(broker_key::GROUP_STREAMS_MAX_WARMUP_REPLICAS),
     ),
 ];
 
@@ -187,8 +199,6 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError>
     for row in table::GROUP.iter() {
         let value = match properties.get(row.name) {
             Some(text) => row.parse(text).map_err(|error| invalid(error.message))?,
-            // The default may change later, and is bounded then.
-            None if row.name.ends_with(".assignment.interval.ms") => continue,
             None => inherited(config, row),
         };
         if let Value::Int(number) = value {
@@ -202,15 +212,34 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError>
     {
         return Err(invalid(format!("{assignor} must be sticky")));
     }
+    let tags = group_key::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS;
+    if properties
+        .get(tags.name)
+        .is_some_and(|list| has_duplicates(list))
+    {
+        return Err(invalid(format!("{tags} names a tag twice")));
+    }
+    let dead_letters = group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
+    if properties
+        .get(dead_letters.name)
+        .is_some_and(|topic| topic.trim().starts_with("__"))
+    {
+        let why = format!("{dead_letters} must not start with __, which marks internal topics");
+        return Err(invalid(why));
+    }
     for (key, min, max) in GROUP_BOUNDS {
-        let Some(value) = values.get(key.name) else {
+        // A default may change later, and is bounded then.
+        let Some(value) = values
+            .get(key.name)
+            .filter(|_| properties.contains_key(key.name))
+        else {
             continue;
         };
         if let Some(min) = min.filter(|min| *value < config.get(*min)) {
             let why = format!("{key} must be greater than or equal to {min}");
             return Err(invalid(why));
         }
-        if *value > config.get(max) {
+        if let Some(max) = max.filter(|max| *value > config.get(*max)) {
             let why = format!("{key} must be less than or equal to {max}");
             return Err(invalid(why));
         }
@@ -236,6 +265,11 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError>
         }
     }
     Ok(())
+}
+
+fn has_duplicates(list: &str) -> bool {
+    let mut seen = BTreeSet::new();
+    !list.split(',').all(|item| seen.insert(item.trim()))
 }
 
 /// The definition of a topic or broker property. Only these resources support APPEND and SUBTRACT.

@@ -9,6 +9,7 @@ pub mod classic;
 pub mod consumer;
 mod epochs;
 pub mod errors;
+mod features;
 mod gauges;
 mod instrumentation;
 mod limits;

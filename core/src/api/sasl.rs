@@ -14,7 +14,7 @@ use trialog_metadata::Image;
 use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Step};
 use trialog_wire::ids::{ConnId, ListenerId};
 use trialog_wire::{
-    ErrorCode, ErrorCounts, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    ApiVersionsResponse, ErrorCode, ErrorCounts, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
@@ -145,6 +145,27 @@ impl Logins {
         }
         self.insert(ctx.conn, login);
         conns.respond(cx, &ctx, &response);
+    }
+
+    /// Ends a login whose client has sent ApiVersions after the handshake, in place of a token.
+    pub fn reject_api_versions(&mut self, cx: &mut Cx, ctx: RequestContext) {
+        let login = self.remove(ctx.conn);
+        let login = login.unwrap_or_else(|| Login::new(cx.now.mono, ctx.listener));
+        login.report(
+            cx,
+            ctx.conn,
+            "the client sent ApiVersions after SaslHandshake".to_owned(),
+        );
+        let response = ApiVersionsResponse {
+            error_code: ErrorCode::ILLEGAL_SASL_STATE,
+            ..Default::default()
+        };
+        // A version that this node does not know gets a response in version 0 (KIP-511).
+        let is_known = ctx.api.versions().contains(&ctx.version);
+        let version = if is_known { ctx.version } else { 0 };
+        let ctx = RequestContext { version, ..ctx };
+        let response = Response::encode(cx, &ctx, &response);
+        self.fail(cx, login, ctx, response);
     }
 
     pub fn authenticate(

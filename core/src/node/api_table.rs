@@ -67,7 +67,7 @@ pub(super) enum Route {
 
 /// Builds [`row`] from lines of the form `Api(listeners, route, permission[, check]): handler [=> finish];`.
 ///
-/// `permission` is one of `api/authorization`. `check` may return a response that rejects the decoded request. `finish` is the method in `pipeline.rs` that takes the handler's
+/// `permission` is one of `api/authorization`. `check` may reject the decoded request, or parts of it. `finish` is the method in `pipeline.rs` that takes the handler's
 /// result; a handler without one completes the request itself.
 macro_rules! api_table {
     (
@@ -84,8 +84,8 @@ macro_rules! api_table {
                     permission: || $permission.to_string(),
                     serve: |$node, $cx, mut incoming| {
                         let Some(mut $request) = $node.decode($cx, &mut incoming) else { return };
-                        let rejection = None$(.or({ let $ctx = &incoming.ctx; $check }))?;
-                        let Some($ctx) = $node.admit($cx, Route::$route, incoming, rejection) else { return };
+                        let screened = None$(.or({ let $ctx = &incoming.ctx; $check }))?;
+                        let Some($ctx) = $node.admit($cx, Route::$route, incoming, screened) else { return };
                         let Some($ctx) = $node.authorize($cx, Route::$route, $ctx, &$permission, &mut $request) else { return };
                         let _result = $handler;
                         $($node.$finish($cx, $ctx, _result);)?

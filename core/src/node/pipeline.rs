@@ -12,7 +12,8 @@ use super::api_table::{self, Route};
 use super::scheduler::Timer;
 use crate::api::authorization::{Gate, Permission};
 use crate::api::cluster::api_versions;
-use crate::api::connection::{Response, Serving};
+use crate::api::configs::alter::Screened;
+use crate::api::connection::{Access, Response, Serving};
 use crate::api::context::{Incoming, RequestContext};
 use crate::api::controller::commits::{Decision, Uncommitted};
 use crate::api::controller::{Purpose, envelope, forward};
@@ -58,6 +59,10 @@ impl Node {
         {
             self.conns
                 .complete(cx, ctx, Response::Close(CloseWhy::DiskStalled));
+        } else if ctx.api == ApiKey::ApiVersions
+            && matches!(self.conns.access(ctx.conn), Some(Access::Tokens { .. }))
+        {
+            self.api.logins.reject_api_versions(cx, incoming.ctx);
         } else if let Some(row) = api_table::row(ctx.api)
             && api_table::is_served(ctx.on_controller_listener, ctx.api, ctx.version)
         {
@@ -104,24 +109,28 @@ impl Node {
     }
 
     /// The admission point, which every decoded request passes. Returns the context if the handler may run now; otherwise the request is
-    /// rejected, forwarded or queued. A queued or retried request passes again. `rejection` is the result of the row's check.
+    /// rejected, forwarded or queued. A queued or retried request passes again. `screened` is the result of the row's check.
     pub(super) fn admit(
         &mut self,
         cx: &mut Cx,
         route: Route,
         incoming: Incoming,
-        rejection: Option<Response>,
+        screened: Option<Screened>,
     ) -> Option<RequestContext> {
         let (ctx, is_controller) = (&incoming.ctx, self.controller.is_active());
         let stays_here = route == Route::ForwardToLeader
             && (ctx.on_controller_listener || self.quorum.is_leading());
         if ctx.envelope.is_some() && !is_controller {
             envelope::reject(cx, &mut self.conns, ctx, ErrorCode::NOT_CONTROLLER);
-        } else if let Some(response) = rejection {
+        } else if let Some(Screened::Done(response)) = screened {
             self.conns.complete(cx, ctx, response);
         } else if route.forwards() && !is_controller && !stays_here {
             let (env, delayed) = (&mut handler_env!(self), &mut self.delayed);
-            forward::send(cx, env, delayed, &mut self.forwarding, incoming);
+            let remainder = match screened {
+                Some(Screened::Partly(remainder)) => Some(remainder),
+                Some(Screened::Done(_)) | None => None,
+            };
+            forward::send(cx, env, delayed, &mut self.forwarding, incoming, remainder);
         } else if route.writes() && self.controller.is_busy() {
             self.blocked_writes.push_back(incoming);
         } else {
@@ -279,7 +288,7 @@ impl Node {
                 } => env
                     .handlers
                     .auto_creation
-                    .on_response(&names, is_enveloped, &reply),
+                    .on_response(cx, &names, is_enveloped, &reply),
             }
         }
     }

@@ -105,6 +105,14 @@ fn logins_succeed_or_fail_clearly_and_leave_no_secret_behind() {
         assert_eq!(client.produce("t", 0, -1, large.clone()).unwrap().0, 0);
     }
 
+    let mut client = connect();
+    let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
+    assert_eq!(client.call(1, &handshake).unwrap().error_code, 0);
+    let versions = kafka_protocol::messages::ApiVersionsRequest::default();
+    let response = client.call(0, &versions).unwrap();
+    assert_eq!(response.error_code, 34, "ILLEGAL_SASL_STATE");
+    assert!(response.api_keys.is_empty() && client.frame().is_err());
+
     let wrong = format!("{PASSWORD}!");
     for (mechanism, user, secret, expected) in [
         (

@@ -279,6 +279,38 @@ fn invalid_changes_are_rejected_as_in_kafka() {
         (
             groups,
             "g",
+            &[("streams.task.offset.interval.ms", Set, "1")],
+            invalid,
+            "streams.task.offset.interval.ms must be greater than or equal to group.streams.min.task.offset.interval.ms",
+        ),
+        (
+            groups,
+            "g",
+            &[("streams.num.warmup.replicas", Set, "21")],
+            invalid,
+            "streams.num.warmup.replicas must be less than or equal to group.streams.max.warmup.replicas",
+        ),
+        (
+            groups,
+            "g",
+            &[("streams.rack.aware.assignment.tags", Set, "zone, zone")],
+            invalid,
+            "streams.rack.aware.assignment.tags names a tag twice",
+        ),
+        (
+            groups,
+            "g",
+            &[(
+                "errors.deadletterqueue.topic.name",
+                Set,
+                "__consumer_offsets",
+            )],
+            invalid,
+            "errors.deadletterqueue.topic.name must not start with __, which marks internal topics",
+        ),
+        (
+            groups,
+            "g",
             &[("share.auto.offset.reset", Set, "by_duration:1h")],
             invalid,
             "Invalid value by_duration:1h for configuration share.auto.offset.reset: The value must be either 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",

@@ -166,6 +166,7 @@ fn a_registration_shows_whether_records_may_be_lost() {
         let epoch = world.controller.broker_epoch(NodeId(2));
         let registration = Registration {
             node_id: NodeId(2),
+            log_dirs: vec![Uuid([112; 16])],
             ..me(12)
         };
         let request = trialog_wire::BrokerRegistrationRequest {

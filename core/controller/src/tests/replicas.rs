@@ -546,3 +546,48 @@ fn an_unregistered_broker_is_in_no_isr() {
     );
     assert_eq!(forget(&mut world), ErrorCode::BROKER_ID_NOT_REGISTERED);
 }
+
+#[test]
+fn an_invalid_registration_is_rejected() {
+    use trialog_wire::BrokerRegistrationRequest;
+    type Flaw = fn(&mut BrokerRegistrationRequest);
+    let invalid = Err(ErrorCode::INVALID_REGISTRATION);
+    let cases: [(Flaw, Result<(), ErrorCode>); 7] = [
+        (
+            |request| request.is_migrating_zk_broker = true,
+            Err(ErrorCode::BROKER_ID_NOT_REGISTERED),
+        ),
+        (|request| request.features.clear(), invalid),
+        (
+            |request| {
+                request
+                    .features
+                    .iter_mut()
+                    .for_each(|feature| feature.max_supported_version = 0)
+            },
+            Err(ErrorCode::UNSUPPORTED_VERSION),
+        ),
+        (|request| request.log_dirs.push(Uuid::LOST), invalid),
+        (
+            |request| request.log_dirs.push(request.log_dirs[0]),
+            invalid,
+        ),
+        (|request| request.log_dirs.extend(me(1).log_dirs), invalid),
+        (|_| {}, Ok(())),
+    ];
+    let mut world = World::started(&[]);
+    for (index, (flaw, expected)) in cases.into_iter().enumerate() {
+        let broker = Registration {
+            node_id: NodeId(2),
+            log_dirs: vec![Uuid([112; 16])],
+            ..me(2)
+        };
+        let mut request = broker.request("cluster");
+        flaw(&mut request);
+        let (controller, mutants) = (&mut world.controller, &mut Mutants::default());
+        let result = controller.register_broker(&request, "cluster", Instant(1), mutants);
+        assert_eq!(result, expected, "case {index}");
+        world.settle();
+        assert_eq!(world.committed.brokers.contains_key(&2), result.is_ok());
+    }
+}

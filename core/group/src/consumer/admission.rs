@@ -2,21 +2,15 @@
 
 use std::borrow::Cow;
 
-use trialog_metadata::features::GROUP_VERSION;
 use trialog_wire::{ConsumerGroupHeartbeatRequest, ErrorCode, Str};
 
 use super::migration::upgraded;
 use super::{ConsumerGroup, target};
-use crate::epochs::{self, CommonFields, JOIN, LEAVE, Rejection, reject};
+use crate::epochs::{CommonFields, JOIN, LEAVE, Rejection, reject};
 use crate::{CoordinatorContext, Group, Groups, record_bytes_max};
 
 /// From this version on, the client generates its member id (KIP-1082).
 const CLIENT_MEMBER_ID_FROM: i16 = 1;
-
-/// Whether the cluster's feature level and this broker's configuration enable consumer groups.
-pub(super) fn is_enabled(ctx: &CoordinatorContext) -> bool {
-    epochs::is_enabled(ctx, GROUP_VERSION, "consumer")
-}
 
 impl Groups {
     /// The group that a heartbeat addresses. For a joining member this can be a new group or an upgraded classic group, which is not stored
@@ -45,10 +39,6 @@ pub(super) fn check(
     version: i16,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<(), Rejection> {
-    if !is_enabled(ctx) {
-        let message = "Consumer groups are not enabled in this cluster.";
-        return Err(reject(ErrorCode::UNSUPPORTED_VERSION, message));
-    }
     let invalid = |message: &str| Err(reject(ErrorCode::INVALID_REQUEST, message));
     let epoch = request.member_epoch;
     let needs_id = version >= CLIENT_MEMBER_ID_FROM || epoch > JOIN || epoch == LEAVE;

@@ -28,10 +28,7 @@ impl Groups {
             group_id: group.clone(),
             ..Default::default()
         };
-        let described = if !super::admission::is_enabled(ctx) {
-            let message = "Consumer groups are not enabled in this cluster.".to_owned();
-            failed(ErrorCode::UNSUPPORTED_VERSION, Some(message))
-        } else if group.is_empty() {
+        let described = if group.is_empty() {
             failed(ErrorCode::INVALID_GROUP_ID, None)
         } else if let Some(state) = self.consumer_group(&group) {
             state.described(&group, ctx)

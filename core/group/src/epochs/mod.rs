@@ -43,13 +43,6 @@ pub(crate) fn reject(error_code: ErrorCode, message: impl Into<String>) -> Rejec
     }
 }
 
-/// Whether the cluster has finalized `feature`, and this broker offers `protocol`.
-pub(crate) fn is_enabled(ctx: &CoordinatorContext, feature: &str, protocol: &str) -> bool {
-    let protocols = ctx.config.group_coordinator_rebalance_protocols();
-    let finalized = ctx.image.features.get(feature);
-    finalized.is_some_and(|level| *level >= 1) && protocols.iter().any(|name| name == protocol)
-}
-
 /// The fields that the heartbeats of all protocols have.
 pub(crate) struct CommonFields<'a> {
     pub group: &'a Str,

@@ -1,30 +1,20 @@
 //! Validation of StreamsGroupHeartbeat. Every check runs before the first record is written.
 
-use trialog_metadata::features::STREAMS_VERSION;
 use trialog_wire::{ErrorCode, GroupRecordValue, Str, StreamsGroupHeartbeatRequest};
 
 use super::{StreamsGroup, Task, Topology, records};
-use crate::epochs::{self, CommonFields, JOIN, Rejection, STATIC_LEAVE, Unit, reject};
+use crate::epochs::{CommonFields, JOIN, Rejection, STATIC_LEAVE, Unit, reject};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Group, Groups, record_bytes_max};
 
 /// The lowest limit on [`member_bytes`].
 const MEMBER_BYTES_MIN: usize = 1024;
 
-pub(super) fn check_enabled(ctx: &CoordinatorContext) -> Result<(), Rejection> {
-    if epochs::is_enabled(ctx, STREAMS_VERSION, "streams") {
-        return Ok(());
-    }
-    let message = "Streams groups need streams.version=1, and streams in group.coordinator.rebalance.protocols.";
-    Err(reject(ErrorCode::UNSUPPORTED_VERSION, message))
-}
-
 /// Validates the parts of a request that do not depend on the group's state. Returns the topology of a joining member.
 pub(super) fn check(
     ctx: &CoordinatorContext,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<Option<Topology>, Rejection> {
-    check_enabled(ctx)?;
     let fields = CommonFields {
         group: &request.group_id,
         member: Some(&request.member_id),

@@ -11,7 +11,7 @@ use trialog_wire::streams_group_topology_value::TopicInfo;
 use trialog_wire::{ErrorCode, Str};
 
 use super::task::{TaskId, to_lists};
-use super::{Layout, Member, StreamsGroup, Target, Task, Topology, admission, settings};
+use super::{Layout, Member, StreamsGroup, Target, Task, Topology, settings};
 use crate::epochs::reject;
 use crate::{CoordinatorContext, Groups};
 
@@ -23,13 +23,14 @@ impl Groups {
         ctx: &CoordinatorContext,
         name: Str,
     ) -> DescribedGroup {
-        let group = admission::check_enabled(ctx).and_then(|()| match name.is_empty() {
-            true => Err(reject(
+        let group = if name.is_empty() {
+            Err(reject(
                 ErrorCode::INVALID_GROUP_ID,
                 "The group id is empty.",
-            )),
-            false => self.existing_streams_group(&name),
-        });
+            ))
+        } else {
+            self.existing_streams_group(&name)
+        };
         match group {
             Ok(group) => group.described(
                 latest.streams_group(&name).unwrap_or(group),

@@ -2,19 +2,24 @@
 //!
 //! A broker checks that it could run with its new properties (KIP-226), like Kafka's `ConfigAdminManager`. Unlike Kafka's, a controller
 //! listener does too, so that it stores nothing that would be reported as set but not enforced. There are no loggers to configure.
+//!
+//! A remote controller gets only the resources that have passed the broker's checks: Kafka's
+//! controller does not repeat them, and would take a null value for a deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use trialog_base::config::dynamic;
 use trialog_base::config::{Config, Dynamic, Level};
 use trialog_base::io::{CloseWhy, Cx};
 use trialog_base::mutant::Mutants;
 use trialog_controller::{Alteration, ApiError, Change, Controller, Operation, Outcome};
 use trialog_metadata::{Image, Resource};
+use trialog_wire::frame::LENGTH_BYTES;
 use trialog_wire::{
-    AlterConfigsRequest, AlterConfigsResponse, ErrorCode, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, Str, alter_configs_response,
-    incremental_alter_configs_response,
+    AlterConfigsRequest, AlterConfigsResponse, ApiKey, DecodeError, ErrorCode,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Request, Str,
+    alter_configs_response, decode_response, incremental_alter_configs_response, request_frame,
 };
 
 use crate::api::connection::Response;
@@ -52,6 +57,24 @@ enum Remaining {
 
 type ResourceResult = (Resource, Result<(), ApiError>);
 
+/// The result of the checks that precede admission, unless the request passes them unchanged.
+#[derive(Debug)]
+pub enum Screened {
+    /// Nothing is left for the controller.
+    Done(Response),
+    /// Only some of the resources go to a remote controller.
+    Partly(Remainder),
+}
+
+/// A request without the resources that this node has decided.
+#[derive(Clone, Debug)]
+pub struct Remainder {
+    /// Header and body, for the controller.
+    pub frame: Bytes,
+    /// All resources of the original request. Those in `frame` have no result yet.
+    results: Vec<(Resource, Option<Result<(), ApiError>>)>,
+}
+
 /// Handles AlterConfigs, which replaces all properties of a resource.
 pub fn handle(
     request: &AlterConfigsRequest,
@@ -67,24 +90,28 @@ pub fn handle(
     }
 }
 
-/// Rejects an AlterConfigs that must not reach the controller.
+/// Removes the resources of an AlterConfigs that must not reach the controller.
 pub fn check(
     cx: &mut Cx,
     ctx: &RequestContext,
     request: &AlterConfigsRequest,
     node: Receiver,
-) -> Option<Response> {
+) -> Option<Screened> {
     check_size(request.resources.len()).or_else(|| {
-        let errors = node.check_before_forwarding(|| alterations(request))?;
-        Some(Response::encode(cx, ctx, &build_response(errors)))
+        let alterations = node.forwards.then(|| alterations(request))?;
+        node.check_before_forwarding(cx, ctx, alterations, |kept| AlterConfigsRequest {
+            resources: Vec::from_iter(kept.iter().map(|index| request.resources[*index].clone())),
+            validate_only: request.validate_only,
+            ..Default::default()
+        })
     })
 }
 
-fn check_size(resources: usize) -> Option<Response> {
+fn check_size(resources: usize) -> Option<Screened> {
     (resources > RESOURCES_MAX).then(|| {
         let why =
             format!("the request alters {resources} resources, too many to fit in a response");
-        Response::Close(CloseWhy::Malformed(why))
+        Screened::Done(Response::Close(CloseWhy::Malformed(why)))
     })
 }
 
@@ -142,14 +169,18 @@ pub fn check_incremental(
     ctx: &RequestContext,
     request: &IncrementalAlterConfigsRequest,
     node: Receiver,
-) -> Option<Response> {
+) -> Option<Screened> {
     check_size(request.resources.len()).or_else(|| {
-        let errors = node.check_before_forwarding(|| incremental_alterations(request))?;
-        Some(Response::encode(
-            cx,
-            ctx,
-            &build_incremental_response(errors),
-        ))
+        let alterations = node.forwards.then(|| incremental_alterations(request))?;
+        node.check_before_forwarding(cx, ctx, alterations, |kept| {
+            IncrementalAlterConfigsRequest {
+                resources: Vec::from_iter(
+                    kept.iter().map(|index| request.resources[*index].clone()),
+                ),
+                validate_only: request.validate_only,
+                ..Default::default()
+            }
+        })
     })
 }
 
@@ -202,34 +233,129 @@ fn malformed(why: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, why)
 }
 
-impl Receiver<'_> {
-    /// A remote controller cannot know whether this broker could run with the new properties. Returns the errors if it could not.
-    fn check_before_forwarding(
-        self,
-        alterations: impl FnOnce() -> Vec<Alteration>,
-    ) -> Option<Vec<ResourceResult>> {
-        let alterations = self.forwards.then(alterations)?;
-        // A denial precedes the errors of loggers, and the controller reports it.
-        let is_local = |kind: i8| {
-            kind == Resource::BROKER || (kind == Resource::BROKER_LOGGER && self.may_alter_loggers)
+/// The response of either API.
+fn encode(cx: &mut Cx, ctx: &RequestContext, results: Vec<ResourceResult>) -> Response {
+    if ctx.api == ApiKey::AlterConfigs {
+        Response::encode(cx, ctx, &build_response(results))
+    } else {
+        Response::encode(cx, ctx, &build_incremental_response(results))
+    }
+}
+
+/// The results in a response of either API.
+fn decode(ctx: &RequestContext, body: Bytes) -> Result<Vec<ResourceResult>, DecodeError> {
+    macro_rules! results {
+        ($request:ty) => {{
+            let (_, response) = decode_response::<$request>(body, ctx.version)?;
+            Vec::from_iter(response.responses.into_iter().map(|result| {
+                let message = result.error_message.as_deref().map(str::to_owned);
+                let outcome = match result.error_code {
+                    ErrorCode::NONE => Ok(()),
+                    code => Err(ApiError { code, message }),
+                };
+                (named(result.resource_type, &result.resource_name), outcome)
+            }))
+        }};
+    }
+    Ok(if ctx.api == ApiKey::AlterConfigs {
+        results!(AlterConfigsRequest)
+    } else {
+        results!(IncrementalAlterConfigsRequest)
+    })
+}
+
+/// How often the request names each resource.
+fn count_resources(alterations: &[Alteration]) -> BTreeMap<Resource, usize> {
+    let mut count = BTreeMap::new();
+    for alteration in alterations {
+        *count.entry(alteration.resource.clone()).or_default() += 1;
+    }
+    count
+}
+
+fn repeated_resource() -> ApiError {
+    malformed("Each resource must appear at most once.")
+}
+
+/// No property may appear twice, and only a deletion may lack a value.
+fn check_changes(alteration: &Alteration) -> Result<(), ApiError> {
+    let mut names = BTreeSet::new();
+    let changes = alteration.changes.iter();
+    if !changes.clone().all(|change| names.insert(&change.name)) {
+        return Err(malformed("Error due to duplicate config keys"));
+    }
+    let nulls = changes
+        .filter(|change| change.value.is_none() && change.operation != Operation::Delete as i8);
+    let nulls: Vec<&str> = nulls.map(|change| change.name.as_str()).collect();
+    if !nulls.is_empty() {
+        let why = format!("Null value not supported for : {}", nulls.join(", "));
+        return Err(malformed(why));
+    }
+    Ok(())
+}
+
+impl Remainder {
+    /// The client's response, given the controller's response to `frame`.
+    pub fn merge(self, cx: &mut Cx, ctx: &RequestContext, body: Bytes) -> Response {
+        let mut decided = match decode(ctx, body) {
+            Ok(results) => BTreeMap::from_iter(results),
+            Err(error) => return Response::malformed(cx, &error),
         };
-        let checked = alterations.into_iter().map(|alteration| {
-            let error = match is_local(alteration.resource.kind) {
-                true => self.check_at_broker(&alteration).err(),
-                false => None,
-            };
-            (alteration.resource, error)
+        let omitted = || {
+            let why = "The controller has returned no result for this resource.";
+            Err(ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, why))
+        };
+        let results = self.results.into_iter().map(|(resource, result)| {
+            let result = result.or_else(|| decided.remove(&resource));
+            (resource, result.unwrap_or_else(omitted))
         });
-        let checked: Vec<(Resource, Option<ApiError>)> = checked.collect();
-        if checked.iter().all(|(_, error)| error.is_none()) {
+        encode(cx, ctx, results.collect())
+    }
+}
+
+impl Receiver<'_> {
+    /// Runs the checks that a remote controller leaves to this node. `reduced` builds the request
+    /// with only the resources at the given indexes.
+    fn check_before_forwarding<R: Request>(
+        self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        alterations: Vec<Alteration>,
+        reduced: impl FnOnce(&[usize]) -> R,
+    ) -> Option<Screened> {
+        let count = count_resources(&alterations);
+        let results = Vec::from_iter(alterations.into_iter().map(|alteration| {
+            let is_logger = alteration.resource.kind == Resource::BROKER_LOGGER;
+            let checked = if count[&alteration.resource] > 1 {
+                Err(repeated_resource())
+            } else if is_logger && !self.may_alter_loggers {
+                // A denial precedes the errors of loggers, and the controller reports it.
+                Ok(Remaining::Decision)
+            } else {
+                self.check_at_broker(&alteration)
+            };
+            let is_decided = checked != Ok(Remaining::Decision);
+            (alteration.resource, is_decided.then(|| checked.map(drop)))
+        }));
+        let kept = Vec::from_iter((0..results.len()).filter(|index| results[*index].1.is_none()));
+        if kept.len() == results.len() {
             return None;
         }
-        let others =
-            || malformed("Not altered, because something else in the request is rejected.");
-        let results = checked.into_iter();
-        let results =
-            results.map(|(resource, error)| (resource, Err(error.unwrap_or_else(others))));
-        Some(results.collect())
+        if kept.is_empty() {
+            let results = results.into_iter();
+            let results = results.filter_map(|(resource, result)| Some((resource, result?)));
+            return Some(Screened::Done(encode(cx, ctx, results.collect())));
+        }
+        let client_id = Some(ctx.client.id.clone());
+        Some(
+            match request_frame(ctx.version, ctx.correlation_id, client_id, &reduced(&kept)) {
+                Ok(frame) => Screened::Partly(Remainder {
+                    frame: frame.to_bytes().slice(LENGTH_BYTES..),
+                    results,
+                }),
+                Err(error) => Screened::Done(Response::unencodable(cx, ctx, &error)),
+            },
+        )
     }
 
     fn decide(
@@ -239,10 +365,7 @@ impl Receiver<'_> {
         controller: &mut Controller,
         mutants: &mut Mutants,
     ) -> Outcome<Vec<ResourceResult>> {
-        let mut count: BTreeMap<Resource, usize> = BTreeMap::new();
-        for alteration in &alterations {
-            *count.entry(alteration.resource.clone()).or_default() += 1;
-        }
+        let count = count_resources(&alterations);
         if self.as_controller {
             // Duplicates get a single result.
             let mut seen = BTreeSet::new();
@@ -252,7 +375,7 @@ impl Receiver<'_> {
             |alteration: &Alteration| match (count[&alteration.resource], self.as_controller) {
                 (1, false) => self.check_at_broker(alteration),
                 (1, true) => self.check_at_controller(alteration, mutants),
-                (_, false) => Err(malformed("Each resource must appear at most once.")),
+                (_, false) => Err(repeated_resource()),
                 (_, true) => Err(malformed("Duplicate resource.")),
             };
         let checked: Vec<Result<Remaining, ApiError>> = alterations.iter().map(check).collect();
@@ -282,6 +405,8 @@ impl Receiver<'_> {
         alteration: &Alteration,
         mutants: &mut Mutants,
     ) -> Result<Remaining, ApiError> {
+        // Stricter than Kafka's controller, where a null value silently restores the default.
+        check_changes(alteration)?;
         match alteration.resource.kind {
             Resource::BROKER
                 if !self.is_forwarded && !mutants.has(Mutant::SkipBrokerChecksAtController) =>
@@ -302,18 +427,7 @@ impl Receiver<'_> {
     }
 
     fn check_at_broker(self, alteration: &Alteration) -> Result<Remaining, ApiError> {
-        let mut names = BTreeSet::new();
-        let changes = alteration.changes.iter();
-        if !changes.clone().all(|change| names.insert(&change.name)) {
-            return Err(malformed("Error due to duplicate config keys"));
-        }
-        let nulls = changes
-            .filter(|change| change.value.is_none() && change.operation != Operation::Delete as i8);
-        let nulls: Vec<&str> = nulls.map(|change| change.name.as_str()).collect();
-        if !nulls.is_empty() {
-            let why = format!("Null value not supported for : {}", nulls.join(", "));
-            return Err(malformed(why));
-        }
+        check_changes(alteration)?;
         match alteration.resource.kind {
             Resource::BROKER_LOGGER if !alteration.replaces => self.check_loggers(alteration),
             Resource::BROKER => self.check_broker(alteration),

@@ -282,11 +282,13 @@ impl<'a> Describe<'a> {
         keep: impl Fn(&Level) -> bool,
     ) -> DescribeConfigsResourceResult {
         let row = broker_row(name);
-        let read_only =
-            !row.is_some_and(|row| matches!(row.update, Update::PerBroker | Update::ClusterWide));
+        let is_rate = dynamic::RATES.contains(&name);
+        let read_only = !is_rate
+            && !row
+                .is_some_and(|row| matches!(row.update, Update::PerBroker | Update::ClusterWide));
         let row = row.or_else(|| broker_row(of_listener(name)?));
         let levels = self.levels(name).into_iter().filter(keep).collect();
-        let rate = dynamic::RATES.contains(&name).then_some(Kind::Long);
+        let rate = is_rate.then_some(Kind::Long);
         let kind = row.map(|row| row.kind).or(rate);
         self.entry(name, kind, value, read_only, levels)
     }

@@ -46,7 +46,9 @@ impl Access {
             Access::Open => true,
             Access::Handshake => matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake),
             Access::Tokens { .. } => {
-                api == ApiKey::SaslAuthenticate || mutants.has(Mutant::ServeDuringLogin)
+                // ApiVersions gets an error: see `Logins::reject_api_versions`.
+                matches!(api, ApiKey::SaslAuthenticate | ApiKey::ApiVersions)
+                    || mutants.has(Mutant::ServeDuringLogin)
             }
             Access::Session { until, .. } => {
                 let is_expired = until.is_some_and(|until| now > until)

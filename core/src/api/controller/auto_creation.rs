@@ -9,6 +9,7 @@ use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
+use trialog_controller::is_internal_topic;
 use trialog_metadata::Image;
 use trialog_wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_wire::{
@@ -127,7 +128,7 @@ impl AutoCreation {
                     .is_none_or(|sender| conns.charge_creation(cx.now.mono, sender, partitions));
                 if !is_allowed {
                     self.pending.remove(&topic.name);
-                    self.note_result(&topic.name, ErrorCode::THROTTLING_QUOTA_EXCEEDED, None);
+                    self.note_result(cx, &topic.name, ErrorCode::THROTTLING_QUOTA_EXCEEDED, None);
                 }
                 is_allowed
             });
@@ -151,7 +152,7 @@ impl AutoCreation {
     }
 
     /// The creation of `names` has succeeded or failed.
-    pub fn on_response(&mut self, names: &[Str], is_enveloped: bool, reply: &Reply) {
+    pub fn on_response(&mut self, cx: &mut Cx, names: &[Str], is_enveloped: bool, reply: &Reply) {
         for name in names {
             self.pending.remove(name);
         }
@@ -167,6 +168,7 @@ impl AutoCreation {
         };
         for topic in response.into_iter().flat_map(|response| response.topics) {
             self.note_result(
+                cx,
                 &topic.name,
                 topic.error_code,
                 topic.error_message.as_deref(),
@@ -174,8 +176,8 @@ impl AutoCreation {
         }
     }
 
-    fn note_result(&mut self, topic: &Str, error: ErrorCode, message: Option<&str>) {
-        self.failures.remove(topic);
+    fn note_result(&mut self, cx: &mut Cx, topic: &Str, error: ErrorCode, message: Option<&str>) {
+        let previous = self.failures.remove(topic);
         if error == ErrorCode::NONE || error == ErrorCode::TOPIC_ALREADY_EXISTS {
             return;
         }
@@ -183,6 +185,12 @@ impl AutoCreation {
             self.failures.pop_first();
         }
         let why = format!("{error}. {:.300}", message.unwrap_or_default());
+        // The clients of a coordinator only see COORDINATOR_NOT_AVAILABLE until they time out.
+        if is_internal_topic(topic) && !error.is_retriable() && previous.as_ref() != Some(&why) {
+            let message = format!("{topic} was not created, so it has no coordinators yet: {why}");
+            let level = Level::Warn;
+            cx.out.event(Event::Note { level, message });
+        }
         self.failures.insert(topic.detached(), why);
     }
 }

@@ -12,6 +12,7 @@ use trialog_wire::ids::RequestId;
 use trialog_wire::{EnvelopeResponse, ErrorCode, ErrorCounts, Parts};
 
 use super::{Purpose, envelope};
+use crate::api::configs::alter::Remainder;
 use crate::api::connection::Response;
 use crate::api::context::Incoming;
 use crate::api::delayed::{DelayedOperation, DelayedOperations};
@@ -37,7 +38,11 @@ pub struct Forwards {
 
 /// A forwarded request. With a deadline it waits for its retry, and without one for the controller's response.
 #[derive(Clone, Debug)]
-struct Forwarded(Incoming);
+struct Forwarded {
+    request: Incoming,
+    /// What the controller has got, if that is not the entire request.
+    remainder: Option<Remainder>,
+}
 
 impl Forwards {
     /// The next request whose retry is due. It goes through admission again, because this node may be the controller by now.
@@ -52,6 +57,7 @@ pub fn send(
     delayed: &mut DelayedOperations,
     client: &mut ControllerClient<Purpose>,
     request: Incoming,
+    remainder: Option<Remainder>,
 ) {
     let ctx = &request.ctx;
     if env.conns.is_gone(ctx) || env.handlers.forwards.pending >= PENDING_MAX {
@@ -59,7 +65,10 @@ pub fn send(
             .conns
             .complete(cx, ctx, Response::Close(CloseWhy::NewController));
     }
-    let (id, mut envelope) = (ctx.id, envelope::wrap(&ctx.client, request.frame.clone()));
+    let frame = remainder
+        .as_ref()
+        .map_or(&request.frame, |remainder| &remainder.frame);
+    let (id, mut envelope) = (ctx.id, envelope::wrap(&ctx.client, frame.clone()));
     if env.logs.config.authorizer().is_some() && cx.mutants.has(Mutant::ForwardWithoutAddress) {
         envelope.client_host_address = Bytes::from_static(&[0; 4]);
     }
@@ -69,7 +78,7 @@ pub fn send(
         cx,
         env.logs.partitions,
         id,
-        Box::new(Forwarded(request)),
+        Box::new(Forwarded { request, remainder }),
         None,
     );
 }
@@ -82,7 +91,7 @@ pub fn on_response(
     id: RequestId,
     envelope: Option<EnvelopeResponse>,
 ) {
-    let response = match envelope.map(|envelope| (envelope.error_code, envelope.response_data)) {
+    let body = match envelope.map(|envelope| (envelope.error_code, envelope.response_data)) {
         None | Some((ErrorCode::NOT_CONTROLLER, _)) => {
             return delayed.set_deadline(cx, id, Some(cx.now.mono + RETRY_BACKOFF));
         }
@@ -90,28 +99,33 @@ pub fn on_response(
         Some((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _)) => {
             return delayed.set_deadline(cx, id, Some(cx.now.mono + DENIAL_BACKOFF));
         }
+        Some((ErrorCode::NONE, body)) => Ok(body.unwrap_or_default()),
+        Some((error, _)) => Err(error),
+    };
+    let Some(forwarded) = delayed.take::<Forwarded>(cx, env.logs.partitions, id) else {
+        return;
+    };
+    env.handlers.forwards.pending -= 1;
+    let ctx = &forwarded.request.ctx;
+    let response = match (body, forwarded.remainder) {
         // The controller has counted the errors in the body.
-        Some((ErrorCode::NONE, body)) => {
-            Response::Frame(framed(body.unwrap_or_default()), ErrorCounts::default())
-        }
-        Some((error, _)) => Response::Close(CloseWhy::Malformed(format!(
+        (Ok(body), None) => Response::Frame(framed(body), ErrorCounts::default()),
+        (Ok(body), Some(remainder)) => remainder.merge(cx, ctx, body),
+        (Err(error), _) => Response::Close(CloseWhy::Malformed(format!(
             "the controller rejected its Envelope with {error}"
         ))),
     };
-    if let Some(request) = delayed.take::<Forwarded>(cx, env.logs.partitions, id) {
-        env.handlers.forwards.pending -= 1;
-        env.conns.complete(cx, &request.0.ctx, response);
-    }
+    env.conns.complete(cx, ctx, response);
 }
 
 impl DelayedOperation for Forwarded {
     /// The backoff has passed.
     fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, _: &mut DelayedOperations) {
-        let (forwards, ctx) = (&mut env.handlers.forwards, &self.0.ctx);
+        let (forwards, ctx) = (&mut env.handlers.forwards, &self.request.ctx);
         forwards.pending -= 1;
         let has_time = cx.now.mono + ATTEMPT_TIMEOUT <= ctx.received_at + TOTAL_TIMEOUT;
         match has_time && !env.conns.is_gone(ctx) {
-            true => forwards.retries.push_back(self.0),
+            true => forwards.retries.push_back(self.request),
             false => env
                 .conns
                 .complete(cx, ctx, Response::Close(CloseWhy::NewController)),

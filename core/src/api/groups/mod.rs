@@ -41,13 +41,11 @@ impl CoordinatorApi for Shape {
                 requests.retain(|(group, _)| seen.insert(group.clone()));
                 let topic = env.logs.image.topics.by_name(OFFSETS_TOPIC);
                 let partitions = topic.map_or(1, |topic| topic.partitions.len());
-                let part = |(group, request): (Str, Request)| {
-                    if matches!(request, Request::Share(_)) && env.logs.image.share_version() == 0 {
-                        return Part::Done(
-                            request.error_response(trialog_wire::ErrorCode::UNSUPPORTED_VERSION),
-                        );
-                    }
-                    Part::Request(partition_for(&group, partitions), request)
+                let part = |(group, request): (Str, Request)| match request
+                    .unsupported(env.logs.config, env.logs.image)
+                {
+                    Some(rejection) => Part::Done(rejection),
+                    None => Part::Request(partition_for(&group, partitions), request),
                 };
                 requests.into_iter().map(part).collect()
             }

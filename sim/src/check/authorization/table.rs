@@ -444,13 +444,36 @@ fn describe_configs<'a>(c: &'a Case<'a>) -> Expected<'a> {
 
 fn alter_configs<'a>(c: &'a Case<'a>) -> Expected<'a> {
     c.all(Allowed).each("resources", "responses", |resource| {
-        match resource.get("resource_type").int() {
+        let verdict = match resource.get("resource_type").int() {
             Some(BROKER_LOGGER) if c.is_on_controller => c
                 .cluster(ClusterAction)
                 .unless_invalid(c.api == ApiKey::AlterConfigs),
             _ => c.config_resource(AlterConfigs, resource),
-        }
+        };
+        verdict.unless_invalid(is_malformed_alteration(c, resource))
     })
+}
+
+/// Kafka's `ConfigAdminManager.preprocess` rejects these at the broker, and only the controller
+/// authorizes.
+fn is_malformed_alteration(c: &Case<'_>, resource: &Value) -> bool {
+    const DELETE: i64 = 1;
+    let repeats = |list: &Value, item: &Value, fields: &[&str]| {
+        let is_same = |other: &&Value| fields.iter().all(|name| other.get(name) == item.get(name));
+        list.items().iter().filter(is_same).count() > 1
+    };
+    let configs = resource.get("configs");
+    let is_null = |config: &Value| {
+        *config.get("value") == Value::Null && config.get("config_operation").int() != Some(DELETE)
+    };
+    repeats(
+        c.request.get("resources"),
+        resource,
+        &["resource_type", "resource_name"],
+    ) || configs
+        .items()
+        .iter()
+        .any(|config| is_null(config) || repeats(configs, config, &["name"]))
 }
 
 fn create_topics<'a>(c: &'a Case<'a>) -> Expected<'a> {

@@ -99,7 +99,8 @@ impl AdminRequests {
         let candidates = metadata
             .brokers
             .values()
-            .filter(|broker| !broker.in_controlled_shutdown && !is_fully_cordoned(broker));
+            .filter(|broker| broker.fenced || !broker.in_controlled_shutdown)
+            .filter(|broker| !is_fully_cordoned(broker));
         let chosen = candidates
             .clone()
             .filter(|broker| replicas.contains(&broker.broker_id));

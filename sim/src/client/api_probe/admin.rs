@@ -86,6 +86,13 @@ fn create_topic(target: &mut Target<'_>) -> Option<Probe> {
             .iter()
             .any(|(id, broker)| metadata.is_active(*id) && !is_fully_cordoned(broker)) =>
         {
+            // A broker that is down counts, however it has stopped.
+            let usable = metadata
+                .brokers
+                .values()
+                .filter(|broker| broker.fenced || !broker.in_controlled_shutdown)
+                .filter(|broker| !is_fully_cordoned(broker));
+            topic.replication_factor = i16::try_from(usable.count()).ok()?;
             ("validate_only", ErrorCode::NONE)
         }
         _ => {
@@ -182,11 +189,22 @@ fn unknown_entity(target: &mut Target<'_>) -> Option<Probe> {
 
 fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
     let resource_name = target.pick(target.metadata().topics.iter())?.name.clone();
-    let (value, case, code) = target.pick([
-        ("0", "an invalid value", ErrorCode::INVALID_CONFIG),
-        ("7", "validate_only", ErrorCode::NONE),
+    let (values, case, code) = target.pick([
+        (
+            vec![Some("0")],
+            "an invalid value",
+            ErrorCode::INVALID_CONFIG,
+        ),
+        (vec![Some("7")], "validate_only", ErrorCode::NONE),
+        (vec![None], "a null value", ErrorCode::INVALID_REQUEST),
+        (
+            vec![Some("1"); 2],
+            "a repeated property",
+            ErrorCode::INVALID_REQUEST,
+        ),
     ])?;
-    let (name, value) = ("min.insync.replicas".into(), Some(value.into()));
+    let values = values.into_iter().map(|value| value.map(Into::into));
+    let name = || "min.insync.replicas".into();
     let (resource_type, validate_only) = (Resource::TOPIC, code == ErrorCode::NONE);
     // AlterConfigs replaces all properties, which would disable tiered storage.
     let is_tiered = target
@@ -194,15 +212,17 @@ fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
         .config(&Resource::topic(resource_name.clone()))
         .contains_key("remote.storage.enable");
     let probe = if target.below(2) == 0 {
-        let code = if is_tiered {
+        let code = if is_tiered && code == ErrorCode::NONE {
             ErrorCode::INVALID_CONFIG
         } else {
             code
         };
-        let configs = vec![message!(alter_configs_request::AlterableConfig {
-            name,
-            value
-        })];
+        let configs = Vec::from_iter(values.map(|value| {
+            message!(alter_configs_request::AlterableConfig {
+                name: name(),
+                value
+            })
+        }));
         let resources = vec![message!(alter_configs_request::AlterConfigsResource {
             resource_type,
             resource_name,
@@ -217,9 +237,12 @@ fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
             code,
         )
     } else {
-        let configs = vec![message!(
-            incremental_alter_configs_request::AlterableConfig { name, value }
-        )];
+        let configs = Vec::from_iter(values.map(|value| {
+            message!(incremental_alter_configs_request::AlterableConfig {
+                name: name(),
+                value
+            })
+        }));
         let resources = vec![message!(
             incremental_alter_configs_request::AlterConfigsResource {
                 resource_type,

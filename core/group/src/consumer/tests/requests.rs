@@ -66,14 +66,6 @@ fn a_member_of_the_first_version_gets_its_id_from_the_coordinator() {
 }
 
 #[test]
-fn a_cluster_without_the_feature_has_no_consumer_groups() {
-    let mut fleet = Fleet::new(&[], &[("t", 1)]);
-    fleet.bench.image.features.clear();
-    let response = fleet.heartbeat(joining());
-    assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
-}
-
-#[test]
 fn a_full_group_rejects_new_members() {
     let mut fleet = Fleet::new(&[("group.consumer.max.size", "1")], &[("t", 1)]);
     fleet.join("a", &["t"]);

@@ -267,3 +267,87 @@ fn a_broker_rejects_invalid_properties_whichever_node_is_the_controller() {
         }
     }
 }
+
+#[test]
+fn a_malformed_alteration_fails_alone_whichever_node_is_the_controller() {
+    use trialog_metadata::Resource;
+    use trialog_wire::IncrementalAlterConfigsRequest;
+    use trialog_wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let resource =
+        |resource_type, of: &'static str, name: &'static str, values: &[Option<&'static str>]| {
+            let configs = values.iter().map(|value| AlterableConfig {
+                name: name.into(),
+                value: value.map(Into::into),
+                ..Default::default()
+            });
+            AlterConfigsResource {
+                resource_type,
+                resource_name: of.into(),
+                configs: configs.collect(),
+                ..Default::default()
+            }
+        };
+    let alter = |cluster: &mut Cluster, at, resources| {
+        let request = IncrementalAlterConfigsRequest {
+            resources,
+            ..Default::default()
+        };
+        let results = cluster.call(at, 1, &request).responses;
+        Vec::from_iter(results.iter().map(|result| result.error_code))
+    };
+    let retention = |values| resource(Resource::TOPIC, "t", "retention.ms", values);
+    let group = |id, values| resource(Resource::GROUP, id, "share.auto.offset.reset", values);
+    let (none, malformed) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST);
+    let mut cluster = Cluster::new();
+    cluster.all_ready();
+    cluster.replicated();
+    assert_eq!(
+        alter(&mut cluster, 0, vec![retention(&[Some("-1")])]),
+        [none]
+    );
+    for (at, id) in ["a", "b", "c"].into_iter().enumerate() {
+        assert_eq!(
+            alter(&mut cluster, at, vec![retention(&[None])]),
+            [malformed]
+        );
+        let mixed = vec![
+            retention(&[Some("1"), Some("2")]),
+            group(id, &[Some("earliest")]),
+            group("null", &[None]),
+            group("invalid", &[Some("never")]),
+            group("twice", &[Some("earliest")]),
+            group("twice", &[Some("earliest")]),
+        ];
+        assert_eq!(
+            alter(&mut cluster, at, mixed),
+            [
+                malformed,
+                none,
+                malformed,
+                ErrorCode::INVALID_CONFIG,
+                malformed,
+                malformed
+            ]
+        );
+    }
+    let nodes = cluster
+        .members
+        .iter()
+        .filter_map(|member| member.node.as_ref());
+    let image = nodes
+        .map(Node::image)
+        .max_by_key(|image| image.offset)
+        .expect("they run");
+    assert_eq!(
+        image.config(&Resource::topic("t".into()))["retention.ms"],
+        "-1"
+    );
+    let is_set = |id: &'static str| {
+        let (kind, name) = (Resource::GROUP, id.into());
+        !image.config(&Resource { kind, name }).is_empty()
+    };
+    assert_eq!(
+        ["a", "b", "c", "twice"].map(is_set),
+        [true, true, true, false]
+    );
+}
