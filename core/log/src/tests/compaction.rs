@@ -40,6 +40,10 @@ struct Fixture {
 
 impl Fixture {
     fn new(seed: u64, mutants: Mutants) -> Fixture {
+        Fixture::with_store(seed, mutants, small())
+    }
+
+    fn with_store(seed: u64, mutants: Mutants, store: StoreConfig) -> Fixture {
         let cleaner = CleanerConfig {
             backoff_ms: BACKOFF_MS,
             // An odd seed has fewer slots than one segment has keys.
@@ -54,7 +58,7 @@ impl Fixture {
             min_cleanable_ratio_ppm: 0,
             ..small_log()
         };
-        let mut world = World::new(seed, StoreConfig { cleaner, ..small() });
+        let mut world = World::new(seed, StoreConfig { cleaner, ..store });
         world.mutants = mutants;
         world.start();
         Fixture {
@@ -696,9 +700,11 @@ fn a_swap_that_kafka_began_is_completed_unless_a_cleaned_file_remains() {
 fn the_journal_is_not_replayed_into_a_cleaned_segment() {
     let scenario = |mutants| {
         for seed in [0, 2, 4] {
-            let mut log = Fixture::new(seed, mutants);
-            log.world.store.io.config.journal_file_bytes = 500_000;
-
+            let store = StoreConfig {
+                journal_file_bytes: 500_000,
+                ..small()
+            };
+            let mut log = Fixture::with_store(seed, mutants, store);
             for n in 0.. {
                 log.put(None, &[(format!("key {}", n % 3), false)]);
                 if log.world.contents(log.id).segments.len() > 1 {
