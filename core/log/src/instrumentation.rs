@@ -142,6 +142,7 @@ trialog_base::mutants! {
     AdoptUnknownEpoch = 500,
     DeleteSegmentBeforeItsMarker = 501,
     JournalPastListedLength = 502,
+    ForgetEntriesOfVanishedLog = 506,
     TrustDamagedJournal = 450,
     JournalWithoutMarker = 451,
     UnmarkJournaledLog = 452,

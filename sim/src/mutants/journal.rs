@@ -50,6 +50,10 @@ bank! {
     /// Batches extend a journal file beyond its length in the manifest. If the file is then shortened, it looks as if it had never grown.
     JournalPastListedLength: on storage [Lost],
 
+    /// A start forgets that a checkpoint still has the log start of a deleted log. After another crash, a new log of that name inherits it.
+    ForgetEntriesOfVanishedLog: on storage [Damaged]
+        missed "a crash must fall between two checkpoints of a deletion, and another follow the creation: one seed in hundreds; a unit test does it",
+
     /// A log's marker is removed while only the journal has some of its batches, with the same result.
     UnmarkJournaledLog: on storage [Lost],
 

@@ -183,7 +183,12 @@ impl World {
             let folder = format!("{partition}/");
             let is_affected = match cell.kind.scope() {
                 // A move may have switched to this directory just before the crash.
-                Scope::Directory => partition.dir == root || now.contains(&folder),
+                // An older directory can bring back a copy that was deleted since.
+                Scope::Directory => {
+                    partition.dir == root
+                        || now.contains(&folder)
+                        || (outcome == Outcome::OlderLog && older.contains(&folder))
+                }
                 Scope::Partition | Scope::Metadata => path.starts_with(&folder),
             };
             if is_affected {

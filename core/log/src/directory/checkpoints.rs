@@ -103,10 +103,14 @@ impl Checkpoints {
     }
 
     /// Keeps the loaded entries of a vanished log in the files, until it is replaced or unassigned.
-    pub(super) fn keep_vanished(&mut self, key: Key) {
-        let entries = self.adopt(&key);
-        if entries.get(CheckpointKind::RecoveryPoints).is_some() {
+    pub(super) fn keep_vanished(&mut self, key: Key, mutants: &mut Mutants) {
+        // Other entries stay orphans, so that a new log of this name waits until they are gone.
+        let points = &self.files[CheckpointKind::RecoveryPoints as usize];
+        if points.orphans.contains_key(&key) {
+            let entries = self.adopt(&key);
             self.vanished.insert(key, entries);
+        } else if mutants.has(Mutant::ForgetEntriesOfVanishedLog) {
+            self.adopt(&key);
         }
     }
 

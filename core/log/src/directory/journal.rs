@@ -183,9 +183,9 @@ impl Journal {
         mut admit: impl FnMut(&mut Cx<'_>, &Log) -> bool,
     ) -> (Vec<(LogId, Entry)>, Parts) {
         let (mut entries, mut batches) = (Vec::new(), Parts::new());
-        let room = self.files.room(cx.mutants, io);
+        let limit = self.files.record_limit(cx.mutants, io);
         // The logs that may not fit any more wait for the next round, which has the next file.
-        let enough = room
+        let enough = limit
             .saturating_sub(self.files.margin(io))
             .clamp(1, ROUND_BYTES);
         while entries.len() < Logs::CHUNK
@@ -194,7 +194,7 @@ impl Journal {
         {
             if let Some(log) = logs.get_mut(id) {
                 let marks = io.volumes[self.dir].marks.len();
-                let capacity = batch_capacity(room, marks, entries.len() + 1)
+                let capacity = batch_capacity(limit, marks, entries.len() + 1)
                     .saturating_sub(batches.len() as u64);
                 let record = (log.dir() == self.dir && admit(cx, log)).then_some(&mut batches);
                 entries.extend(

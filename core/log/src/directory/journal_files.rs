@@ -204,21 +204,21 @@ impl JournalFiles {
     }
 
     /// The greatest length of the next record, if it has batches. The journal always takes marks.
-    pub(super) fn room(&self, mutants: &mut Mutants, io: &Io) -> u64 {
+    pub(super) fn record_limit(&self, mutants: &mut Mutants, io: &Io) -> u64 {
         let current = self.current.filter(|current| {
             current.outcome != Outcome::Replace
                 && self.full_bytes + current.position < io.space(self.root.dir).journal_bytes
         });
-        let room = current.and_then(|file| {
+        let limit = current.and_then(|file| {
             let len = mutants.instead(Mutant::JournalPastListedLength, file.listed_len?, || {
                 u64::MAX
             });
             len.checked_sub(file.position)
         });
-        room.unwrap_or(0)
+        limit.unwrap_or(0)
     }
 
-    /// A file with less room than this is full, so that a log's batches seldom find too little.
+    /// A file with less space than this is full, so that a log's batches seldom find too little.
     pub(super) fn margin(&self, io: &Io) -> u64 {
         let record = io.config.journal_bypass_bytes + 2 * io.config.journal_block() as u64;
         record.min(io.space(self.root.dir).journal_file_bytes / 4)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Boot, Cx, DiskDone, DiskError, Name};
+use trialog_base::mutant::Mutants;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
@@ -355,7 +356,13 @@ impl Directory {
 
     /// Every log is open or offline: determines whether records may have been lost. Offline logs have
     /// the markers of the journals in `needed`.
-    pub fn finish_startup(&mut self, io: &mut Io, logs: &mut Logs, needed: &BTreeSet<JournalId>) {
+    pub fn finish_startup(
+        &mut self,
+        mutants: &mut Mutants,
+        io: &mut Io,
+        logs: &mut Logs,
+        needed: &BTreeSet<JournalId>,
+    ) {
         let Some(startup) = self.startup.take() else {
             return;
         };
@@ -381,7 +388,7 @@ impl Directory {
             .iter()
             .filter_map(|key| self.manifest.checkpoint_key(*key))
         {
-            self.checkpoints.keep_vanished(key);
+            self.checkpoints.keep_vanished(key, mutants);
         }
         let ids = logs.in_directory(self.root.dir).iter();
         let has_gap = ids

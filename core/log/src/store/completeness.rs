@@ -81,7 +81,7 @@ pub(super) fn finish_startup(
     let markers = dirs.iter().flat_map(|dir| dir.markers.inherited.values());
     let needed = BTreeSet::from_iter(markers.flatten().copied());
     for directory in dirs {
-        directory.finish_startup(io, logs, &needed);
+        directory.finish_startup(cx.mutants, io, logs, &needed);
     }
     true
 }

@@ -269,3 +269,47 @@ fn a_truncation_keeps_the_epochs_of_records_whose_deletion_is_pending() {
         }
     }
 }
+
+/// The checkpoint has no topic ids, so a new log waits until the entry of a deleted one is gone.
+#[test]
+fn a_new_log_does_not_inherit_the_start_of_one_that_was_deleted_before_a_crash() {
+    let scenario = |mutants| {
+        let (mut world, id) = world_of_segments(1, mutants);
+        delete_below(&mut world, id, 39);
+        world.settle();
+        world.crash(true);
+        // The deletion has reached the directory and the recovery points, but not the manifest.
+        world.disk.remove("", "t-0");
+        let points = CheckpointKind::RecoveryPoints.file();
+        world.disk.put(points, b"0\n0\n");
+        world.start();
+        let id = world.begin_create("t", small_log());
+        while !world.reported.contains(&LogEvent::Opened(id)) {
+            assert!(world.step());
+        }
+        let id = world.restart(true);
+        let view = world.store.view(id).expect("there");
+        assert_eq!((view.offline, view.start), (None, Offset(0)));
+    };
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::ForgetEntriesOfVanishedLog, scenario));
+}
+
+/// The log start shows that the log had a segment, even if nothing shows how far that was synced.
+#[test]
+fn a_log_without_its_only_segment_is_offline() {
+    let (mut world, id) = world_of_segments(1, Mutants::NONE);
+    delete_below(&mut world, id, 40);
+    world.sleep(400_000);
+    world.settle();
+    world.crash(true);
+    let files = world.disk.tree().into_keys();
+    let segments = Vec::from_iter(files.filter(|path| path.ends_with(".log")));
+    for name in segments.iter().filter_map(|path| path.strip_prefix("t-0/")) {
+        world.disk.remove("t-0", name);
+    }
+    world.start();
+    let view = world.store.view(world.find("t")).expect("there");
+    let cause = view.offline.expect("it is offline");
+    assert!(cause.contains("has no segment"), "{cause}");
+}

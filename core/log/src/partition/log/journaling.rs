@@ -38,7 +38,7 @@ impl Log {
     }
 
     /// Adds the batches that are not durable to the `record` of a journal round, or else writes them through.
-    /// The record has room for `capacity` more bytes.
+    /// The record takes at most `capacity` more bytes.
     pub fn commit_new_batches(
         &mut self,
         cx: &mut Cx<'_>,

@@ -354,6 +354,13 @@ impl Recovery {
             )
         } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
             ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
+        } else if data.offsets.start > Offset(0)
+            && self.evidence.has_frontier
+            && self.evidence.truncation.is_none()
+        {
+            // Only a truncation removes a log's last segment. Apache Kafka leaves no record of one.
+            let path = data.identity.path(io);
+            ScanStatus::Corrupt(format!("{path} has no segment: files were lost. {REMEDY}"))
         } else {
             ScanStatus::Complete
         }
