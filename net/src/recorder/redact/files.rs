@@ -6,6 +6,7 @@ use bytes::Bytes;
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskOp, Parts, Token};
 use trialog_core::log::format::journal;
+use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch::HEADER_LEN;
 
 use super::mask::{Mask, zeros};
@@ -106,7 +107,7 @@ impl Files {
     fn kind(&self, dir: DirId, name: &str, file: FileId, keep_payloads: bool) -> Kind {
         if name.contains(".log") && self.metadata_dirs.contains(&dir) {
             Kind::MetadataSegment
-        } else if name.contains(".log") {
+        } else if name.contains(".log") || name.starts_with(TAIL_FILE_PREFIX) {
             Kind::Segment
         } else if name.contains(".checkpoint") {
             Kind::ReadFully(Source::Snapshot(file))
