@@ -4,6 +4,7 @@ trialog_base::mutants! {
     AssignUninitializedPartitions = 448,
     ResetShareGroupInSameEpoch = 449,
     ResetAddedSharePartition = 508,
+    ReuseDeletedShareEpoch = 579,
     ForgetTombstone = 85,
     AcceptCommitOfFormerMember = 86,
     ExpireWhileRebalancing = 87,

@@ -19,4 +19,5 @@ trialog_base::mutants! {
     ArchiveWithoutDeadLetter = 445,
     ForgetDeadLettersAtLoad = 446,
     ExceedRecordLocks = 447,
+    AwaitFetchForDeadLetters = 578,
 }

@@ -217,6 +217,10 @@ impl Node {
         self.followers.update_throttle(cx, config, image, &delta);
         self.notify_groups(cx, &delta);
         self.broker.lifecycle.on_metadata(cx.now.mono, &self.image);
+        // Until it has this incarnation's registration, the image may lack some groups.
+        if self.broker.lifecycle.entry(&self.image).is_some() {
+            self.api.share.leaders.on_metadata(cx, &self.image, &delta);
+        }
         self.with_remote(|remote| remote.on_metadata(cx, &delta));
         self.followers.guard.note(self.id, &self.image, &delta);
         self.replicas.note(&self.image, delta);

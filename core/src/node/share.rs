@@ -85,8 +85,12 @@ impl Node {
     }
 
     pub(super) fn on_share_timer(&mut self, cx: &mut Cx) {
-        self.api.share.leaders.on_wakeup(cx);
-        self.api.share.client.on_wakeup(cx);
+        let share = &mut self.api.share;
+        share.leaders.on_wakeup(cx);
+        share
+            .leaders
+            .find_dead_letters(cx, &logs!(self), &mut share.client);
+        share.client.on_wakeup(cx);
         self.coordinators.shares.on_wakeup(cx, &mut logs!(self));
     }
 
@@ -136,6 +140,10 @@ impl Node {
             (Caller::Leader(id), Reply::State(outcome)) => {
                 self.api.share.leaders.on_state(cx, id, outcome)
             }
+            (Caller::Recovery, Reply::State(outcome)) => {
+                let leaders = &mut self.api.share.leaders;
+                leaders.on_recovery_read(cx, &logs!(self), &key, outcome);
+            }
             (Caller::Group(index, id), Reply::State(outcome)) => {
                 self.coordinators
                     .groups
@@ -149,7 +157,7 @@ impl Node {
                         );
                     })
             }
-            (Caller::Leader(_) | Caller::Group(..), Reply::EndOffset(_)) => {
+            (Caller::Leader(_) | Caller::Recovery | Caller::Group(..), Reply::EndOffset(_)) => {
                 unreachable!("only a request needs an end offset")
             }
         }

@@ -52,6 +52,12 @@ bank! {
     /// A new leader does not resume the dead letters of its predecessor.
     ForgetDeadLettersAtLoad: on 1 [DeadLetter],
 
+    /// A new leader resumes pending dead letters only when their group fetches. (Apache Kafka 4.4.0.)
+    AwaitFetchForDeadLetters: on 1 [Progress],
+
+    /// A share group that is created again repeats its epochs, so a late acknowledgement skips its records. (Apache Kafka 4.4.0.)
+    ReuseDeletedShareEpoch: on 1 [ShareDelivery],
+
     /// A fetch ignores `share.partition.max.record.locks` as long as one lock is free.
     ExceedRecordLocks: on 1 [ShareDelivery],
 

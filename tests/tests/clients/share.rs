@@ -257,6 +257,46 @@ fn late_and_oversized_dead_letters_neither_block_nor_skip_records() {
 }
 
 #[test]
+fn a_restarted_leader_writes_pending_dead_letters_without_a_fetch() {
+    let home = tempfile::tempdir().unwrap();
+    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+        .with(ONE_PARTITION.0, ONE_PARTITION.1);
+    setup.format();
+    let mut broker = setup.start();
+    let cli = Cli(broker.bootstrap());
+    // The search takes several chunks, and passes a group without state.
+    cli.text("topic create wide --partitions 200");
+    cli.pipe("produce jobs", lines(0..2));
+    for group in ["a", "g"] {
+        cli.text(&format!("group config {group} -X errors.deadletterqueue.topic.name=dlq.a -X errors.deadletterqueue.copy.record.enable=true"));
+    }
+    reject(&broker, 0, 2);
+    broker.kill();
+    let _restarted = setup.start();
+    cli.text("topic create dlq.a -X errors.deadletterqueue.group.enable=true");
+    assert_eq!(cli.text("consume dlq.a --offset start --count 2"), "0\n1\n");
+}
+
+#[test]
+fn a_recreated_group_gets_no_acknowledgement_of_its_predecessor() {
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &[ONE_PARTITION]);
+    let cli = Cli(broker.bootstrap());
+    cli.pipe("produce jobs", lines(0..2));
+    let topic = start_at(&mut broker.client(), "g", "jobs", 0);
+    let mut session = Session::new(broker.client(), "g", 0, topic);
+    until("a record is acquired", || {
+        !session.fetch(1, true).unwrap().1.is_empty()
+    });
+    cli.text("group delete g");
+    start_at(&mut broker.client(), "g", "jobs", 0);
+    assert_ne!(
+        session.acknowledge(&[(0, ACCEPT)]).unwrap(),
+        ErrorCode::NONE
+    );
+    assert_eq!(cli.text("consume jobs --share g --count 1"), "0\n");
+}
+
+#[test]
 fn kills_and_a_power_cut_lose_no_record_and_no_acceptance() {
     const RECORDS: i64 = 1000;
     let properties = [

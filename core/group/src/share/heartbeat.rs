@@ -14,7 +14,9 @@ use trialog_wire::{
 
 use super::assignor::{Subscriber, assign};
 use super::records::Entry;
-use super::{Member, Partitions, Rejection, ShareGroup, Timer, by_topic, of_topic, settings};
+use super::{
+    INITIAL_EPOCH, Member, Partitions, Rejection, ShareGroup, Timer, by_topic, of_topic, settings,
+};
 use crate::{CoordinatorContext, Groups, Mutant, RequestContext};
 
 const JOIN: i32 = 0;
@@ -115,6 +117,11 @@ impl Groups {
         self.timers
             .cancel(&Timer::Session(id.clone(), member.clone()).into());
         self.start_share_rebalance(ctx, id, reason, Some(member));
+        let group = &self.share.groups[id];
+        if group.members.is_empty() {
+            // KAFKA-20442: the next member need not wait for the assignment interval.
+            self.put_share(ctx, id, Entry::Assigned(Some((group.epoch, 0))));
+        }
     }
 
     fn start_share_rebalance(
@@ -136,12 +143,21 @@ impl Groups {
         self.put_share_epoch(ctx, id, generation.saturating_add(1));
     }
 
-    pub(super) fn put_share_epoch(&mut self, ctx: &mut CoordinatorContext, id: &Str, epoch: i32) {
-        let hash = self
-            .share
-            .groups
-            .get(id)
-            .map_or(0, |group| group.current_hash(ctx.image));
+    pub(super) fn put_share_epoch(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        id: &Str,
+        mut epoch: i32,
+    ) {
+        let group = self.share.groups.get(id);
+        let is_new = group.is_none_or(|group| group.epoch == INITIAL_EPOCH);
+        if is_new
+            && epoch <= self.share.deleted_epoch
+            && !ctx.mutants.has(Mutant::ReuseDeletedShareEpoch)
+        {
+            epoch = self.share.deleted_epoch + 1;
+        }
+        let hash = group.map_or(0, |group| group.current_hash(ctx.image));
         self.put_share(ctx, id, Entry::Epoch(Some((epoch, hash))));
     }
 

@@ -49,6 +49,9 @@ pub(crate) struct ShareGroups {
     pub groups: IdMap<ShareGroup>,
     /// The number of share partitions of all groups.
     pub partitions: usize,
+    /// The highest epoch of the deleted groups whose records were replayed. A new group starts
+    /// above it, so that its state fences the late writes for a predecessor of the same id.
+    deleted_epoch: i32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,6 +11,9 @@ use super::partitions::Stored;
 use super::{Member, Partitions, ShareGroup, ShareGroups, by_topic};
 use crate::{CoordinatorContext, Groups};
 
+/// The epoch that new groups inherit wraps here, so that each has enough epochs left.
+const INHERITED_EPOCH_LIMIT: i32 = 1 << 30;
+
 /// One record of a group. `None` is a tombstone.
 pub(super) enum Entry<'a> {
     /// The group epoch and the metadata hash.
@@ -88,6 +91,7 @@ impl ShareGroups {
         };
         self.partitions -= group.stored.count();
         if matches!((key, &value), (Key::ShareGroupMetadata(_), None)) {
+            self.deleted_epoch = self.deleted_epoch.max(group.epoch) % INHERITED_EPOCH_LIMIT;
             return self.groups.remove(id);
         }
         group.apply(key, value);

@@ -53,6 +53,11 @@ fn finish_calls(bench: &mut Bench, result: Result<(), ErrorCode>) -> Vec<StateCh
     calls.iter().map(|call| call.change).collect()
 }
 
+fn assert_no_share_group(bench: &Bench) {
+    let share = bench.replayed().share;
+    assert_eq!((share.groups, share.partitions), Default::default());
+}
+
 fn lose_calls_and_restart(bench: &mut Bench) {
     bench.calls.clear();
     bench.restart();
@@ -131,7 +136,7 @@ fn a_new_coordinator_finishes_a_deletion() {
         bench.call("admin", 2, delete()),
         delete().error_response(ErrorCode::NONE)
     );
-    assert_eq!(bench.replayed().share, ShareGroups::default());
+    assert_no_share_group(&bench);
 }
 
 #[test]
@@ -204,5 +209,35 @@ fn a_consumer_replaces_a_share_group_while_the_feature_is_off() {
     );
     finish_calls(&mut bench, Ok(()));
     bench.pass(60 * SECOND);
-    assert_eq!(bench.replayed().share, ShareGroups::default());
+    assert_no_share_group(&bench);
+}
+
+#[test]
+fn a_recreated_group_has_a_higher_state_epoch_even_after_a_failover() {
+    let mut bench = bench();
+    for state_epoch in [2, 4, 6] {
+        assert_eq!(heartbeat(&mut bench, 0), Ok(0));
+        assert_eq!(
+            finish_calls(&mut bench, Ok(())),
+            [StateChange::Initialize {
+                state_epoch,
+                start: -1
+            }; 2]
+        );
+        assert_eq!(heartbeat(&mut bench, -1), Ok(0));
+        bench.send("admin", 2, crate::Request::DeleteGroup("queue".into()));
+        finish_calls(&mut bench, Ok(()));
+        assert_no_share_group(&bench);
+        bench.restart();
+    }
+}
+
+#[test]
+fn the_first_member_of_an_emptied_group_is_assigned_at_once() {
+    let mut bench = bench();
+    assert_eq!(heartbeat(&mut bench, 0), Ok(0));
+    finish_calls(&mut bench, Ok(()));
+    assert_eq!(heartbeat(&mut bench, 0), Ok(2));
+    assert_eq!(heartbeat(&mut bench, -1), Ok(0));
+    assert_eq!(heartbeat(&mut bench, 0), Ok(2));
 }

@@ -40,6 +40,8 @@ const LOCAL_PART: u32 = u32::MAX;
 pub enum Caller {
     /// A share partition that this broker leads.
     Leader(LoadId),
+    /// The search for pending dead letters.
+    Recovery,
     /// The group coordinator of this partition of `__consumer_offsets`, for the change with this id.
     Group(PartitionIndex, Uuid),
     /// A client's request.

@@ -1,12 +1,14 @@
 //! The share partitions that this broker leads.
 //!
-//! The first fetch loads one, and it is dropped when it is idle or its leader epoch has ended. Requests only change memory, and wait to
-//! be woken. [`Leaders::advance`] starts the reads, writes and dead letters that have become due.
+//! A fetch or a pending dead letter loads one, and it is dropped when it is idle or its leader
+//! epoch has ended. Requests only change memory, and wait to be woken. [`Leaders::advance`]
+//! starts the reads, writes and dead letters that have become due.
 
 mod buffer;
 mod dead_letters;
 mod fetching;
 mod reading;
+mod recovery;
 mod storing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,6 +94,7 @@ pub struct Leaders {
     partitions: BTreeMap<LoadId, Box<SharePartition>>,
     last_id: LoadId,
     resources: Resources,
+    recovery: recovery::Recovery,
     timers: Timers<LoadId>,
     woken: BTreeSet<RequestId>,
 }
@@ -112,6 +115,7 @@ impl Default for Leaders {
                 deferred: BTreeSet::new(),
                 missing_topics: BTreeSet::new(),
             },
+            recovery: recovery::Recovery::default(),
             timers: Timers::default(),
             woken: BTreeSet::new(),
         }
@@ -247,10 +251,14 @@ impl Leaders {
         }
     }
 
-    /// When [`Leaders::on_wakeup`] is due.
+    /// When [`Leaders::on_wakeup`] or [`Leaders::find_dead_letters`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.timers.next()
+        self.timers
+            .next()
+            .into_iter()
+            .chain(self.recovery.due)
+            .min()
     }
 
     /// Asserts the invariants that hold between steps.
@@ -325,6 +333,9 @@ impl Leaders {
 
     fn remove(&mut self, cx: &mut Cx, id: LoadId) {
         if let Some(partition) = self.partitions.remove(&id) {
+            if partition.may_have_dead_letters() {
+                self.recovery.check_again(cx, &partition.key);
+            }
             self.ids.remove(&partition.key);
             self.timers.cancel(&id);
             self.resources.buffers.remove(id);
@@ -396,6 +407,14 @@ impl SharePartition {
             self.storing.verify(now);
         }
         self.waiters.is_empty() && !(self.storing.is_active() && has_work)
+    }
+
+    /// Whether the stored state may have a record that waits for its dead letter.
+    fn may_have_dead_letters(&self) -> bool {
+        let is_settled = self.storing.is_active()
+            && self.window.is_committed(self.window.needed_write())
+            && self.window.dead_letters().next().is_none();
+        self.settings.dead_letter_topic.is_some() && self.storing.failure().is_none() && !is_settled
     }
 
     /// `topic-partition`, for events.

@@ -118,7 +118,8 @@ impl SharePartition {
         {
             self.storing.retry_at = Some(cx.now.mono + RETRY_BACKOFF);
         }
-        // If no request waits for a write, the group may have been deleted and created again. Its state epoch would not fence the write.
+        // If no request waits for a write, the group may have been deleted and created again.
+        // Under a Kafka group coordinator, its state epoch would not fence the write.
         if !std::mem::take(&mut self.storing.is_verified)
             && self.waiters.is_empty()
             && !self.window.is_committed(self.window.needed_write())

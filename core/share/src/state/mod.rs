@@ -22,8 +22,8 @@ use ranges::StateRange;
 
 /// The value of a start offset that the leader has yet to choose.
 pub const NO_START: i64 = -1;
-/// A request with this epoch is not checked against the stored one.
-const ANY_EPOCH: i32 = -1;
+/// A stored update with this leader epoch keeps the previous one.
+const SAME_EPOCH: i32 = -1;
 
 type Context<'a> = ContextOf<'a, ShareStates>;
 
@@ -66,7 +66,7 @@ impl State {
         if change.start != NO_START {
             self.start = change.start;
         }
-        if change.leader_epoch != ANY_EPOCH {
+        if change.leader_epoch != SAME_EPOCH {
             self.leader_epoch = change.leader_epoch;
         }
         self.completed = change.completed;
@@ -99,6 +99,18 @@ pub enum Operation {
     Delete,
     /// Returns the committed state without its ranges.
     Summarize,
+}
+
+impl Operation {
+    /// Before Kafka 4.4, an epoch of -1 bypassed the fencing (KAFKA-20743).
+    fn has_negative_epoch(&self) -> bool {
+        match self {
+            Operation::Initialize { state_epoch, .. } => *state_epoch < 0,
+            Operation::Read(leader_epoch) => *leader_epoch < 0,
+            Operation::Write(change) => change.state_epoch < 0 || change.leader_epoch < 0,
+            Operation::Delete | Operation::Summarize => false,
+        }
+    }
 }
 
 /// The result of an [`Operation`]. One that returns no state has the default.
@@ -265,9 +277,10 @@ impl ShareStates {
 }
 
 fn check_epoch(requested: i32, stored: i32, error: ErrorCode) -> Result<(), ErrorCode> {
-    match requested == ANY_EPOCH || requested >= stored {
-        true => Ok(()),
-        false => Err(error),
+    if requested >= stored {
+        Ok(())
+    } else {
+        Err(error)
     }
 }
 
@@ -288,6 +301,7 @@ impl Machine for ShareStates {
 
     fn handle(&mut self, ctx: &mut Context, waiter: Waiter, (key, operation): Self::Request) {
         let outcome = match operation {
+            _ if operation.has_negative_epoch() => Err(ErrorCode::INVALID_REQUEST),
             Operation::Initialize { state_epoch, start } => {
                 self.initialize(ctx, &key, state_epoch, start)
             }

@@ -23,7 +23,7 @@ mod shard;
 mod streams;
 mod translation;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::Config;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
@@ -54,6 +54,8 @@ use translation::Translations;
 pub(super) struct Coordinators {
     nodes: BTreeMap<MachineId, NodeModel>,
     histories: Histories,
+    /// The share groups that clients delete. The model does not have them.
+    share_groups: BTreeSet<Str>,
 }
 
 /// A node after one step.
@@ -138,6 +140,13 @@ impl Check for Coordinators {
     }
 }
 
+impl super::Checker {
+    /// A client is about to delete a share group whose id no other client uses. It checks the result itself.
+    pub fn share_group_deleting(&mut self, id: Str) {
+        self.coordinators.share_groups.insert(id);
+    }
+}
+
 impl Coordinators {
     /// Checks the events of one step, and that the node will wake up for the next deadline.
     fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, model: &mut Model) {
@@ -149,7 +158,7 @@ impl Coordinators {
             };
         }
         let result = process
-            .apply_all(step, &mut self.histories, events)
+            .apply_all(step, &mut self.histories, &self.share_groups, events)
             .and_then(|()| {
                 let translated = process.translations.check(step.effects);
                 translated.map_err(|why| Failure::wrong(None, why))
@@ -208,6 +217,7 @@ impl NodeModel {
         &mut self,
         step: &Step,
         histories: &mut Histories,
+        share_groups: &BTreeSet<Str>,
         events: Vec<TraceEvent<Groups>>,
     ) -> Result<(), Failure> {
         if events.is_empty() {
@@ -215,7 +225,15 @@ impl NodeModel {
         }
         self.resigned.clear();
         for event in events {
-            self.apply(step, histories, event)?;
+            match &event {
+                TraceEvent::Request {
+                    request: Request::DeleteGroup(id),
+                    ..
+                } if share_groups.contains(id) => self.arrived = None,
+                TraceEvent::Response(_, Response::DeleteGroup(result))
+                    if share_groups.contains(&result.group_id) => {}
+                _ => self.apply(step, histories, event)?,
+            }
         }
         let next = self.shards.values().filter_map(Shard::next_deadline).min();
         self.next_deadline = next.map(|(deadline, group)| (deadline, group.cloned()));

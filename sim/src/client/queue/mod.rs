@@ -1,6 +1,7 @@
 //! The clients of a queue: a share group of slow, dying and zombie workers, the owner that feeds and audits it, and two clients that
 //! exercise offset resets and the share coordinator.
 
+mod idle_group;
 mod link;
 mod owner;
 mod resetter;
@@ -50,7 +51,8 @@ pub enum Role {
     Owner,
     /// A member of the share group.
     Worker,
-    /// Resets, consumes and deletes the offsets of groups of its own.
+    /// Resets, consumes and deletes the offsets of groups of its own. It leaves one of them idle,
+    /// with a pending dead letter.
     Resetter,
     /// Sends the share coordinator's APIs as current, former and late brokers would.
     StateFuzzer,
@@ -131,7 +133,7 @@ impl Common {
 enum Behaviour {
     Owner(owner::Owner),
     Worker(worker::Worker),
-    Resetter(resetter::Resetter),
+    Resetter(resetter::Resetter, idle_group::IdleGroup),
     StateFuzzer(state_fuzzer::StateFuzzer),
 }
 
@@ -173,7 +175,7 @@ impl QueueClient {
             behaviour: match settings.role {
                 Role::Owner => Behaviour::Owner(Default::default()),
                 Role::Worker => Behaviour::Worker(Default::default()),
-                Role::Resetter => Behaviour::Resetter(Default::default()),
+                Role::Resetter => Behaviour::Resetter(Default::default(), Default::default()),
                 Role::StateFuzzer => Behaviour::StateFuzzer(Default::default()),
             },
             common: Common {
@@ -197,7 +199,16 @@ impl QueueClient {
                 _ if !link.is_idle(cx.now) => {}
                 Behaviour::Owner(owner) => owner.send(cx, common, link),
                 Behaviour::Worker(worker) => worker.send(cx, common, &mut self.links, index),
-                Behaviour::Resetter(resetter) => resetter.send(cx, common, link),
+                Behaviour::Resetter(resetter, idle) => {
+                    if common.is_winding_down {
+                        idle.wind_down();
+                    }
+                    if idle.is_active() {
+                        idle.send(cx, common, link);
+                    } else {
+                        resetter.send(cx, common, link);
+                    }
+                }
                 Behaviour::StateFuzzer(fuzzer) => fuzzer.send(cx, common, link),
             }
         }
@@ -208,7 +219,8 @@ impl QueueClient {
         let succeeded = match &mut self.behaviour {
             Behaviour::Owner(owner) => owner.on_reply(cx, common, link, reply),
             Behaviour::Worker(worker) => worker.on_reply(cx, common, link, reply),
-            Behaviour::Resetter(resetter) => resetter.on_reply(cx, common, link, reply),
+            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_reply(cx, reply),
+            Behaviour::Resetter(resetter, _) => resetter.on_reply(cx, common, link, reply),
             Behaviour::StateFuzzer(fuzzer) => fuzzer.on_reply(cx, common, link, reply),
         };
         if succeeded.is_none() {
@@ -232,7 +244,8 @@ impl QueueClient {
         self.links.iter_mut().for_each(|link| link.restart(cx));
         match &mut self.behaviour {
             Behaviour::Worker(worker) => worker.restart(),
-            Behaviour::Resetter(resetter) => resetter.abandon_group(),
+            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_failure(),
+            Behaviour::Resetter(resetter, _) => resetter.abandon_group(),
             // They repeat their request.
             Behaviour::Owner(_) | Behaviour::StateFuzzer(_) => {}
         }
@@ -242,7 +255,8 @@ impl QueueClient {
     pub(super) fn outstanding(&self) -> Option<String> {
         match &self.behaviour {
             Behaviour::Owner(owner) => owner.outstanding(&self.common.queue),
-            Behaviour::Worker(_) | Behaviour::Resetter(_) | Behaviour::StateFuzzer(_) => None,
+            Behaviour::Resetter(_, idle) => idle.outstanding(&self.common),
+            Behaviour::Worker(_) | Behaviour::StateFuzzer(_) => None,
         }
     }
 

@@ -325,7 +325,14 @@ fn configuration(queue: &Queue) -> IncrementalAlterConfigsRequest {
         ),
     ];
     let configs = properties.into_iter().filter(|(is_set, ..)| *is_set);
-    let configs = configs.map(|(_, name, value)| {
+    set_properties(queue.group(), configs.map(|(_, name, value)| (name, value)))
+}
+
+pub(super) fn set_properties(
+    group: Str,
+    properties: impl IntoIterator<Item = (&'static str, Str)>,
+) -> IncrementalAlterConfigsRequest {
+    let configs = properties.into_iter().map(|(name, value)| {
         message!(incremental_alter_configs_request::AlterableConfig {
             name: name.into(),
             value: Some(value)
@@ -333,7 +340,7 @@ fn configuration(queue: &Queue) -> IncrementalAlterConfigsRequest {
     });
     let group = message!(incremental_alter_configs_request::AlterConfigsResource {
         resource_type: GROUP_RESOURCE,
-        resource_name: queue.group(),
+        resource_name: group,
         configs: configs.collect()
     });
     message!(IncrementalAlterConfigsRequest {
@@ -342,7 +349,7 @@ fn configuration(queue: &Queue) -> IncrementalAlterConfigsRequest {
 }
 
 /// A topic that keeps and accepts every record, whatever the brokers' defaults are.
-fn creation(queue: &Queue, name: Str, num_partitions: i32) -> CreateTopicsRequest {
+pub(super) fn creation(queue: &Queue, name: Str, num_partitions: i32) -> CreateTopicsRequest {
     let properties = [
         ("errors.deadletterqueue.group.enable", "true"),
         ("cleanup.policy", "delete"),

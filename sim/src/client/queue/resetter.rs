@@ -1,17 +1,20 @@
 //! Resets the offset of a share group without members, and checks that the next session receives the records from there on, although
 //! the leader has the previous state in memory.
+//!
+//! Sometimes it deletes the group first, and afterwards accepts a record that the deleted group had
+//! acquired. That must not move the new group's offset.
 
 use trialog_core::wire::{
-    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequest, ShareFetchRequest, ShareGroupDescribeRequest, Str,
 };
 
 use super::Common;
 use super::link::{Link, Reply, Target, ok};
 use super::owner::describe_offsets;
-use super::worker::fetch_request;
+use super::worker::{ACCEPT, acknowledge_one, fetch_one};
 use crate::check::Invariant;
-use crate::client::Cx;
+use crate::client::{Cx, SECOND};
 
 /// Bounds the state that it leaves behind.
 const GROUPS_MAX: u32 = 12;
@@ -24,6 +27,9 @@ enum Step {
     Fetch,
     DescribeGroup,
     Delete,
+    DeleteGroup,
+    /// Accepts this offset for the deleted group.
+    AcceptLate(i64),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -32,12 +38,17 @@ pub(super) struct Resetter {
     generation: u32,
     step: Step,
     start: i64,
+    /// The start offset before the group was deleted.
+    deleted_start: Option<i64>,
 }
 
 impl Resetter {
     /// A request without a result may take effect at any later time, so nothing can be expected of its group.
     pub fn abandon_group(&mut self) {
-        (self.generation, self.step) = (self.generation + 1, Step::Reset);
+        *self = Resetter {
+            generation: self.generation + 1,
+            ..Resetter::default()
+        };
     }
 
     fn group(&self, common: &Common) -> Str {
@@ -45,15 +56,19 @@ impl Resetter {
     }
 
     pub fn send(&mut self, cx: &mut Cx<'_>, common: &Common, link: &mut Link) {
-        if common.is_winding_down || self.generation >= GROUPS_MAX {
+        if common.is_winding_down {
             return link.pause(cx.now, u64::MAX);
+        }
+        if self.generation >= GROUPS_MAX {
+            // The idle group needs the link again when the faults end.
+            return link.pause(cx.now, cx.paced(SECOND));
         }
         if !link.reach(cx, Target::Any) {
             return;
         }
         let (group_id, topic_name) = (self.group(common), common.queue.topic());
         let partition = link.partitions(&topic_name)[0];
-        let target = if self.step == Step::Fetch {
+        let target = if matches!(self.step, Step::Fetch | Step::AcceptLate(_)) {
             Target::Leader(partition)
         } else {
             Target::GroupCoordinator(group_id.clone())
@@ -62,37 +77,17 @@ impl Resetter {
             _ if !link.reach(cx, target) => {}
             Step::Reset => {
                 self.start = cx.below(20, 1) as i64;
-                let partitions = vec![message!(
-                    alter_share_group_offsets_request::AlterShareGroupOffsetsRequestPartition {
-                        start_offset: self.start
-                    }
-                )];
-                let topics = vec![message!(
-                    alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
-                        topic_name,
-                        partitions
-                    }
-                )];
-                link.send(
-                    cx,
-                    &message!(AlterShareGroupOffsetsRequest { group_id, topics }),
-                );
+                link.send(cx, &reset(group_id, topic_name, self.start));
             }
             Step::DescribeOffsets => link.send(cx, &describe_offsets(group_id)),
-            Step::Fetch => {
-                let request = fetch_request(
-                    group_id,
-                    "resetter".into(),
-                    0,
-                    [(partition, Vec::new())].into(),
-                );
-                link.send(
-                    cx,
-                    &ShareFetchRequest {
-                        max_records: 1,
-                        ..request
-                    },
-                );
+            Step::Fetch => link.send(cx, &fetch_one(group_id, partition)),
+            Step::DeleteGroup => {
+                cx.checker.share_group_deleting(group_id.clone());
+                let groups_names = vec![group_id];
+                link.send(cx, &message!(DeleteGroupsRequest { groups_names }));
+            }
+            Step::AcceptLate(offset) => {
+                link.send(cx, &acknowledge_one(group_id, partition, offset, ACCEPT))
             }
             Step::DescribeGroup => link.send(
                 cx,
@@ -121,7 +116,10 @@ impl Resetter {
         link: &mut Link,
         reply: &Reply,
     ) -> Option<()> {
-        link.pause(cx.now, common.pause(cx));
+        // Without a pause, the deleted group's lock is still valid when it is accepted.
+        if self.step != Step::DeleteGroup && self.deleted_start.is_none() {
+            link.pause(cx.now, common.pause(cx));
+        }
         let next = self.next_step(cx, common, reply);
         match next {
             Some(step) => self.step = step,
@@ -148,8 +146,17 @@ impl Resetter {
                     .partitions
                     .pop()?
                     .error_code)?;
-                Step::DescribeOffsets
+                self.deleted_start
+                    .take()
+                    .map_or(Step::DescribeOffsets, Step::AcceptLate)
             }
+            Step::DeleteGroup => {
+                let result = reply.decode::<DeleteGroupsRequest>(cx)?.results.pop()?;
+                ok(result.error_code)?;
+                self.deleted_start = Some(start);
+                Step::Reset
+            }
+            Step::AcceptLate(_) => Step::DescribeOffsets,
             Step::DescribeOffsets => {
                 let described = reply
                     .decode::<DescribeShareGroupOffsetsRequest>(cx)?
@@ -189,7 +196,13 @@ impl Resetter {
                         ),
                     );
                 }
-                [Step::Reset, Step::Reset, Step::DescribeGroup][cx.below(3, 2) as usize]
+                match cx.below(4, 2) {
+                    0 => Step::DescribeGroup,
+                    // In a cluster, the group's coordinator may change unnoticed and load a compacted log,
+                    // which no longer has the deleted epoch.
+                    1 if cx.nodes == 1 => Step::DeleteGroup,
+                    _ => Step::Reset,
+                }
             }
             Step::DescribeGroup => {
                 ok(reply
@@ -207,4 +220,22 @@ impl Resetter {
             }
         })
     }
+}
+
+/// Sets the start offset of partition 0.
+pub(super) fn reset(
+    group_id: Str,
+    topic_name: Str,
+    start_offset: i64,
+) -> AlterShareGroupOffsetsRequest {
+    let partitions = vec![message!(
+        alter_share_group_offsets_request::AlterShareGroupOffsetsRequestPartition { start_offset }
+    )];
+    let topics = vec![message!(
+        alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions
+        }
+    )];
+    message!(AlterShareGroupOffsetsRequest { group_id, topics })
 }

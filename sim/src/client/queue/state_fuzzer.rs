@@ -90,6 +90,7 @@ impl StateFuzzer {
             },
             12 => Operation::Summarize,
             13 => Operation::Delete,
+            15 => Operation::Read(-1),
             choice => {
                 let ranges = (0..=below(3)).map(|_| {
                     let first = self.start + below(12);
@@ -128,7 +129,7 @@ impl StateFuzzer {
         let (group, operation) = (self.group(common), self.pending.take()?);
         let expected = self.apply(&operation);
         let is_right = match (&operation, &outcome) {
-            (Operation::Read(_), Ok(state)) => {
+            (Operation::Read(0..), Ok(state)) => {
                 (state.state_epoch, state.start) == (self.state_epoch, self.start)
                     && expand(&state.ranges).eq(self.offsets.clone())
             }
@@ -147,6 +148,7 @@ impl StateFuzzer {
 
     fn apply(&mut self, operation: &Operation) -> Result<(), ErrorCode> {
         match *operation {
+            Operation::Read(..0) => return Err(ErrorCode::INVALID_REQUEST),
             Operation::Write(State { leader_epoch, .. }) if leader_epoch < self.leader_epoch => {
                 return Err(ErrorCode::FENCED_LEADER_EPOCH);
             }

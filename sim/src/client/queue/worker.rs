@@ -15,9 +15,9 @@ use super::link::{Link, Partition, Reply, Target, ok};
 use crate::check::Invariant;
 use crate::client::{Cx, MILLISECOND, SECOND};
 
-const ACCEPT: i8 = 1;
+pub(super) const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(super) const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 /// The epoch that leaves a group, and that closes a session.
 const FINAL_EPOCH: i32 = -1;
@@ -73,6 +73,44 @@ pub(super) fn fetch_request(
         member_id: Some(member),
         share_session_epoch: epoch,
         max_bytes: 0,
+        topics
+    })
+}
+
+/// The member of the two requests below. Its group need not know it.
+const LONE_MEMBER: &str = "resetter";
+
+/// Opens a session, and acquires the first available batch.
+pub(super) fn fetch_one(group: Str, partition: Partition) -> ShareFetchRequest {
+    ShareFetchRequest {
+        max_records: 1,
+        ..fetch_request(
+            group,
+            LONE_MEMBER.into(),
+            0,
+            [(partition, Vec::new())].into(),
+        )
+    }
+}
+
+/// Acknowledges one record after [`fetch_one`], and closes the session.
+pub(super) fn acknowledge_one(
+    group: Str,
+    partition: Partition,
+    offset: i64,
+    kind: i8,
+) -> ShareAcknowledgeRequest {
+    let batches = [(partition, [(offset, offset, vec![kind])])];
+    let topics = topics!(
+        batches,
+        share_acknowledge_request,
+        AcknowledgeTopic,
+        AcknowledgePartition
+    );
+    message!(ShareAcknowledgeRequest {
+        group_id: Some(group),
+        member_id: Some(LONE_MEMBER.into()),
+        share_session_epoch: FINAL_EPOCH,
         topics
     })
 }
