@@ -1,10 +1,5 @@
 package upstream.patches;
 
-import java.security.KeyPair;
-import java.security.KeyPairGenerator;
-import java.security.NoSuchAlgorithmException;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.stream.Stream;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.test.api.Type;
@@ -16,7 +11,6 @@ public final class Clusters {
     private static final String KIT = "org.apache.kafka.common.test.";
     /** These stop the broker of a combined node and keep its controller, which a process cannot do. */
     private static final String STOPS_ONE_ROLE = ".*\\.TransactionsTest#.*|.*#testResetOffsetsWith(PartitionNoneLeader|Offline.*)";
-    private static final List<KeyPair> KEY_PAIRS = new ArrayList<>();
 
     /** A test that offers both types of cluster runs only with separate controllers. */
     public static Stream<TestTemplateInvocationContext> ofOneType(Stream<TestTemplateInvocationContext> invocations) {
@@ -30,17 +24,6 @@ public final class Clusters {
         return mustSeparate ? Type.KRAFT : requested;
     }
 
-    /** Generating keys would take most of a TLS test's time. Within one test, all still differ. */
-    public static synchronized KeyPair nextRsaKeyPair() throws NoSuchAlgorithmException {
-        int index = TestContext.current().keyPairsUsed.getAndIncrement();
-        if (index == KEY_PAIRS.size()) {
-            var generator = KeyPairGenerator.getInstance("RSA");
-            generator.initialize(2048);
-            KEY_PAIRS.add(generator.generateKeyPair());
-        }
-        return KEY_PAIRS.get(index);
-    }
-
     static void patch(Patcher patcher) throws Exception {
         String extensions = KIT + "junit.ClusterTestExtensions";
         patcher.append(extensions, "provideTestTemplateInvocationContexts", "$_ = Clusters.ofOneType($_);");
@@ -52,7 +35,7 @@ public final class Clusters {
         patcher.append(KIT + "api.ClusterConfig", "metadataVersion", "if (!$_.isProduction()) $_ = " + version + ".LATEST_PRODUCTION;");
         patcher.replace("kafka.server.GroupCoordinatorBaseRequestTest", "isUnstableApiEnabled", "return false;");
 
-        patcher.prepend("org.apache.kafka.test.TestSslUtils", "generateKeyPair", "if ($1.equals(\"RSA\")) return Clusters.nextRsaKeyPair();");
+        // Otherwise every cluster gets certificates.
         patcher.replaceCalls(KIT + "KafkaClusterTestKit$Builder", ".*createSslConfig", """
                 if ((brokerSecurityProtocol + controllerSecurityProtocol).contains("SSL")) $_ = $proceed();
                 else $_ = new java.util.HashMap();""");

@@ -38,6 +38,7 @@ public final class Logins {
     /** Adapts the properties of a node. A class that is not replaced here stops its start. */
     public static void adapt(Map<String, String> properties) {
         replaceKerberos(properties);
+        replaceUnsignedTokens(properties);
         if (replacePrincipalBuilder(properties)) {
             properties.remove(BUILDER);
         }
@@ -105,6 +106,16 @@ public final class Logins {
         if (properties.get("listeners").contains("SASL_")) {
             properties.putIfAbsent("sasl.enabled.mechanisms", "PLAIN");
             properties.putIfAbsent("sasl.mechanism.inter.broker.protocol", "PLAIN");
+        }
+    }
+
+    /** Kafka's brokers would send each other unsigned tokens. These get theirs from the test's issuer. */
+    private static void replaceUnsignedTokens(Map<String, String> properties) {
+        String issuer = properties.get("listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.expected.issuer");
+        if (issuer != null) {
+            properties.put("sasl.oauthbearer.token.endpoint.url", issuer + "/token");
+            properties.put("sasl.oauthbearer.client.credentials.client.id", "broker");
+            properties.put("sasl.oauthbearer.client.credentials.client.secret", PASSWORD);
         }
     }
 

@@ -3,6 +3,7 @@ package upstream.patches;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.util.Map;
+import java.util.concurrent.locks.LockSupport;
 import kafka.server.BrokerServer;
 import kafka.server.KafkaBroker;
 import org.apache.kafka.common.metrics.KafkaMetric;
@@ -15,6 +16,30 @@ import upstream.runner.TestContext;
 
 /** Serves the tests that read metrics and quota managers in Kafka's JVM from Trialog's endpoint. */
 public final class Meters {
+    /** Like Kafka's average throttle time, it is NaN until a request is throttled, and then positive. */
+    private static final class Throttling implements Measurable {
+        private final NodeProcess node;
+        private final String type;
+        private long nextScrapeMs;
+        private double count;
+
+        Throttling(NodeProcess node, String type) {
+            this.node = node;
+            this.type = type;
+        }
+
+        /** Tests read it in a busy loop, which must leave their client the CPU to exceed its quota. */
+        @Override
+        public double measure(MetricConfig config, long nowMs) {
+            LockSupport.parkNanos(500_000);
+            if (nowMs >= nextScrapeMs) {
+                count = throttledRequests(node, type);
+                nextScrapeMs = nowMs + 250;
+            }
+            return count == 0 ? Double.NaN : count;
+        }
+    }
+
     private static final Map<String, String> QUOTAS =
             Map.of("PRODUCE", "producer_byte_rate", "FETCH", "consumer_byte_rate", "REQUEST", "request_percentage");
 
@@ -35,15 +60,16 @@ public final class Meters {
                 .orElseThrow(() -> TestContext.current().needsInternal("JVM metrics"));
     }
 
-    public static double throttledRequests(KafkaBroker broker, String type) throws Exception {
-        return node(broker).metric("trialog_throttled_total{quota=\"" + QUOTAS.get(type) + "\"}").orElse(0);
+    public static double throttledRequests(NodeProcess node, String type) {
+        return node.metric("trialog_throttled_total{quota=\"" + QUOTAS.get(type) + "\"}").orElseThrow();
     }
 
-    /** Like Kafka's average throttle time, it is NaN until a request is throttled, and then positive. */
-    public static KafkaMetric throttleMetric(KafkaBroker broker, String type) throws Exception {
-        double count = throttledRequests(broker, type);
-        Measurable value = (config, now) -> count == 0 ? Double.NaN : count;
-        return new KafkaMetric(new Object(), null, value, new MetricConfig(), Time.SYSTEM);
+    public static KafkaMetric throttleMetric(NodeProcess node, String type) {
+        return new KafkaMetric(new Object(), null, new Throttling(node, type), new MetricConfig(), Time.SYSTEM);
+    }
+
+    public static NodeProcess node(KafkaBroker broker) throws Exception {
+        return Servers.standIns(((BrokerServer) broker).sharedServer()).node;
     }
 
     public static void awaitMutationQuota(String user, double expected) throws Exception {
@@ -66,13 +92,9 @@ public final class Meters {
         patcher.replaceCalls("kafka.api.SaslScramSslEndToEndAuthorizationTest", ".*totalMetricValue", "$_ = Meters.socketMetric($$);");
 
         String clients = "kafka.api.QuotaTestClients";
-        patcher.replace(clients, "throttleMetric", "return Meters.throttleMetric(leaderNode, $1.name());");
-        patcher.replace(clients, "brokerRequestMetricsThrottleTimeMs", "return Meters.throttledRequests(leaderNode, $1.name());");
+        patcher.replace(clients, "throttleMetric", "return Meters.throttleMetric(Meters.node(leaderNode), $1.name());");
+        patcher.replace(clients, "brokerRequestMetricsThrottleTimeMs", "return Meters.throttledRequests(Meters.node(leaderNode), $1.name());");
         patcher.replace(clients, "waitForQuotaUpdate", "NodeProcess.awaitMetadata();");
         patcher.replace("kafka.server.ControllerMutationQuotaTest", "waitUserQuota", "Meters.awaitMutationQuota($$);");
-    }
-
-    private static NodeProcess node(KafkaBroker broker) throws Exception {
-        return Servers.standIns(((BrokerServer) broker).sharedServer()).node;
     }
 }

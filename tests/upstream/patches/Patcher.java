@@ -29,6 +29,7 @@ public final class Patcher {
         }
         Isolation.patch(patcher);
         Clusters.patch(patcher);
+        RsaKeys.patch(patcher);
         patcher.write(Path.of(args[0], "harness"));
         Servers.patch(patcher);
         Logins.patch(patcher);
@@ -54,6 +55,12 @@ public final class Patcher {
             throw new NotFoundException(type + "#" + methods);
         }
         edited.add(load(type));
+    }
+
+    void allowSubclasses(String name) throws NotFoundException {
+        CtClass type = load(name);
+        type.setModifiers(Modifier.clear(type.getModifiers(), Modifier.FINAL));
+        edited.add(type);
     }
 
     void replace(String type, String methods, String body) throws Exception {

@@ -45,6 +45,7 @@ public final class Servers {
                 }
             });
         }
+        patcher.allowSubclasses("org.apache.kafka.raft.KafkaRaftClient");
         patcher.replaceCalls("org.apache.kafka.common.test.PreboundSocketFactoryManager", ".*openServerSocket",
                 "$_ = $proceed($1, new java.net.InetSocketAddress(Listeners.nextPort()), $3, $4);");
     }

@@ -1,8 +1,6 @@
 package upstream.runner;
 
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -23,10 +21,7 @@ public record ExpectedFailures(Map<String, Expectation> byTest) {
     public static ExpectedFailures read() throws IOException {
         var byTest = new HashMap<String, Expectation>();
         Expectation section = null;
-        for (String line : Files.readAllLines(Path.of("tests/upstream/expected-failures.txt"))) {
-            if (line.isBlank() || line.startsWith("#")) {
-                continue;
-            }
+        for (String line : Lists.read("expected-failures.txt")) {
             if (!line.startsWith(" ")) {
                 String[] heading = line.split(": ", 2);
                 Verdict kind = Objects.requireNonNull(KINDS.get(heading[0]), "unknown kind: " + line);
