@@ -1,5 +1,7 @@
 //! Validation of StreamsGroupHeartbeat. Every check runs before the first record is written.
 
+use std::collections::BTreeSet;
+
 use trialog_wire::{ErrorCode, GroupRecordValue, Str, StreamsGroupHeartbeatRequest};
 
 use super::{StreamsGroup, Task, Topology, records};
@@ -85,6 +87,19 @@ fn member_bytes(request: &StreamsGroupHeartbeatRequest) -> usize {
     texts.chain(tags).map(|text| text.len() + 4).sum()
 }
 
+fn check_task_offsets(request: &StreamsGroupHeartbeatRequest) -> Result<(), Rejection> {
+    for offsets in request.task_offsets.iter().chain(&request.task_end_offsets) {
+        let tasks = offsets
+            .iter()
+            .map(|task| (&task.subtopology_id, task.partition));
+        require(
+            BTreeSet::from_iter(tasks).len() == offsets.len(),
+            "The member reports two offsets for one task.",
+        )?;
+    }
+    Ok(())
+}
+
 fn require(condition: bool, message: &str) -> Result<(), Rejection> {
     condition
         .then_some(())
@@ -120,6 +135,7 @@ impl Groups {
             .get(name)
             .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()));
         if is_free && request.member_epoch == JOIN {
+            check_task_offsets(request)?;
             return self.admit_group(ctx, name).map(|()| None);
         }
         let group = self.existing_streams_group(name)?;
@@ -149,6 +165,7 @@ impl Groups {
             )?;
         }
         group.check_owned(id, owned.unwrap_or_default())?;
+        check_task_offsets(request)?;
         Ok(replaced)
     }
 }

@@ -305,9 +305,13 @@ impl<'a> Describe<'a> {
             kind: resource.resource_type,
             name: resource.resource_name.clone(),
         });
-        let shown = rows
-            .iter()
-            .filter(|row| row.update != Update::Internal || overrides.contains_key(row.name));
+        // KAFKA-20409: an internal property is shown if it is set here or on the broker.
+        let shown = rows.iter().filter(|row| {
+            let mut fallbacks = row.fallbacks.iter();
+            row.update != Update::Internal
+                || overrides.contains_key(row.name)
+                || fallbacks.any(|fallback| self.effective.set().contains_key(fallback.name))
+        });
         let configs = shown.filter(|row| is_requested(row.name)).map(|row| {
             let set = overrides
                 .get(row.name)
@@ -693,6 +697,9 @@ mod tests {
             line(&group, "streams.assignor.name"),
             "sticky 5 [group.streams.assignors=sticky:5]"
         );
+        let on_broker = [("group.streams.num.warmup.replicas", "3")];
+        let inherited = describe(Resource::GROUP, "g", &on_broker, &image);
+        assert!(line(&inherited, "streams.num.warmup.replicas").starts_with("3 4 "));
         let internal = describe(Resource::GROUP, "h", &[], &image);
         assert_eq!(
             internal.configs.len(),

@@ -105,6 +105,13 @@ pub fn fetch_snapshot(
         };
         return env.conns.respond(cx, &ctx, &response);
     }
+    if !matches!(&request.topics[..], [topic] if topic.partitions.len() == 1) {
+        let response = FetchSnapshotResponse {
+            error_code: ErrorCode::INVALID_REQUEST,
+            ..Default::default()
+        };
+        return env.conns.respond(cx, &ctx, &response);
+    }
     match env.quorum.on_fetch_snapshot(cx, env.logs.store, &request) {
         Ok(read) => {
             let (id, content) = (ctx.id, None);

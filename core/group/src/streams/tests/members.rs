@@ -179,3 +179,18 @@ fn the_largest_topology_and_member_fit_in_one_batch() {
         );
     }
 }
+
+#[test]
+fn a_list_of_offsets_has_each_task_once() {
+    let mut app = Application::new(&[], &TOPICS);
+    let invalid = ErrorCode::INVALID_REQUEST;
+    for (offsets, end_offsets, expected) in
+        [(2, 1, invalid), (1, 1, ErrorCode::NONE), (1, 2, invalid)]
+    {
+        let error = app.error("a", |request| {
+            request.task_offsets = Some(vec![Default::default(); offsets]);
+            request.task_end_offsets = Some(vec![Default::default(); end_offsets]);
+        });
+        assert_eq!(error, expected);
+    }
+}
