@@ -19,7 +19,7 @@ use super::{
 };
 use crate::instrumentation::{Mark, Mutant};
 
-/// The size of one read.
+/// The most bytes of one read.
 const CHUNK_BYTES: i64 = 128 * 1024;
 /// One step replays this many records, plus the remainder of the last batch.
 const RECORDS_PER_STEP: usize = 1_000;
@@ -94,7 +94,7 @@ impl<M: Machine> Coordinator<M> {
         let request = ReadRequest {
             component: self.component,
             from: shard.end,
-            max_bytes: CHUNK_BYTES,
+            max_bytes: CHUNK_BYTES.min(M::load_buffer_size(world.config)),
             at_least_one: true,
             current_epoch: Some(shard.epoch),
             last_epoch: None,

@@ -262,6 +262,10 @@ pub struct StoreConfig {
     pub checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
+    /// `log.initial.task.delay.ms`. Without it, the first retention check comes after one interval.
+    pub first_retention_check_ms: Option<u64>,
+    /// `producer.id.expiration.check.interval.ms`.
+    pub producer_check_interval_ms: u64,
     /// The time between two checks for a stalled directory, while changes are in flight.
     pub stall_check_interval_ms: u64,
     /// The properties of log compaction.
@@ -269,6 +273,12 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
+    /// The time until the first retention check.
+    pub(crate) fn retention_delay_ms(&self) -> u64 {
+        self.first_retention_check_ms
+            .unwrap_or(self.retention_check_interval_ms)
+    }
+
     /// The alignment of writes to the journal. Only simulated files are too small for pages.
     pub(crate) fn journal_block(&self) -> usize {
         if self.journal_file_bytes < 1 << 20 {
@@ -307,6 +317,8 @@ impl Default for StoreConfig {
             producer_id_expiration_ms: 24 * 3_600_000,
             checkpoint_interval_ms: 60_000,
             retention_check_interval_ms: 300_000,
+            first_retention_check_ms: None,
+            producer_check_interval_ms: 600_000,
             stall_check_interval_ms: 1_000,
             cleaner: CleanerConfig::default(),
         }

@@ -76,6 +76,10 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     fn write_timeout_ms(config: &Config) -> i64 {
         config.offsets_commit_timeout_ms()
     }
+    /// The most bytes that a load may read at once.
+    fn load_buffer_size(config: &Config) -> i64 {
+        config.offsets_load_buffer_size()
+    }
     /// Applies a transaction marker of the partition.
     fn end_transaction(&mut self, producer: ProducerId, commit: bool);
     /// Called when the load is complete, before the first request.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use trialog_base::config::tiering::{self, Tiering};
-use trialog_base::config::{Config, LogConfig};
+use trialog_base::config::{Config, LogConfig, broker_key};
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
@@ -497,6 +497,10 @@ pub fn store_config(config: &Config) -> StoreConfig {
         // Kafka accepts 0, meaning no pause between checkpoints.
         checkpoint_interval_ms: positive(config.log_flush_offset_checkpoint_interval_ms()).max(1),
         retention_check_interval_ms: positive(config.log_retention_check_interval_ms()),
+        first_retention_check_ms: config
+            .explicit(broker_key::LOG_INITIAL_TASK_DELAY_MS)
+            .map(positive),
+        producer_check_interval_ms: positive(config.producer_id_expiration_check_interval_ms()),
         stall_check_interval_ms: (positive(config.broker_session_timeout_ms()) / 9).max(500),
         cleaner: config.into(),
         ..defaults

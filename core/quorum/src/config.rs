@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_base::config::{Config, Listener};
+use trialog_base::config::{Config, Listener, broker_key};
 use trialog_base::io::{Component, ListenerBoot};
 use trialog_base::peer::SetupTimeout;
 use trialog_wire::ids::{NodeId, Uuid};
@@ -32,6 +32,11 @@ pub struct QuorumConfig {
     pub fetch_timeout: Duration,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
+    /// `controller.quorum.fetch.max.bytes`.
+    pub fetch_bytes: i32,
+    /// `controller.quorum.fetch.snapshot.max.bytes`, if it is set. Kafka's default would be slow,
+    /// because a leader reads the entire file for each chunk.
+    pub fetch_snapshot_bytes: Option<i32>,
     /// How long connecting to a voter may take.
     pub setup_timeout: SetupTimeout,
     /// `sasl.mechanism.controller.protocol`, if the controller listener has SASL.
@@ -85,6 +90,10 @@ impl QuorumConfig {
             setup_timeout: SetupTimeout::of(config),
             mechanism: config.channel_mechanism(Component::Quorum.channel()),
             request_timeout: time(config.controller_quorum_request_timeout_ms()),
+            fetch_bytes: config.controller_quorum_fetch_max_bytes() as i32,
+            fetch_snapshot_bytes: config
+                .explicit(broker_key::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES)
+                .map(|bytes| bytes as i32),
             election_backoff_max: time(config.controller_quorum_election_backoff_max_ms()),
             verification_timeout: Duration::from_millis(at_least(
                 config.trialog_leader_verification_timeout_ms(),

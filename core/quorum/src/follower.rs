@@ -29,8 +29,6 @@ use crate::instrumentation::{Mark, Mutant};
 
 /// The `max_wait_ms` of a Fetch, as in Kafka.
 const WAIT_MS: i32 = 500;
-/// The `max_bytes` of a Fetch, as in Kafka.
-const FETCH_BYTES: i32 = 8 << 20;
 /// The backoff after a failed request.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -168,7 +166,7 @@ impl Quorum {
             return;
         }
         self.reconcile_membership(cx);
-        let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
+        let request = self.fetch_request(store, WAIT_MS, self.config.fetch_bytes);
         let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
         let timeout = self.config.request_timeout + wait;
         if let Role::Follower(following) = &mut self.role {

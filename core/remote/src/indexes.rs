@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_base::config::Config;
 use trialog_base::object::{ObjectDone, ObjectOp};
 use trialog_base::time::Instant;
 use trialog_log::format::checkpoint::decode_epochs;
@@ -18,7 +19,7 @@ use crate::segment::Segment;
 
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// So many segments stay cached at least, and at most. In between they may use a quarter of `trialog.remote.cache.bytes`.
+/// So many segments stay cached at least, and at most. In between they may use [`bytes_max`].
 const SEGMENTS: Range<usize> = 8..1024;
 
 /// Consecutive batches that one request reads.
@@ -162,7 +163,7 @@ impl IndexCache {
                         Indexes::decode(segment, files, ctx.part_bytes() as u32 / 2, ctx.now())
                     };
                     if let Some(indexes) = manifest.split(&bytes).and_then(decode) {
-                        evict(&mut self.loaded, ctx.cache_bytes() as usize / 4);
+                        evict(&mut self.loaded, bytes_max(ctx.logs.config));
                         self.loaded.insert(*id, indexes);
                         return false;
                     }
@@ -187,6 +188,12 @@ impl IndexCache {
             !matches!(*stage, Stage::Backoff(until) if ctx.has_reached(until))
         });
     }
+}
+
+/// The memory for cached indexes.
+pub fn bytes_max(config: &Config) -> usize {
+    let limit = config.remote_log_index_file_cache_total_size_bytes();
+    limit.min(config.trialog_remote_cache_bytes() / 4) as usize
 }
 
 fn evict(loaded: &mut BTreeMap<Uuid, Indexes>, bytes_max: usize) {

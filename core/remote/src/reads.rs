@@ -4,6 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use trialog_base::config::Config;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
@@ -29,7 +30,7 @@ pub struct Reads {
 
 impl Reads {
     pub fn request(&mut self, ctx: &Context, log: LogId, offset: Offset) {
-        if self.positions.len() < POSITIONS_MAX
+        if self.positions.len() < positions_max(ctx.logs.config)
             && !self
                 .positions
                 .iter()
@@ -158,4 +159,10 @@ impl Reads {
                 .map_or(until, |next| next.from.min(until)),
         )
     }
+}
+
+/// The number of readers that may be served or wait.
+pub fn positions_max(config: &Config) -> usize {
+    let readers = config.remote_log_reader_threads() + config.remote_log_reader_max_pending_tasks();
+    POSITIONS_MAX.min(readers as usize)
 }

@@ -166,3 +166,22 @@ fn manifests_of_transformed_segments_are_rejected() {
         );
     }
 }
+
+#[test]
+fn kafkas_limits_on_indexes_and_readers_apply_below_the_fixed_ones() {
+    for (value, expected) in [("5", (5, 15)), ("2000000000", (250_000, 256))] {
+        let properties = [
+            ("trialog.remote.cache.bytes", "1000000"),
+            ("remote.log.index.file.cache.total.size.bytes", value),
+            ("remote.log.reader.max.pending.tasks", value),
+        ];
+        let config = trialog_base::config::Config::single(1, &["/a"], &properties).expect("valid");
+        assert_eq!(
+            (
+                crate::indexes::bytes_max(&config),
+                crate::reads::positions_max(&config)
+            ),
+            expected
+        );
+    }
+}

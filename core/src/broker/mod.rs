@@ -14,6 +14,7 @@ mod readiness;
 mod repair;
 mod shutdown;
 mod stall;
+mod timeouts;
 mod unsupported;
 
 use std::time::Duration;
@@ -67,6 +68,7 @@ pub struct Broker {
     pub isr_changes: IsrChanges,
     pub directories: DirectoryReports,
     request_timeout: Duration,
+    timeouts: timeouts::Timeouts,
     is_withdrawn: bool,
 }
 
@@ -76,6 +78,7 @@ impl Broker {
         Broker {
             client: ControllerClient::new(config, Component::Broker),
             request_timeout: lifecycle.interval * 2,
+            timeouts: timeouts::Timeouts::new(config),
             is_withdrawn: false,
             lifecycle,
             isr_changes: IsrChanges::default(),

@@ -66,6 +66,16 @@ impl Node {
         }
     }
 
+    pub(super) fn check_fatal_timeouts(&mut self, cx: &mut Cx) {
+        let now = cx.now.mono;
+        let is_starting = self.phase == Phase::Starting;
+        let startup = self.broker.check_startup_time(now, is_starting);
+        let directories = self.broker.check_failed_directories(now, &logs!(self));
+        if let Err(message) = startup.and(directories) {
+            self.halt(cx, Halt::Fatal(message));
+        }
+    }
+
     /// Lets the broker react to full and stalled disks.
     pub(super) fn watch_disks(&mut self, cx: &mut Cx) {
         let was_withdrawn = self.broker.is_withdrawn();

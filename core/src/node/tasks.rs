@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 28] = [
+pub(super) const TASKS: [Task; 29] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -135,6 +135,13 @@ pub(super) const TASKS: [Task; 28] = [
         run: Run::Once(Node::update_status),
         timer: |node| (node.broker).next_status(node.now, &node.image, node.is_only_node()),
         ..CHUNKED
+    },
+    Task {
+        name: "timeouts that stop the node",
+        triggers: &[Storage, Metadata, Phase],
+        run: Run::Once(Node::check_fatal_timeouts),
+        timer: |node| node.broker.next_fatal_timeout(),
+        ..SHORT
     },
     Task {
         name: "large metadata changes",

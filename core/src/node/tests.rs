@@ -11,6 +11,7 @@ mod describing;
 mod disk;
 mod durability;
 mod events;
+mod expiry;
 mod fetch_sessions;
 mod hostile;
 mod new_logs;

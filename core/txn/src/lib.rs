@@ -460,6 +460,10 @@ impl Machine for Transactions {
         }
     }
 
+    fn load_buffer_size(config: &Config) -> i64 {
+        config.transaction_state_log_load_buffer_size()
+    }
+
     fn time_out(_response: Response) -> Response {
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
     }

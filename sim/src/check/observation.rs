@@ -151,6 +151,9 @@ pub(super) struct NodeAudit<'a> {
 pub struct Checks {
     /// `log.retention.check.interval.ms`, in nanoseconds.
     pub every: u64,
+    /// `log.initial.task.delay.ms` in nanoseconds, or 0 if it is not set. Kafka's `LogManager` too
+    /// deletes nothing for this long after a start.
+    pub initial_delay: u64,
     /// The node's wall-clock time, in milliseconds.
     pub wall_ms: i64,
 }

@@ -29,9 +29,9 @@ use crate::net::{ClientId, MachineId};
 impl Checker {
     // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so these three repeat the model's methods.
 
-    /// See [`Model::set_retention_interval`](super::Model::set_retention_interval).
-    pub fn set_retention_interval(&mut self, interval: u64) {
-        self.model.set_retention_interval(interval);
+    /// See [`Model::set_retention_delay`](super::Model::set_retention_delay).
+    pub fn set_retention_delay(&mut self, delay: u64) {
+        self.model.set_retention_delay(delay);
     }
 
     /// See [`Model::violate`](super::Model::violate).

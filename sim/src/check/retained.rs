@@ -61,6 +61,7 @@ impl Retention {
                 > checks
                     .every
                     .saturating_mul(3)
+                    .saturating_add(checks.initial_delay)
                     .saturating_add(4 * SECOND + node_view.latency_max)
             {
                 model.violate_of(

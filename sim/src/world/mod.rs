@@ -64,8 +64,13 @@ impl World {
         if options.probes {
             env.machines.iter_mut().for_each(Machine::probe);
         }
-        env.checker
-            .set_retention_interval(env.timeout(broker_key::LOG_RETENTION_CHECK_INTERVAL_MS));
+        // Kafka's `LogManager` schedules the first retention check after the initial delay.
+        let initial = broker_key::LOG_INITIAL_TASK_DELAY_MS;
+        let delay = match env.machines[0].config().explicit(initial) {
+            Some(_) => initial,
+            None => broker_key::LOG_RETENTION_CHECK_INTERVAL_MS,
+        };
+        env.checker.set_retention_delay(env.timeout(delay));
         for (id, client) in
             plan.clients
                 .build(&plan.topics, env.machines[0].config(), &mut env.checker)

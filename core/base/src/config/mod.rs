@@ -182,6 +182,12 @@ impl Config {
         key.read(&self.values[key.index])
     }
 
+    /// The value of a property that the operator has set, for those whose default does not apply.
+    #[must_use]
+    pub fn explicit(&self, key: BrokerKey<i64>) -> Option<i64> {
+        self.set().contains_key(key.name).then(|| self.get(key))
+    }
+
     /// The value of a property whose name is known only at run time; `None` if [`table::BROKER`] has no such property.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&Value> {

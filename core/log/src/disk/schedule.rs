@@ -12,6 +12,8 @@ pub enum Timer {
     /// `flush.ms` has passed.
     Flush(LogId),
     Retention,
+    /// `producer.id.expiration.check.interval.ms` has passed.
+    Producers,
     Checkpoint,
     /// `log.cleaner.backoff.ms` has passed.
     Cleaner,
@@ -41,6 +43,7 @@ pub enum Task {
     BuildCheckpoints(usize),
     WriteIndexIntervals(usize),
     Retention,
+    ExpireProducers(LogId),
     OpenLogs,
     TruncateLogs,
     CloseLogs,
@@ -81,6 +84,7 @@ impl Schedule {
             Timer::Flush(_) | Timer::Writeback(_) => Wake::SyncRound,
             Timer::Checkpoint => Wake::Checkpoint,
             Timer::Retention
+            | Timer::Producers
             | Timer::Cleaner
             | Timer::Throttle(_)
             | Timer::Removal(_)

@@ -8,6 +8,7 @@ mod move_state;
 mod moves;
 mod opener;
 mod plans;
+mod producer_check;
 mod queries;
 mod remote_cache;
 mod repairs;

@@ -95,7 +95,8 @@ impl Opener {
         io.schedule
             .after(cx, io.config.checkpoint_interval_ms, Timer::Checkpoint);
         io.schedule
-            .after(cx, io.config.retention_check_interval_ms, Timer::Retention);
+            .after(cx, io.config.retention_delay_ms(), Timer::Retention);
+        super::producer_check::schedule(cx, io);
         io.schedule
             .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);
         self.resume(cx, io, logs, dirs);

@@ -187,6 +187,7 @@ impl LogStore {
             Task::BuildCheckpoints(dir) => dirs[dir].build_checkpoints(cx, io, logs),
             Task::WriteIndexIntervals(dir) => dirs[dir].index_intervals.write(cx, io, dir),
             Task::Retention => self.retention.resume(cx, io, logs),
+            Task::ExpireProducers(from) => super::producer_check::resume(cx, io, logs, from),
             Task::OpenLogs => self.opener.resume(cx, io, logs, dirs),
             Task::TruncateLogs => {
                 while let Some(id) = self.truncations.next_waiting(&self.io) {
@@ -207,6 +208,7 @@ impl LogStore {
             Timer::Writeback(dir) => dirs[dir].writeback.on_timer(),
             Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
+            Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {

@@ -363,6 +363,10 @@ impl Machine for ShareStates {
         self.position = offset;
     }
 
+    fn load_buffer_size(config: &Config) -> i64 {
+        config.share_coordinator_load_buffer_size()
+    }
+
     fn write_timeout_ms(config: &Config) -> i64 {
         config.share_coordinator_write_timeout_ms()
     }

@@ -2,6 +2,7 @@
 //! millisecond.
 
 mod controllers;
+mod limits;
 mod operators;
 mod voters;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use trialog_base::io::{Cx, Effects, Input};
+use trialog_base::io::{Cx, Effect, Effects, Input};
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
+use trialog_base::work::Job;
 use trialog_log::Sizes;
 use trialog_wire::find_coordinator_request::FindCoordinatorRequest;
 use trialog_wire::ids::{ConnId, LogId, PartitionIndex};
@@ -200,6 +201,31 @@ fn lose(world: &mut World) {
     groups.on_lost(&mut cx, &mut around, log, end);
     node.run_tasks(&mut cx);
     world.step(Input::Wakeup);
+}
+
+#[test]
+fn a_load_reads_its_buffer_size_or_one_batch() {
+    for (size, expected) in [("1", 3), ("1000000", 1)] {
+        let (mut world, conn) = world(&[("offsets.load.buffer.size", size)], Sizes::default());
+        commits(&mut world, conn, 0..3, 3);
+        lose(&mut world);
+        let mut reads = 0;
+        for _ in 0..100 {
+            world.step(Input::Wakeup);
+            if let Some(effect) = world.waiting.pop_front() {
+                reads += usize::from(matches!(
+                    effect,
+                    Effect::Work {
+                        job: Job::Unpack { .. },
+                        ..
+                    }
+                ));
+                world.happen(effect);
+            }
+        }
+        assert_eq!(reads, expected);
+        assert_eq!(committed(&mut world, 2), [2; PARTITIONS as usize]);
+    }
 }
 
 /// A read of the abandoned load may still be in flight.

@@ -5,10 +5,10 @@ use crate::check::ids::TopicPartition;
 use crate::check::records::RecordId;
 
 impl Model {
-    /// Sets the nodes' `log.retention.check.interval.ms`, in nanoseconds.
-    pub fn set_retention_interval(&mut self, interval: u64) {
+    /// Sets the time until a node's first retention check, in nanoseconds.
+    pub fn set_retention_delay(&mut self, delay: u64) {
         // A node's clock may run fast.
-        self.first_retention_check = interval - interval / 100;
+        self.first_retention_check = delay - delay / 100;
     }
 
     /// Whether retention may delete records of this partition.

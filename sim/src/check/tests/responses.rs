@@ -31,6 +31,7 @@ use crate::disk::Disk;
 const CONN: ConnId = ConnId(1);
 const TOPIC: &str = "topic-0";
 const CHECKS: Checks = Checks {
+    initial_delay: 0,
     every: SECOND,
     wall_ms: 5000,
 };

@@ -161,7 +161,10 @@ fn audit_due(env: &mut Env, machine: MachineId) {
         return;
     };
     let every = env.machines[machine].property(broker_key::LOG_RETENTION_CHECK_INTERVAL_MS);
+    let config = env.machines[machine].config();
+    let delay_ms = config.explicit(broker_key::LOG_INITIAL_TASK_DELAY_MS);
     let checks = Checks {
+        initial_delay: delay_ms.map_or(0, |ms| ms.unsigned_abs().saturating_mul(MILLISECOND)),
         every: u64::try_from(every)
             .unwrap_or(u64::MAX)
             .saturating_mul(MILLISECOND),

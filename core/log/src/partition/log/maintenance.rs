@@ -187,16 +187,23 @@ impl Log {
         self.unpark_reads(cx, io);
     }
 
+    /// Forgets the producers that have been idle for `producer.id.expiration.ms`.
+    pub fn expire_producers(&mut self, cx: &mut Cx<'_>, io: &Io) {
+        if self.is_serving() {
+            self.data.producers.expire(
+                cx.now.wall.0,
+                io.config.producer_id_expiration_ms,
+                cx.mutants,
+            );
+        }
+    }
+
     /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.
     pub fn check_retention(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
         if !self.is_serving() {
             return true;
         }
-        self.data.producers.expire(
-            cx.now.wall.0,
-            io.config.producer_id_expiration_ms,
-            cx.mutants,
-        );
+        self.expire_producers(cx, io);
         if self.cleanup != Cleanup::Unconfigured {
             self.cleanup = Cleanup::Expired(Check {
                 high_watermark: self.data.offsets.high_watermark,

@@ -1,0 +1,37 @@
+//! Expires producers between two retention checks, which expire them too.
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::LogId;
+
+use crate::disk::{Io, Task, Timer};
+use crate::partition::Logs;
+
+/// Sets the timer of the next check, unless the retention checks are frequent enough.
+pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
+    let config = &io.config;
+    let interval_ms = config.producer_check_interval_ms;
+    if interval_ms
+        < config
+            .retention_check_interval_ms
+            .max(config.retention_delay_ms())
+    {
+        io.schedule.after(cx, interval_ms, Timer::Producers);
+    }
+}
+
+/// Checks the chunk of logs that begins at `from`.
+pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
+    if io.stopping {
+        return;
+    }
+    let mut ids = (from.0..logs.next_id().0).map(LogId);
+    for id in ids.by_ref().take(Logs::CHUNK) {
+        if let Some(log) = logs.get_mut(id) {
+            log.expire_producers(cx, io);
+        }
+    }
+    match ids.next() {
+        Some(next) => io.schedule.resume(Task::ExpireProducers(next)),
+        None => schedule(cx, io),
+    }
+}
