@@ -6,13 +6,21 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// The prefixes of properties that are not drawn here.
-const LEFT_OUT: [&str; 40] = [
+const LEFT_OUT: [&str; 46] = [
     // They are drawn with tiered storage, and must be consistent with each other.
     "local.",
     "log.local.",
     "log.remote.",
     "remote.",
     "trialog.remote.",
+    // They stop the node.
+    "log.dir.failure.timeout.ms",
+    "server.max.startup.time.ms",
+    // They only shift or slow down work that every run does. `tests/property-sweep` sets them.
+    "controller.quorum.fetch.max.bytes",
+    "controller.quorum.fetch.snapshot.max.bytes",
+    "log.initial.task.delay.ms",
+    "producer.id.expiration.check.interval.ms",
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken the guarantee of acks=all, so only one topic draws them.
