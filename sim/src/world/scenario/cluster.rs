@@ -61,7 +61,8 @@ impl Runner {
         let base = config(&BTreeMap::new())?;
         let is_reserved = |name: &&String| {
             base.set().contains_key(*name)
-                || name.contains("log.dir")
+                || name.ends_with("log.dir")
+                || name.ends_with("log.dirs")
                 || *name == "controller.quorum.voters"
         };
         if let Some(name) = properties.keys().find(is_reserved) {
