@@ -106,7 +106,7 @@ macro_rules! receiver {
             as_controller: $ctx.on_controller_listener,
             is_forwarded: $ctx.envelope.is_some(),
             forwards: !$node.controller.is_active(),
-            may_alter_loggers: access!($node, $ctx).allows_on_cluster(AlterConfigs),
+            may_alter_brokers: access!($node, $ctx).allows_on_cluster(AlterConfigs),
         }
     };
 }

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use trialog_base::acl::Operation::AlterConfigs;
 use trialog_base::config::dynamic;
 use trialog_base::config::{Config, Dynamic, Level};
 use trialog_base::io::{CloseWhy, Cx};
@@ -22,6 +23,7 @@ use trialog_wire::{
     alter_configs_response, decode_response, incremental_alter_configs_response, request_frame,
 };
 
+use crate::api::authorization::Gate;
 use crate::api::connection::Response;
 use crate::api::context::RequestContext;
 use crate::instrumentation::Mutant;
@@ -45,7 +47,7 @@ pub struct Receiver<'a> {
     /// Another node will decide the request.
     pub forwards: bool,
     /// The client has AlterConfigs on the cluster.
-    pub may_alter_loggers: bool,
+    pub may_alter_brokers: bool,
 }
 
 /// The next step for a valid alteration.
@@ -328,9 +330,12 @@ impl Receiver<'_> {
             let is_logger = alteration.resource.kind == Resource::BROKER_LOGGER;
             let checked = if count[&alteration.resource] > 1 {
                 Err(repeated_resource())
-            } else if is_logger && !self.may_alter_loggers {
+            } else if is_logger && !self.may_alter_brokers {
                 // A denial precedes the errors of loggers, and the controller reports it.
                 Ok(Remaining::Decision)
+            } else if alteration.resource.kind == Resource::BROKER && !self.may_alter_brokers {
+                // The errors of the validation would reveal this broker's configuration.
+                check_changes(&alteration).and_then(|()| Err(self.deny(cx, ctx)))
             } else {
                 self.check_at_broker(&alteration)
             };
@@ -355,6 +360,17 @@ impl Receiver<'_> {
                 }),
                 Err(error) => Screened::Done(Response::unencodable(cx, ctx, &error)),
             },
+        )
+    }
+
+    /// Reports that the client lacks AlterConfigs on the cluster.
+    fn deny(self, cx: &mut Cx, ctx: &RequestContext) -> ApiError {
+        let mut gate = Gate::new(ctx, self.config, self.image);
+        _ = gate.cluster(AlterConfigs);
+        gate.report(cx);
+        ApiError::new(
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            "Cluster authorization failed.",
         )
     }
 

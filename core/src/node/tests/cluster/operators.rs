@@ -351,3 +351,40 @@ fn a_malformed_alteration_fails_alone_whichever_node_is_the_controller() {
         [true, true, true, false]
     );
 }
+
+#[test]
+fn a_client_without_the_right_gets_no_validation_of_broker_properties() {
+    use trialog_base::config::authorizer::STANDARD;
+    use trialog_wire::IncrementalAlterConfigsRequest;
+    use trialog_wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let mut cluster = Cluster::new();
+    cluster.all_ready();
+    // Only one follower has an authorizer, since anonymous voters could not elect a leader.
+    let at = (cluster.leader().expect("an active controller") + 1) % 3;
+    cluster.kill(at);
+    let mut properties = cluster.members[at].config.set().clone();
+    properties.insert("authorizer.class.name".into(), STANDARD.into());
+    cluster.members[at].config = Config::parse(&properties).expect("valid");
+    cluster.start(at);
+    cluster.all_ready();
+    assert_ne!(cluster.leader(), Some(at));
+    let invalid = AlterableConfig {
+        name: "log.retention.ms".into(),
+        value: Some("long".into()),
+        ..Default::default()
+    };
+    let brokers = AlterConfigsResource {
+        resource_type: trialog_metadata::Resource::BROKER,
+        configs: vec![invalid],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![brokers],
+        ..Default::default()
+    };
+    let results = cluster.call(at, 1, &request).responses;
+    assert_eq!(
+        results[0].error_code,
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+    );
+}
