@@ -31,11 +31,6 @@ final class NodeProperties {
             Path store = Path.of(System.getProperty("java.io.tmpdir"), "remote-" + server.clusterId());
             properties.put("trialog.remote.url", "file://" + Files.createDirectories(store));
         }
-        // Trialog expires producers in its retention check.
-        String expirationCheckMs = properties.get("producer.id.expiration.check.interval.ms");
-        if (expirationCheckMs != null) {
-            properties.putIfAbsent("log.retention.check.interval.ms", expirationCheckMs);
-        }
         // The Scala harness leaves a controller at the default, which all tests would share.
         if (!properties.containsKey("log.dir")) {
             properties.putIfAbsent("log.dirs", server.brokerConfig().metadataLogDir());

@@ -1,8 +1,11 @@
 package upstream.patches;
 
+import java.io.IOException;
 import java.util.stream.Stream;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.test.api.Type;
+import org.apache.kafka.metadata.properties.MetaPropertiesEnsemble;
+import org.apache.kafka.metadata.properties.PropertiesUtils;
 import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
 import upstream.runner.TestContext;
 
@@ -24,10 +27,18 @@ public final class Clusters {
         return mustSeparate ? Type.KRAFT : requested;
     }
 
+    /** The formatter draws directory ids, but tests expect those that the harness holds in memory. */
+    public static void storeDirectoryIds(MetaPropertiesEnsemble ensemble) throws IOException {
+        for (var directory : ensemble.logDirProps().entrySet()) {
+            PropertiesUtils.writePropertiesFile(directory.getValue().toProperties(), directory.getKey() + "/meta.properties", false);
+        }
+    }
+
     static void patch(Patcher patcher) throws Exception {
         String extensions = KIT + "junit.ClusterTestExtensions";
         patcher.append(extensions, "provideTestTemplateInvocationContexts", "$_ = Clusters.ofOneType($_);");
         patcher.prepend(extensions, "invocationContextForClusterType", "$1 = Clusters.type($1, $3);");
+        patcher.append(KIT + "KafkaClusterTestKit", "formatNode", "Clusters.storeDirectoryIds($1);");
 
         // Kafka tests its next release by default.
         String version = "org.apache.kafka.server.common.MetadataVersion";

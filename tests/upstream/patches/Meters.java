@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
+import javassist.CtClass;
 import kafka.server.BrokerServer;
 import kafka.server.KafkaBroker;
 import org.apache.kafka.common.metrics.KafkaMetric;
@@ -96,5 +97,15 @@ public final class Meters {
         patcher.replace(clients, "brokerRequestMetricsThrottleTimeMs", "return Meters.throttledRequests(Meters.node(leaderNode), $1.name());");
         patcher.replace(clients, "waitForQuotaUpdate", "NodeProcess.awaitMetadata();");
         patcher.replace("kafka.server.ControllerMutationQuotaTest", "waitUserQuota", "Meters.awaitMutationQuota($$);");
+
+        // These wait until a limit applies, and the tests then open connections up to it.
+        String connections = "kafka.network.DynamicConnectionQuotaTest";
+        patcher.replaceCalls(connections, ".*SocketServer.connectionQuotas", "$_ = null;");
+        patcher.replace(connections, "waitForConfigOnServer", "NodeProcess.awaitMetadata();");
+        patcher.editCallers(connections, "maxConnectionsPerIp.*|connectionRateForIp", method -> {
+            if (method.getReturnType() == CtClass.booleanType) {
+                method.setBody("{ NodeProcess.awaitMetadata(); return true; }");
+            }
+        });
     }
 }

@@ -57,6 +57,22 @@ public final class Patcher {
         edited.add(load(type));
     }
 
+    /** Selects methods by what they call, because lambdas have no stable names. */
+    void editCallers(String type, String callees, Edit edit) throws Exception {
+        edit(type, ".*", method -> {
+            var called = new LinkedHashSet<String>();
+            method.instrument(new ExprEditor() {
+                @Override
+                public void edit(MethodCall call) {
+                    called.add(call.getMethodName());
+                }
+            });
+            if (called.stream().anyMatch(name -> name.matches(callees))) {
+                edit.apply(method);
+            }
+        });
+    }
+
     void allowSubclasses(String name) throws NotFoundException {
         CtClass type = load(name);
         type.setModifiers(Modifier.clear(type.getModifiers(), Modifier.FINAL));

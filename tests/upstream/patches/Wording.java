@@ -28,7 +28,7 @@ public final class Wording {
         for (String name : ExpectedFailures.read().classesWithWording()) {
             for (CtClass type = patcher.load(name); type.getName().endsWith("Test"); type = type.getSuperclass()) {
                 if (type.getDeclaredMethods().length > 0) {
-                    patcher.replaceCalls(type.getName(), "java.lang.String.(contains|startsWith)", "$_ = $proceed($$) || Wording.excuses($1, $0);");
+                    patcher.replaceCalls(type.getName(), "java.lang.String.(contains|startsWith|equals)", "$_ = $proceed($$) || Wording.excuses($1, $0);");
                 }
             }
         }

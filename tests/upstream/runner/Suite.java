@@ -22,6 +22,8 @@ public final class Suite {
 
     static final PrintStream CONSOLE = System.out;
     static final boolean TARGETS_KAFKA = "kafka".equals(System.getenv("TRIALOG_TARGET"));
+    /** On a busy machine, the clients of these tests are too slow to exceed their quota. */
+    private static final String MEASURES_RATE = ".*QuotaTest#test(Throttled.*|QuotaOverrideDelete|.*RateQuota)";
 
     private final Path logs;
     private final ExpectedFailures expected;
@@ -85,30 +87,37 @@ public final class Suite {
 
     /**
      * Kafka's tests have fixed deadlines, and some race with the propagation of metadata. So a
-     * failed method runs again under less load. A crash and an unexpected pass are final.
+     * method with an unexpected result runs again under less load. A crash is final.
      */
     private void run(List<Method> methods) throws Exception {
-        int cores = Runtime.getRuntime().availableProcessors();
-        int jobs = setting("TRIALOG_UPSTREAM_JOBS", Math.min(4 * cores, 16));
-        int attempts = setting("TRIALOG_UPSTREAM_ATTEMPTS", 2);
-        for (int attempt = 1; attempt <= attempts && !methods.isEmpty(); attempt++) {
-            CONSOLE.printf("attempt %d: running %d methods%n", attempt, methods.size());
-            var pool = Executors.newFixedThreadPool(attempt == 1 ? jobs : Math.max(1, jobs / 4));
-            var runs = new LinkedHashMap<Method, Future<List<Verdict>>>();
-            for (Method method : methods) {
-                runs.put(method, pool.submit(new MethodRun(method, expected, logs)));
+        int jobs = setting("TRIALOG_UPSTREAM_JOBS", Math.min(4 * Runtime.getRuntime().availableProcessors(), 16));
+        int fewJobs = Math.max(1, jobs / 4);
+        runSideBySide(methods.stream().filter(method -> !method.name().matches(MEASURES_RATE)).toList(), jobs);
+        runSideBySide(methods.stream().filter(method -> method.name().matches(MEASURES_RATE)).toList(), fewJobs);
+        for (int attempt = 2; attempt <= setting("TRIALOG_UPSTREAM_ATTEMPTS", 3); attempt++) {
+            List<Method> retried = methods.stream().filter(this::isRetriable).toList();
+            for (Method method : retried) {
+                CONSOLE.printf("RETRIED: %s, attempt %d%n", method.name(), attempt);
             }
-            for (Method method : methods) {
-                verdicts.put(method, runs.get(method).get());
-            }
-            pool.shutdown();
-            methods = methods.stream().filter(this::isRetriable).toList();
+            runSideBySide(retried, attempt == 2 ? fewJobs : 1);
         }
     }
 
+    private void runSideBySide(List<Method> methods, int jobs) throws Exception {
+        var pool = Executors.newFixedThreadPool(jobs);
+        var runs = new HashMap<Method, Future<List<Verdict>>>();
+        for (Method method : methods) {
+            runs.put(method, pool.submit(new MethodRun(method, expected, logs)));
+        }
+        for (Method method : methods) {
+            verdicts.put(method, runs.get(method).get());
+        }
+        pool.shutdown();
+    }
+
     private boolean isRetriable(Method method) {
-        var errors = verdicts.get(method).stream().filter(Verdict::isError).distinct();
-        return errors.toList().equals(List.of(Verdict.FAILED));
+        List<Verdict> latest = verdicts.get(method);
+        return latest.stream().anyMatch(Verdict::isError) && !latest.contains(Verdict.CRASHED);
     }
 
     private static int setting(String variable, int defaultValue) {
