@@ -25,6 +25,7 @@ public final class Wording {
 
     static void patch(Patcher patcher) throws Exception {
         patcher.append("org.junit.jupiter.api.AssertionUtils", "objectsAreEqual", "$_ = $_ || Wording.excuses($1, $2);");
+        patcher.append("org.junit.Assert", "equalsRegardingNull", "$_ = $_ || Wording.excuses($1, $2);");
         for (String name : ExpectedFailures.read().classesWithWording()) {
             for (CtClass type = patcher.load(name); type.getName().endsWith("Test"); type = type.getSuperclass()) {
                 if (type.getDeclaredMethods().length > 0) {
