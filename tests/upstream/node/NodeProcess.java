@@ -45,6 +45,16 @@ public final class NodeProcess {
         }
     }
 
+    /** Waits until no replica of the test has moved between log directories for a second. */
+    public static void awaitMoves() throws InterruptedException {
+        int idlePolls = 0;
+        while (idlePolls < 10) {
+            Thread.sleep(100);
+            boolean isMoving = TestContext.current().nodes.stream().anyMatch(node -> node.metric("trialog_moving_replicas").orElse(0) > 0);
+            idlePolls = isMoving ? 0 : idlePolls + 1;
+        }
+    }
+
     /** The sum over the matching series: one with labels, or all of a name. Empty if there is none. */
     public OptionalLong metric(String series) {
         String withLabels = series + "{";
