@@ -4,6 +4,9 @@
 //! Submissions grow with the load, so a busy node hands off most of its jobs. Clients' batches have their own threads: a few kilobytes of
 //! them can take a second to decompress, which must not delay replication or recovery. Compaction has its own threads too,
 //! with a low priority, and never runs inline.
+//!
+//! A job, or the window of its codec, may hold all that it has decompressed. So the queue counts
+//! those bytes, and jobs that exceed their allowance run one at a time on a thread of their own.
 
 use std::io;
 use std::sync::Arc;
@@ -23,6 +26,8 @@ const HANDOFF_COST: usize = 256 * 1024;
 const INLINE_COST_MAX: usize = 4 << 20;
 /// An inline job that decompresses more than this restarts on a worker.
 const INLINE_UNPACKED_BYTES: u64 = 1024 * 1024;
+/// A worker's job that decompresses more than this restarts on the thread for large jobs.
+const WORKER_UNPACKED_BYTES: u64 = 32 << 20;
 
 /// A finished job.
 pub type JobCompletion = (Token, JobResult);
@@ -40,9 +45,16 @@ struct Workers {
     results: UnboundedReceiver<Vec<JobCompletion>>,
     /// For the log's jobs, for clients' batches, and for compaction.
     pools: [Pool<Chunk>; 3],
+    /// The thread for large jobs. Only the other workers submit to it.
+    _large_jobs: Pool<Chunk>,
 }
 
-struct JobWorker(UnboundedSender<Vec<JobCompletion>>);
+#[derive(Clone)]
+struct JobWorker {
+    results: UnboundedSender<Vec<JobCompletion>>,
+    /// Takes the jobs that exceed [`WORKER_UNPACKED_BYTES`]. `None` for the worker that runs them.
+    large_jobs: Option<Arc<Queue<Chunk>>>,
+}
 
 impl Work {
     /// Uses up to `threads` threads for each of the three kinds of jobs.
@@ -51,7 +63,16 @@ impl Work {
     /// If a thread cannot start.
     pub fn start(threads: usize, has_spare_cores: bool) -> io::Result<Work> {
         let (sender, results) = unbounded_channel();
-        let new_worker = move || JobWorker(sender.clone());
+        let unlimited = JobWorker {
+            results: sender.clone(),
+            large_jobs: None,
+        };
+        let large_jobs = Pool::start("trialog-unpack", 1, move || unlimited.clone())?;
+        let limited = JobWorker {
+            results: sender,
+            large_jobs: Some(Arc::clone(&large_jobs.queue)),
+        };
+        let new_worker = move || limited.clone();
         Ok(Work(Some(Workers {
             inline_budget: if has_spare_cores {
                 HANDOFF_COST
@@ -65,6 +86,7 @@ impl Work {
                 Pool::start("trialog-clean", threads, Priority::Low.apply(new_worker))?,
             ],
             results,
+            _large_jobs: large_jobs,
         })))
     }
 
@@ -135,9 +157,27 @@ impl Worker<Chunk> for JobWorker {
         let jobs = chunks
             .into_iter()
             .flatten()
-            .take_while(|_| !self.0.is_closed());
-        // The driver may have ended.
-        let _ = self.0.send(jobs.map(run).collect());
+            .take_while(|_| !self.results.is_closed());
+        let done = Vec::from_iter(jobs.filter_map(|job| self.run_or_hand_off(job)));
+        if !done.is_empty() {
+            // The driver may have ended.
+            let _ = self.results.send(done);
+        }
+    }
+}
+
+impl JobWorker {
+    fn run_or_hand_off(&self, (token, job): (Token, Job)) -> Option<JobCompletion> {
+        let Some(large_jobs) = &self.large_jobs else {
+            return Some(run((token, job)));
+        };
+        match work::run_within(job, WORKER_UNPACKED_BYTES) {
+            Ok(result) => Some((token, result)),
+            Err(job) => {
+                large_jobs.push([vec![(token, job)]]);
+                None
+            }
+        }
     }
 }
 

@@ -1,14 +1,18 @@
 //! Builds the records that a share group writes to its dead-letter topic. KIP-1191.
-
-use std::collections::BTreeMap;
+//!
+//! The originals are decompressed as a stream. Only the copies for one batch of letters are held.
 
 use bytes::Bytes;
-use trialog_wire::batch::{BatchOptions, HEADER_LEN, RecordToWrite, encode_batch, stored_batches};
+use trialog_wire::batch::{
+    BatchOptions, BatchView, Compression, HEADER_LEN, RecordToWrite, encode_batch, stored_batches,
+};
 use trialog_wire::ids::Offset;
 use trialog_wire::{Parts, Str};
 
-use super::RecordsFault;
-use super::unpack::for_each_record;
+use super::codec::decoder_within;
+use super::find::bad_records;
+use super::records::{Fields, RecordError, Records, Source, Window};
+use super::{RecordsFault, RecordsFaultKind, messages};
 
 /// An upper bound on the bytes of a record's lengths, deltas and attributes, with six headers.
 const RECORD_OVERHEAD: usize = 48;
@@ -30,6 +34,8 @@ pub struct DeadLetters {
     pub timestamp: i64,
     /// The batch ends before it exceeds this size, but has at least one record.
     pub max_bytes: usize,
+    /// The job fails if the key and value for the first letter together exceed this size.
+    pub copy_bytes_max: usize,
 }
 
 /// A record that was not processed.
@@ -44,39 +50,123 @@ pub struct Letter {
 }
 
 pub(super) fn build(job: &DeadLetters, budget: &mut u64) -> Result<(Bytes, Offset), RecordsFault> {
-    let mut records: BTreeMap<_, _> = job
-        .letters
-        .iter()
-        .map(|letter| (letter.offset, record(job, letter)))
-        .collect();
-    let (mut copied, mut next) = (0, 0);
-    for batch in stored_batches(&job.originals.to_bytes()).flatten() {
-        let from = std::mem::replace(&mut next, batch.header.next_offset().0);
-        let is_needed = records
-            .range(from..)
-            .next()
-            .is_some_and(|(offset, _)| *offset < next);
-        // Once the copies fill the batch, the later letters are left out below.
-        if is_needed && copied <= job.max_bytes {
-            for_each_record(&batch, budget, |offset, key, value| {
-                if let Some(record) = records.get_mut(&offset).filter(|_| copied <= job.max_bytes) {
-                    record.key = key.map(Bytes::copy_from_slice);
-                    record.value = value.map(Bytes::copy_from_slice);
-                    copied += size(record);
-                }
-            })?;
+    let mut batch = LetterBatch {
+        job,
+        pending: &job.letters,
+        records: Vec::new(),
+        bytes: HEADER_LEN,
+    };
+    for original in stored_batches(&job.originals.to_bytes()).flatten() {
+        batch.copy_batch(&original, budget).map_err(bad_records)?;
+    }
+    batch.skip_to(i64::MAX);
+    let last = job.letters[..batch.records.len()]
+        .last()
+        .ok_or_else(|| RecordsFault {
+            kind: RecordsFaultKind::TooLarge,
+            message: "it exceeds the topic's max.message.bytes".to_owned(),
+            records: Vec::new(),
+        })?;
+    let encoded = encode_batch(BatchOptions::default(), &batch.records);
+    Ok((encoded, Offset(last.offset).next()))
+}
+
+/// The batch under construction. It has a record for each of the job's first letters.
+struct LetterBatch<'a> {
+    job: &'a DeadLetters,
+    /// The letters to add. Empty once the batch is full.
+    pending: &'a [Letter],
+    records: Vec<RecordToWrite>,
+    /// An upper bound on the encoded size.
+    bytes: usize,
+}
+
+impl LetterBatch<'_> {
+    fn copy_batch(&mut self, original: &BatchView, budget: &mut u64) -> Result<(), RecordError> {
+        if original.header.is_control() || !self.needs(original) {
+            return Ok(());
+        }
+        if original.is_message() {
+            return messages::each(original, budget, |message| self.copy_message(&message));
+        }
+        let payload = original.records();
+        match original.header.compression() {
+            None => Err(RecordError::Malformed("the compression type is unknown")),
+            Some(Compression::None) => self.copy_records(original, &payload[..]),
+            Some(codec) => {
+                let decoder = decoder_within(codec, &payload, budget)?;
+                self.copy_records(original, Window::new(decoder))
+            }
         }
     }
-    let (mut batch, mut bytes, mut end) = (Vec::new(), HEADER_LEN, Offset(0));
-    for (offset, record) in records {
-        bytes += size(&record);
-        if bytes > job.max_bytes && !batch.is_empty() {
-            break;
+
+    fn copy_records(
+        &mut self,
+        original: &BatchView,
+        source: impl Source,
+    ) -> Result<(), RecordError> {
+        let mut records = Records::new(source);
+        for _ in 0..original.header.count {
+            let offset = original
+                .header
+                .base_offset
+                .0
+                .saturating_add(records.seek_next_key()?);
+            self.skip_to(offset);
+            if self.next_offset() == Some(offset) {
+                self.push(records.copy_fields(self.job.copy_bytes_max)?);
+            }
+            if !self.needs(original) {
+                break;
+            }
         }
-        batch.push(record);
-        end = Offset(offset).next();
+        Ok(())
     }
-    Ok((encode_batch(BatchOptions::default(), &batch), end))
+
+    fn copy_message(&mut self, message: &messages::Message) {
+        self.skip_to(message.offset);
+        if self.next_offset() == Some(message.offset) {
+            let fields = [message.key, message.value];
+            let bytes: usize = fields.iter().flatten().map(|field| field.len()).sum();
+            let fits = bytes <= self.job.copy_bytes_max;
+            self.push(fits.then(|| fields.map(|field| field.map(Bytes::copy_from_slice))));
+        }
+    }
+
+    fn next_offset(&self) -> Option<i64> {
+        self.pending.first().map(|letter| letter.offset)
+    }
+
+    fn needs(&self, original: &BatchView) -> bool {
+        self.next_offset()
+            .is_some_and(|next| next < original.header.next_offset().0)
+    }
+
+    /// Adds the letters before `offset`, whose originals are gone.
+    fn skip_to(&mut self, offset: i64) {
+        while self.next_offset().is_some_and(|next| next < offset) {
+            self.push(Some([None, None]));
+        }
+    }
+
+    /// Adds the next letter, or ends the batch before it. `None` is an original that is too large.
+    fn push(&mut self, fields: Option<Fields>) {
+        let letter = fields.map(|[key, value]| RecordToWrite {
+            key,
+            value,
+            ..record(self.job, &self.pending[0])
+        });
+        match letter {
+            Some(letter)
+                if self.records.is_empty() || self.bytes + size(&letter) <= self.job.max_bytes =>
+            {
+                self.bytes += size(&letter);
+                self.records.push(letter);
+                self.pending = &self.pending[1..];
+            }
+            Some(_) | None => self.pending = &[],
+        }
+    }
 }
 
 fn record(job: &DeadLetters, letter: &Letter) -> RecordToWrite {
@@ -138,6 +228,7 @@ mod tests {
                     .into(),
                 timestamp: 0,
                 max_bytes,
+                copy_bytes_max: 1_000,
             };
             let (batch, end) = build(&job, &mut 1_000_000).expect("intact");
             let records = unpack(&batch, &mut 1_000_000)

@@ -50,7 +50,7 @@ fn fault(message: impl Into<String>) -> RecordsFault {
     }
 }
 
-fn bad_records(error: RecordError) -> RecordsFault {
+pub(super) fn bad_records(error: RecordError) -> RecordsFault {
     fault(match error {
         RecordError::Malformed(what) => format!("the records are malformed: {what}"),
         RecordError::Codec(error) => format!("the records cannot be decompressed: {error}"),

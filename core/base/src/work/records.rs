@@ -19,6 +19,9 @@ pub struct RecordInfo {
     pub has_key: bool,
 }
 
+/// The key and the value of a record. `None` is null.
+pub type Fields = [Option<Bytes>; 2];
+
 /// Why a record could not be parsed.
 #[derive(Debug)]
 pub enum RecordError {
@@ -145,18 +148,63 @@ impl<S: Source> Records<S> {
         Ok(())
     }
 
-    fn skip(&mut self, mut len: u64) -> Result<(), RecordError> {
+    fn skip(&mut self, len: u64) -> Result<(), RecordError> {
+        self.read(len, |_| {})
+    }
+
+    /// Passes the next `len` bytes of the record to `visit`, a window at a time.
+    fn read(&mut self, mut len: u64, mut visit: impl FnMut(&[u8])) -> Result<(), RecordError> {
         self.take(len)?;
         while len > 0 {
-            let have = self.source.fill(1)?.len() as u64;
-            if have == 0 {
+            let buffered = self.source.fill(1)?;
+            if buffered.is_empty() {
                 return Err(RecordError::Malformed("the last record is truncated"));
             }
-            let step = have.min(len);
-            self.source.consume(step as usize);
-            len -= step;
+            let step = len.min(buffered.len() as u64) as usize;
+            visit(&buffered[..step]);
+            self.source.consume(step);
+            len -= step as u64;
         }
         Ok(())
+    }
+
+    /// Skips what is left of the current record, and stops before the key of the next one.
+    /// Returns its offset delta.
+    pub fn seek_next_key(&mut self) -> Result<i64, RecordError> {
+        self.skip(self.left)?;
+        self.start_record()?;
+        let _timestamp_delta = self.varint()?;
+        self.varint()
+    }
+
+    /// Copies the key and the value after [`Records::seek_next_key`]. Returns `None`, without
+    /// decompressing the excess, if together they exceed `bytes_max`.
+    pub fn copy_fields(&mut self, mut bytes_max: usize) -> Result<Option<Fields>, RecordError> {
+        let mut fields = [None, None];
+        for field in &mut fields {
+            let Ok(len) = usize::try_from(self.varint()?) else {
+                continue;
+            };
+            if len > bytes_max {
+                return Ok(None);
+            }
+            bytes_max -= len;
+            let mut copy = Vec::new();
+            self.read(len as u64, |bytes| copy.extend_from_slice(bytes))?;
+            *field = Some(copy.into());
+        }
+        Ok(Some(fields))
+    }
+
+    /// Reads the length and the attributes of a record.
+    fn start_record(&mut self) -> Result<(), RecordError> {
+        self.left = 10;
+        let size = self.varint()?;
+        if !(0..=i64::from(i32::MAX)).contains(&size) {
+            return Err(RecordError::Malformed("a record's length is out of range"));
+        }
+        self.left = size.unsigned_abs();
+        self.skip(1)
     }
 
     /// A length-prefixed field; false if it is null.
@@ -187,13 +235,7 @@ impl<S: Source> Records<S> {
     /// Handles a record that crosses the end of the window, and finds the cause of an error.
     #[inline(never)]
     fn stream_record(&mut self) -> Result<RecordInfo, RecordError> {
-        self.left = 10;
-        let size = self.varint()?;
-        if !(0..=i64::from(i32::MAX)).contains(&size) {
-            return Err(RecordError::Malformed("a record's length is out of range"));
-        }
-        self.left = size.unsigned_abs();
-        self.skip(1)?;
+        self.start_record()?;
         let timestamp_delta = self.varint()?;
         let offset_delta = self.varint()?;
         let has_key = self.skip_field(true)?;
@@ -270,8 +312,6 @@ fn take_field(bytes: &mut &[u8]) -> Option<bool> {
 
 /// The key and value of a small record in an uncompressed batch.
 pub struct SmallRecord {
-    /// Its offset, relative to the base offset of its batch.
-    pub offset_delta: i64,
     /// Null if `None`.
     pub key: Option<Bytes>,
     /// Null if `None`.
@@ -295,7 +335,7 @@ pub fn parse_record(records: &Bytes) -> Option<(SmallRecord, usize)> {
     let end = at.checked_add(len).filter(|end| *end <= records.len())?;
     at += 1;
     varint(&mut at)?;
-    let offset_delta = varint(&mut at)?;
+    varint(&mut at)?;
     let field = |at: &mut usize| -> Option<Option<Bytes>> {
         let len = varint(at)?;
         if len == -1 {
@@ -311,7 +351,6 @@ pub fn parse_record(records: &Bytes) -> Option<(SmallRecord, usize)> {
         Some(Some(field))
     };
     let record = SmallRecord {
-        offset_delta,
         key: field(&mut at)?,
         value: field(&mut at)?,
     };

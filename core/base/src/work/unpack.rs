@@ -38,7 +38,7 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
         records: Vec::new(),
     };
     // Copy the fields, so that a retained record does not keep its entire block in memory.
-    for_each_record(batch, budget, |_, key, value| {
+    for_each_record(batch, budget, |key, value| {
         let (key, value) = (
             key.map(Bytes::copy_from_slice),
             value.map(Bytes::copy_from_slice),
@@ -48,20 +48,18 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
     Ok(unpacked)
 }
 
-/// Passes the offset, key and value of each record to `take`. A control batch has none.
-pub(super) fn for_each_record(
+/// Passes the key and value of each record to `take`. A control batch has none.
+fn for_each_record(
     batch: &BatchView,
     budget: &mut u64,
-    mut take: impl FnMut(i64, Option<&[u8]>, Option<&[u8]>),
+    mut take: impl FnMut(Option<&[u8]>, Option<&[u8]>),
 ) -> Result<(), RecordsFault> {
     let header = &batch.header;
     if header.is_control() {
         return Ok(());
     }
     if batch.is_message() {
-        let taken = messages::each(batch, budget, |message| {
-            take(message.offset, message.key, message.value)
-        });
+        let taken = messages::each(batch, budget, |message| take(message.key, message.value));
         return taken.map_err(|error| fault(format!("the messages cannot be read: {error:?}")));
     }
     let codec = header.compression();
@@ -83,8 +81,7 @@ pub(super) fn for_each_record(
     };
     while !left.is_empty() {
         let (record, size) = parse_record(&left).ok_or_else(|| fault("a record is truncated"))?;
-        let offset = header.base_offset.0.saturating_add(record.offset_delta);
-        take(offset, record.key.as_deref(), record.value.as_deref());
+        take(record.key.as_deref(), record.value.as_deref());
         left = left.slice(size..);
     }
     Ok(())

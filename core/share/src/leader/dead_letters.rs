@@ -150,6 +150,7 @@ impl SharePartition {
             originals: Parts::new(),
             timestamp: cx.now.wall.0,
             max_bytes: BATCH_BYTES.min(destination.max_bytes),
+            copy_bytes_max: destination.max_bytes,
         });
         if copies {
             self.dead_letters = Stage::Reading(destination, job);
