@@ -1,6 +1,7 @@
 //! Share sessions: the partitions that each member fetches from this broker, and the epoch of its next request.
 //!
 //! A session ends with the connection that opened it. None is ever evicted, so a full cache rejects new ones.
+//! One connection gets only a small part of the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,12 @@ pub const CLOSE: i32 = -1;
 pub const SESSION_PARTITIONS_MAX: usize = 10_000;
 /// The most partitions in all sessions.
 const PARTITIONS_MAX: usize = 1_000_000;
+/// A session with at most this many partitions is accepted even beyond [`PARTITIONS_MAX`].
+const RESERVED_PARTITIONS: usize = 100;
+/// The most sessions of one connection. A consumer needs one.
+const CONNECTION_SESSIONS_MAX: usize = 100;
+/// The most partitions in the sessions of one connection.
+const CONNECTION_PARTITIONS_MAX: usize = 2 * SESSION_PARTITIONS_MAX;
 
 /// Identifies a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +72,9 @@ impl Sessions {
     ) -> Result<(), ErrorCode> {
         let previous = self.sessions.get(member).map(|session| session.conn);
         self.close(member);
-        if self.sessions.len() as i64 >= sessions_max {
+        if self.sessions.len() as i64 >= sessions_max
+            || self.members_on(conn).count() >= CONNECTION_SESSIONS_MAX
+        {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
         let conn = mutants.instead(Mutant::ReleaseOnOldConnection, conn, || {
@@ -122,7 +131,7 @@ impl Sessions {
             session.partitions.remove(&partition);
         }
         self.partitions += session.partitions.len();
-        if session.partitions.len() > SESSION_PARTITIONS_MAX || self.partitions > PARTITIONS_MAX {
+        if !new.is_empty() && self.exceeds_limit(&self.sessions[member]) {
             self.close(member);
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
@@ -172,7 +181,21 @@ impl Sessions {
     /// A member whose session was opened on `conn`.
     #[must_use]
     pub fn member_on(&self, conn: ConnId) -> Option<Member> {
-        let (found, member) = self.by_conn.range((conn, Member::default())..).next()?;
-        (*found == conn).then(|| member.clone())
+        self.members_on(conn).next().cloned()
+    }
+
+    fn members_on(&self, conn: ConnId) -> impl Iterator<Item = &Member> {
+        let later = self.by_conn.range((conn, Member::default())..);
+        later.map_while(move |(found, member)| (*found == conn).then_some(member))
+    }
+
+    fn exceeds_limit(&self, session: &Session) -> bool {
+        let size = session.partitions.len();
+        let on_connection = self
+            .members_on(session.conn)
+            .map(|member| self.sessions[member].partitions.len());
+        size > SESSION_PARTITIONS_MAX
+            || on_connection.sum::<usize>() > CONNECTION_PARTITIONS_MAX
+            || (size > RESERVED_PARTITIONS && self.partitions > PARTITIONS_MAX)
     }
 }
