@@ -375,6 +375,7 @@ impl RollingHash {
             | CloseWhy::LoginFailed
             | CloseWhy::LoginTimeout
             | CloseWhy::DiskStalled
+            | CloseWhy::ResponseBudget
             | CloseWhy::SessionExpired => self.shown(why),
         }
     }

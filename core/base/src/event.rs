@@ -200,6 +200,8 @@ pub enum CloseWhy {
     SessionExpired,
     /// The peer does not read its responses.
     Stalled,
+    /// A large response was dropped, because unsent responses have used up their memory.
+    ResponseBudget,
     /// The node stops.
     Shutdown,
     /// A produce with acks=0 failed: closing is the only way to report it (as Kafka does).

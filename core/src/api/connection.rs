@@ -6,6 +6,7 @@
 
 mod access;
 mod completion;
+mod large_responses;
 mod throttle_time;
 mod throttling;
 
@@ -23,6 +24,7 @@ use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
 use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
+use large_responses::{Kind, LargeResponses, SMALL_BYTES_MAX};
 use throttling::Throttles;
 
 use super::connection_quotas::{Admission, ConnectionQuotas};
@@ -35,7 +37,8 @@ pub use throttling::FetchAllowance;
 
 /// The budget for pending requests if `queued.max.request.bytes` is not set.
 const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;
-/// The budget for unsent responses. Above it, a fetch returns only one batch.
+/// The budget for unsent responses. Above it, a fetch returns only one batch, and
+/// `large_responses` applies.
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 /// A connection with this many pending requests is paused.
 const PIPELINED_MAX: usize = 256;
@@ -130,6 +133,7 @@ pub struct Connections {
     held: u64,
     /// Bytes of unsent responses.
     unsent: u64,
+    large_responses: LargeResponses,
     /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
@@ -164,6 +168,7 @@ impl Connections {
             next_request: 0,
             held: 0,
             unsent: 0,
+            large_responses: LargeResponses::default(),
             waiting: 0,
             quotas: ConnectionQuotas::new(config),
             throttles: Throttles::new(config),
@@ -340,6 +345,7 @@ impl Connections {
         connection.unsent -= bytes;
         connection.active = now;
         self.unsent -= bytes;
+        self.large_responses.release(now, conn, bytes);
         self.ready.insert(conn);
         self.update_pause(conn, out);
     }
@@ -356,6 +362,7 @@ impl Connections {
         }
         self.unadmitted.remove(&(connection.listener, conn));
         self.throttles.release(conn);
+        self.large_responses.release(now, conn, connection.unsent);
         self.unsent -= std::mem::take(&mut connection.unsent);
         self.starved.remove(&conn);
         let started = connection
@@ -434,7 +441,12 @@ impl Connections {
     fn start_on(&mut self, cx: &mut Cx, conn: ConnId) -> Option<Incoming> {
         let connection = self.connections.get_mut(&conn)?;
         let is_throttled = self.throttles.holds(conn, connection.queued.len());
-        if connection.closing || connection.unsent > UNSENT_MAX || is_throttled {
+        let unsent_max = if self.unsent < RESPONSE_BYTES_MAX {
+            UNSENT_MAX
+        } else {
+            SMALL_BYTES_MAX
+        };
+        if connection.closing || connection.unsent > unsent_max || is_throttled {
             return None;
         }
         let (next, _) = connection.queued.front()?;
@@ -487,7 +499,7 @@ impl Connections {
         let header = match header {
             Ok(header) => header,
             Err(response) => {
-                self.finish(cx, conn, id, response);
+                self.finish(cx, conn, id, Kind::Other, response);
                 return None;
             }
         };
@@ -583,6 +595,9 @@ impl Connections {
     /// Closes connections without traffic for `connections.max.idle.ms`. As in Kafka, a pending request is no excuse: a paused
     /// connection is not read, so its end would go unnoticed.
     pub fn check_idle(&mut self, now: Instant, out: &mut Effects) {
+        for conn in self.large_responses.find_stalled(now) {
+            self.close(conn, CloseWhy::Stalled, out);
+        }
         for _ in 0..IDLE_CHECKS_PER_STEP {
             let Some((due, conn)) = self.checks.first().copied() else {
                 break;
@@ -616,7 +631,10 @@ impl Connections {
     /// When to call [`Connections::check_idle`].
     #[must_use]
     pub fn next_check(&self) -> Option<Instant> {
-        self.checks.first().map(|(due, _)| *due)
+        let idle = self.checks.first().map(|(due, _)| *due);
+        idle.into_iter()
+            .chain(self.large_responses.next_check())
+            .min()
     }
 
     /// Whether a starved connection can be resumed. [`Connections::check_idle`] does that, also while no listener is served.
@@ -680,5 +698,7 @@ impl Connections {
         );
         let unsent: u64 = self.connections.values().map(|c| c.unsent).sum();
         assert_eq!(unsent, self.unsent, "bytes of unsent responses");
+        self.large_responses
+            .check(|conn| self.connections.get(&conn).map_or(0, |c| c.unsent));
     }
 }

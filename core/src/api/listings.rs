@@ -17,6 +17,10 @@ use super::context::RequestContext;
 use super::controller::auto_creation::AutoCreation;
 use crate::instrumentation::Mutant;
 
+/// Above this size of all unfinished responses, a Metadata response is finished before the next
+/// one grows. DescribeConfigs shortens its response instead.
+const INTERLEAVED_BYTES_MAX: u64 = 32 << 20;
+
 /// The responses under construction.
 #[derive(Clone, Debug, Default)]
 pub struct Listings {
@@ -98,7 +102,11 @@ impl Listings {
             Some(response) => conns.complete(cx, &ctx, response),
             None => {
                 self.bytes += chunks.len();
-                self.queue.push_back((ctx, source, chunks));
+                if self.bytes > INTERLEAVED_BYTES_MAX && matches!(source, Source::Topics(_)) {
+                    self.queue.push_front((ctx, source, chunks));
+                } else {
+                    self.queue.push_back((ctx, source, chunks));
+                }
             }
         }
     }

@@ -82,6 +82,8 @@ pub enum ConnectionWarning {
     Malformed,
     /// [`CloseWhy::Unsupported`]
     Unsupported,
+    /// [`CloseWhy::ResponseBudget`]
+    ResponseBudget,
     /// [`CloseWhy::Stalled`]
     Stalled,
     /// A client of a SASL listener has not logged in, or its session has expired.
@@ -113,6 +115,7 @@ impl ConnectionWarning {
             Self::TlsProtocol => "tls_protocol_error",
             Self::Malformed => "request_malformed",
             Self::Unsupported => "request_unsupported",
+            Self::ResponseBudget => "response_dropped",
             Self::Stalled => "client_stalled",
             Self::NotAuthenticated => "not_authenticated",
         }
@@ -285,7 +288,7 @@ impl EventLog {
             ),
             Event::LimitReached { property, resource } => {
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
-                    "Rejected a new producer id, transactional id or group. Stop the client that keeps creating them, or raise the property.");
+                    "Rejected a new producer id, transactional id, group or member. Stop the client that keeps creating them, or raise the property.");
             }
             Event::DirectoryStalled {
                 path,
@@ -388,6 +391,10 @@ impl EventLog {
             CloseWhy::SessionExpired => self.warn(
                 ConnectionWarning::NotAuthenticated,
                 format_args!("Closed connection {conn} with {peer}: its SASL session has expired, and the client did not log in again."),
+            ),
+            CloseWhy::ResponseBudget => self.warn(
+                ConnectionWarning::ResponseBudget,
+                format_args!("Closed connection {conn} with {peer}: its response is large, and unsent responses have used up their memory. Look for clients that do not read theirs."),
             ),
             CloseWhy::Stalled => self.warn(
                 ConnectionWarning::Stalled,

@@ -9,7 +9,7 @@ use trialog_wire::{
     counted_response_frame, response_frame,
 };
 
-use super::Connections;
+use super::{Connections, Kind};
 use crate::api::context::RequestContext;
 use crate::instrumentation::Mark;
 
@@ -103,6 +103,11 @@ impl Connections {
 
     /// Completes a request. Must be called exactly once for each, even if its client has disconnected.
     pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, mut response: Response) {
+        if let Response::Frame(frame, _) = &response
+            && !self.large_responses.admits(ctx, frame.len() as u64)
+        {
+            response = Response::Close(CloseWhy::ResponseBudget);
+        }
         self.charge_response(cx, ctx, &mut response);
         let response = response.wrap(cx, ctx);
         let (bytes, errors) = match &response {
@@ -120,12 +125,19 @@ impl Connections {
             latency: cx.now.mono.since(ctx.received_at),
             errors,
         }));
-        self.finish(cx, ctx.conn, ctx.id, response);
+        self.finish(cx, ctx.conn, ctx.id, Kind::of(ctx.api), response);
     }
 
     /// Stores a response, and sends those that no earlier request holds back. Only a frame without a valid header, which has no
-    /// context, comes here directly.
-    pub(super) fn finish(&mut self, cx: &mut Cx, conn: ConnId, id: RequestId, response: Response) {
+    /// context, comes here directly. Only Produce requests overlap, so `kind` applies to all of them.
+    pub(super) fn finish(
+        &mut self,
+        cx: &mut Cx,
+        conn: ConnId,
+        id: RequestId,
+        kind: Kind,
+        response: Response,
+    ) {
         let running = self
             .running(conn, id)
             .filter(|running| running.response.is_none());
@@ -139,6 +151,8 @@ impl Connections {
             match first.response {
                 Some(Response::Frame(parts, _)) if !connection.gone && !connection.closing => {
                     let bytes = parts.len() as u64;
+                    self.large_responses
+                        .charge(cx.now.mono, conn, kind, bytes, connection.unsent);
                     connection.unsent += bytes;
                     self.unsent += bytes;
                     cx.out.push(Effect::Send { conn, parts });

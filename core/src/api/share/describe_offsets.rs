@@ -28,6 +28,8 @@ use crate::api::env::Env;
 
 /// The memory of one call, which counts towards the budget for requests.
 const CALL_BYTES: u64 = 512;
+/// A request may describe this many partitions even if that budget is spent.
+const PARTITIONS_FREE: u64 = 1_000;
 
 /// It has no deadline, because every call gets a reply.
 #[derive(Clone, Debug)]
@@ -55,9 +57,22 @@ pub fn handle(
         .groups
         .retain(|group| seen.insert(group.group_id.clone()));
     let mut gate = Gate::new(&ctx, env.logs.config, env.logs.image);
+    let mut partitions = 0;
+    let mut admit = |topics: Vec<Topic>| {
+        let is_spent = partitions * CALL_BYTES >= env.conns.free_request_bytes();
+        partitions += topics
+            .iter()
+            .map(|topic| topic.partitions.len() as u64)
+            .sum::<u64>();
+        if is_spent && partitions > PARTITIONS_FREE {
+            // Admin clients retry after this code.
+            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        }
+        Ok(topics)
+    };
     let groups = Vec::from_iter(request.groups.into_iter().map(|group| {
         let group_id = group.group_id.clone();
-        match topics(env, &mut gate, group) {
+        match topics(env, &mut gate, group).and_then(&mut admit) {
             Ok(topics) => Group {
                 group_id,
                 topics,
