@@ -96,6 +96,16 @@ impl Coordinators {
         one!(self[component].on_lost(cx, logs, log, from));
     }
 
+    /// Whether responses must be taken from a coordinator before further requests start.
+    pub fn has_response_backlog(&self) -> bool {
+        each!(self.has_response_backlog()).contains(&true)
+    }
+
+    /// The estimated memory of the state of the fullest coordinator.
+    pub fn state_bytes_max(&self) -> usize {
+        each!(self.state_bytes()).into_iter().fold(0, usize::max)
+    }
+
     pub fn stop(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {
         each!(self.stop(cx, logs));
     }

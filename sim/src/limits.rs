@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// The prefixes of properties that are not drawn here.
-const LEFT_OUT: [&str; 46] = [
+const LEFT_OUT: [&str; 47] = [
     // They are drawn with tiered storage, and must be consistent with each other.
     "local.",
     "log.local.",
@@ -65,6 +65,8 @@ const LEFT_OUT: [&str; 46] = [
     // The requests of clients must fit.
     "queued.max.request.bytes",
     "socket.request.max.bytes",
+    // The members of all groups must fit.
+    "trialog.max.coordinator.bytes",
     // Only the production driver reads these.
     "replica.socket.receive.",
     "sasl.",

@@ -49,7 +49,7 @@ impl<M: Machine> Coordinator<M> {
             );
             assert_eq!(
                 self.timers.when(index),
-                shard.machine.next_timer(),
+                shard.next_timer(),
                 "{topic}-{index}: the next timer is not scheduled"
             );
             // Until the pending reconciliation, the log may already belong to a follower.

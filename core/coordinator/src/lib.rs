@@ -8,14 +8,17 @@
 //! the committed state.
 #![forbid(unsafe_code)]
 
+mod budgets;
 mod committed;
 mod instrumentation;
 mod invariants;
+mod ledger;
 mod load;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
+use std::ops::Range;
 use std::time::Duration;
 
 use trialog_base::event::{Event, Level};
@@ -33,6 +36,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
 use committed::{Committed, Write};
+use ledger::Ledger;
 use load::Load;
 
 pub use instrumentation::{Mark, Mutant};
@@ -43,6 +47,8 @@ pub use trialog_machine::{
 
 /// The most timers that a machine handles in one step.
 const TIMERS_PER_STEP: usize = 100;
+/// The delay of the timers of a partition that has too many uncommitted writes.
+const CONGESTION_BACKOFF: Duration = Duration::from_millis(100);
 /// The delay before a failed load is retried.
 const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -64,6 +70,8 @@ pub struct Coordinator<M: Machine> {
     trace: Trace<M>,
     /// Responses that are ready to be sent.
     responses: VecDeque<(Waiter, M::Response)>,
+    /// The memory of the responses that were ready at once, since `responses` was last empty.
+    ready_bytes: usize,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
     /// The number of random ids generated so far.
@@ -92,6 +100,16 @@ struct Shard<M: Machine> {
     held_actions: VecDeque<(Offset, M::Action)>,
     /// Topics that were deleted during the load.
     removed: Vec<Str>,
+    /// The memory of `machine` and `committed`.
+    ledger: Ledger,
+    /// The machine's timers wait until then, because they may write.
+    timers_paused_until: Instant,
+}
+
+impl<M: Machine> Shard<M> {
+    fn next_timer(&self) -> Option<Instant> {
+        Some(self.machine.next_timer()?.max(self.timers_paused_until))
+    }
 }
 
 /// The responses of one call of the machine, which wait until the high watermark reaches `end`.
@@ -100,6 +118,8 @@ struct Held<R> {
     end: Offset,
     deadline: Instant,
     replies: Vec<(Waiter, R)>,
+    /// Its length is the memory of `replies`. It starts where that of the previous entry ends.
+    bytes: Range<usize>,
 }
 
 impl<M: Machine> Coordinator<M> {
@@ -118,6 +138,7 @@ impl<M: Machine> Coordinator<M> {
             write_timeouts: Timers::default(),
             trace: Trace::default(),
             responses: VecDeque::new(),
+            ready_bytes: 0,
             actions: VecDeque::new(),
             ids_generated: 0,
             needs_reconcile: false,
@@ -170,7 +191,8 @@ impl<M: Machine> Coordinator<M> {
                 &mut self.ids_generated,
             );
             committed.machine.read(latest, &mut ctx, context, request);
-            return self.responses.extend(ctx.replies);
+            let replies = ctx.replies;
+            return self.respond_now(replies);
         }
         let error = match self.shards.get(&partition) {
             Some(shard) if shard.load.is_none() => None,
@@ -178,10 +200,12 @@ impl<M: Machine> Coordinator<M> {
             Some(_) => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None => Some(ErrorCode::NOT_COORDINATOR),
         };
-        match error {
-            Some(error) => self
-                .responses
-                .push_back((waiter, M::reject(&request, error))),
+        let rejection = match error {
+            Some(error) => Some(M::reject(&request, error)),
+            None => self.budget_rejection(cx, world, partition, &request),
+        };
+        match rejection {
+            Some(response) => self.responses.push_back((waiter, response)),
             None => self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
                 machine.handle(ctx, context, request);
             }),
@@ -193,6 +217,7 @@ impl<M: Machine> Coordinator<M> {
         let Some((waiter, response)) = self.responses.pop_front() else {
             // A request for very many groups must not leave its memory behind.
             self.responses.shrink_to(1024);
+            self.ready_bytes = 0;
             return None;
         };
         self.trace
@@ -281,7 +306,7 @@ impl<M: Machine> Coordinator<M> {
         self.trace
             .push_decision(index, cause, &shard.machine, &mut ctx);
         let (write, replies, actions) = ((ctx.records, ctx.producer), ctx.replies, ctx.actions);
-        match shard.machine.next_timer() {
+        match shard.next_timer() {
             Some(due) => self.timers.set(index, due),
             None => {
                 self.timers.cancel(&index);
@@ -327,6 +352,9 @@ impl<M: Machine> Coordinator<M> {
                     );
                     let end = appended.last.next();
                     shard.end = end;
+                    for record in &records {
+                        shard.ledger.charge::<M>(record);
+                    }
                     if let Some(committed) = &mut shard.committed {
                         let producer = producer.map(|(id, _)| id);
                         committed.appended(end, Write::Records(records, producer));
@@ -376,14 +404,16 @@ impl<M: Machine> Coordinator<M> {
                 self.topic,
                 shard.end
             );
+            let held_bytes = shard.held.back().map_or(0, |held| held.bytes.end);
             shard.held.push_back(Held {
+                bytes: held_bytes..held_bytes + budgets::reply_bytes::<M>(&replies),
                 end: shard.end,
                 deadline,
                 replies,
             });
             self.schedule_write_timeout(index);
         } else {
-            self.responses.extend(replies);
+            self.respond_now(replies);
         }
     }
 
@@ -608,6 +638,8 @@ impl<M: Machine> Coordinator<M> {
                 held: VecDeque::new(),
                 held_actions: VecDeque::new(),
                 removed: Vec::new(),
+                ledger: Ledger::default(),
+                timers_paused_until: Instant(0),
             };
             self.trace.push_image(world.image);
             self.trace.push(|| TraceEvent::Elected {
@@ -684,12 +716,17 @@ impl<M: Machine> Coordinator<M> {
     pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.time_out_writes(cx);
         while let Some(index) = self.timers.take_due(cx.now.mono) {
+            let is_congested = self.is_congested(index);
             match self.shards.get_mut(&index) {
                 Some(shard) if shard.load == Some(Load::Failed) => {
                     shard.load = Some(Load::First);
                     shard.machine = M::default();
                     self.loading.insert(index);
                     cx.wake(Trigger::Loading);
+                }
+                Some(shard) if shard.load.is_none() && is_congested => {
+                    shard.timers_paused_until = cx.now.mono + CONGESTION_BACKOFF;
+                    self.timers.set(index, shard.timers_paused_until);
                 }
                 Some(shard) if shard.load.is_none() => {
                     self.run_machine(cx, world, index, Cause::Timer, |machine, ctx| {

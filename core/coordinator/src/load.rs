@@ -15,7 +15,8 @@ use trialog_partition::{Acks, LocalLogs, Waiter};
 use trialog_wire::ids::{LogId, Offset, PartitionIndex};
 
 use super::{
-    Cause, Committed, Coordinator, LOAD_RETRY_BACKOFF, Machine, Record, TraceEvent, log_error,
+    Cause, Committed, Coordinator, LOAD_RETRY_BACKOFF, Ledger, Machine, Record, TraceEvent,
+    log_error,
 };
 use crate::instrumentation::{Mark, Mutant};
 
@@ -56,6 +57,7 @@ impl<M: Machine> Coordinator<M> {
             Some(Load::First) => {
                 let view = world.store.view(shard.log);
                 shard.end = view.map_or(Offset(0), |view| view.start);
+                shard.ledger = Ledger::default();
                 shard.load = Some(Load::Next);
                 self.loading.insert(index);
             }
@@ -210,6 +212,7 @@ impl<M: Machine> Coordinator<M> {
                 let Some(key) = record.key else { continue };
                 let value = record.value;
                 let record = Record { key, value };
+                shard.ledger.charge::<M>(&record);
                 if let Err(why) = shard.machine.replay(&record, batch.producer) {
                     return self.fail_load(cx, index, &why);
                 }

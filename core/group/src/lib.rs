@@ -10,7 +10,9 @@ pub mod consumer;
 mod epochs;
 pub mod errors;
 mod features;
+mod footprint;
 mod gauges;
+mod growth;
 mod instrumentation;
 mod limits;
 pub mod offsets;
@@ -27,7 +29,7 @@ use bytes::Bytes;
 use trialog_base::config::topic_key;
 use trialog_base::time::Instant;
 use trialog_machine::{IdMap, Machine, Record, Timers, Waiter};
-use trialog_metadata::{OFFSETS_TOPIC, Resource};
+use trialog_metadata::{Image, OFFSETS_TOPIC, Resource};
 use trialog_wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use trialog_wire::delete_groups_response::DeletableGroupResult;
 use trialog_wire::describe_groups_response::DescribedGroup;
@@ -484,6 +486,20 @@ impl Machine for Groups {
         request: Request,
     ) {
         Groups::read(self, latest, ctx, request_ctx, request);
+    }
+
+    fn enlarged_by<'a>(&self, image: &Image, request: &'a Request) -> Option<&'a Str> {
+        request
+            .group_id()
+            .filter(|id| self.would_grow(image, id, request))
+    }
+
+    fn state_bytes(record: &Record) -> usize {
+        footprint::of_record(record)
+    }
+
+    fn response_bytes(response: &Response) -> usize {
+        footprint::of_response(response)
     }
 
     fn inspect(&self, ctx: &CoordinatorContext, request: Option<&Request>) -> Vec<Response> {

@@ -31,6 +31,14 @@ pub struct Record {
     pub value: Option<Bytes>,
 }
 
+impl Record {
+    /// The bytes of its key and value.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
 /// Borrowed for one call of a state machine. `R` is the machine's response type, and `A` its action type.
 ///
 /// The machine changes its state at once. The runtime appends `records` as one batch, and releases a response when everything appended before

@@ -11,6 +11,7 @@ use std::fmt::Debug;
 
 use trialog_base::config::Config;
 use trialog_base::time::Instant;
+use trialog_metadata::Image;
 use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
@@ -51,6 +52,13 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
         context: Self::RequestContext,
         request: Self::Request,
     );
+    /// The group id or transactional id whose state `request` would enlarge, if any. The runtime
+    /// rejects such a request at `trialog.max.coordinator.bytes`.
+    fn enlarged_by<'a>(&self, image: &Image, request: &'a Self::Request) -> Option<&'a Str>;
+    /// Estimates the memory that a record with a value takes until its key is written again.
+    fn state_bytes(record: &Record) -> usize;
+    /// Estimates the memory of the parts of a response that grow with the state.
+    fn response_bytes(response: &Self::Response) -> usize;
     /// For the trace: responses that describe the state that `request` concerns, or all state.
     fn inspect(
         &self,

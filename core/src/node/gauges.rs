@@ -390,6 +390,7 @@ fn coordinator_limits(node: &Node) -> [Usage; Limit::ALL.len()] {
             limits[limit as usize] = usage;
         }
     }
+    limits[Limit::CoordinatorBytes as usize].used = node.coordinators.state_bytes_max();
     limits
 }
 

@@ -37,6 +37,10 @@ impl Node {
             };
             self.dispatch(cx, incoming);
             started += 1;
+            // The rest of the round encodes these responses, and charges them to their budget.
+            if self.coordinators.has_response_backlog() {
+                return true;
+            }
         }
         started == REQUESTS_PER_ROUND
     }

@@ -35,6 +35,11 @@ use transitions::Decision;
 /// The `transaction.version` from which each transaction has its own producer epoch.
 const EPOCH_PER_TRANSACTION: i16 = 2;
 
+/// `trialog.max.transactional.ids` accounts for a value up to this size.
+const PLAIN_RECORD_BYTES: usize = 512;
+/// Memory for each further byte. A partition has 4 bytes in a record, and a set entry in memory.
+const MEMORY_PER_RECORD_BYTE: usize = 24;
+
 type TxnContext<'a> = trialog_coordinator::CoordinatorContext<'a, Response, Ending>;
 
 /// A topic name and a partition index.
@@ -432,6 +437,33 @@ impl Machine for Transactions {
             Request::Write(..) => unreachable!("not a read: {request:?}"),
         };
         ctx.reply(sender.waiter, response);
+    }
+
+    /// A transaction that has begun may always continue, because its end frees its memory.
+    fn enlarged_by<'a>(&self, _: &Image, request: &'a Request) -> Option<&'a Str> {
+        let Request::Write(id, write) = request else {
+            return None;
+        };
+        let state = self.ids.get(id).map(|current| current.state);
+        let enlarges = match write {
+            Write::Init { .. } => state.is_none(),
+            Write::Add { .. } => state != Some(State::Ongoing),
+            Write::End { .. } => false,
+        };
+        enlarges.then_some(id)
+    }
+
+    fn state_bytes(record: &Record) -> usize {
+        (record.size() - record.key.len()).saturating_sub(PLAIN_RECORD_BYTES)
+            * MEMORY_PER_RECORD_BYTE
+    }
+
+    fn response_bytes(response: &Response) -> usize {
+        match response {
+            Ok(Reply::Described(state)) => state.partitions.len() * size_of::<TopicPartition>(),
+            Ok(Reply::Listed(ids)) => size_of_val(ids.as_slice()),
+            Ok(Reply::Producer(_) | Reply::Rejected(_)) | Err(_) => 0,
+        }
     }
 
     fn inspect(&self, _ctx: &TxnContext, request: Option<&Request>) -> Vec<Response> {

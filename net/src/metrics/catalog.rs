@@ -155,7 +155,7 @@ impl Snapshot {
         let usage = |limit: Limit| self.gauges.limits[limit as usize];
         out.gauges(
             "trialog_limit_used",
-            "Producer ids, transactional ids, groups or offsets that count towards a limit. For a limit on each partition, those of the fullest one.",
+            "Producer ids, transactional ids, groups, offsets or bytes that count towards a limit. For a limit on each partition, those of the fullest one.",
             Limit::ALL.map(|limit| (labels(limit), usage(limit).used)),
         )?;
         out.gauges(

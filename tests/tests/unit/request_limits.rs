@@ -1,5 +1,7 @@
 //! The entry limits of requests, on a real process. The cases derive from the API table and the schemas, so a new API needs no code here.
 
+mod memory;
+
 use std::io::Write;
 use std::time::{Duration, Instant};
 
@@ -39,6 +41,8 @@ struct Case<'a> {
     version: i16,
     /// The fields that lead to the array, with their kinds if they are arrays. If empty, the list is the header's tagged fields.
     path: Vec<(&'a Field, Option<EntryKind>)>,
+    /// Replaces [`NAME`], also as a key. The other lists are then null, which selects everything.
+    subject: Option<&'a str>,
 }
 
 /// The cases of an API, each in the newest version that has its list. The last has the most deeply nested array.
@@ -58,6 +62,7 @@ fn cases(api: ApiKey, schemas: &[Message]) -> Vec<Case<'_>> {
                 schema,
                 version,
                 path,
+                subject: None,
             });
         }
     };
@@ -143,6 +148,15 @@ impl Case<'_> {
         key
     }
 
+    fn is_null(&self, list: &Field) -> bool {
+        self.subject.is_some()
+            && self.depth(list).is_none()
+            && self.schema.is_flexible(self.version)
+            && list
+                .nullable
+                .is_some_and(|versions| versions.contains(self.version))
+    }
+
     fn depth(&self, field: &Field) -> Option<usize> {
         self.path
             .iter()
@@ -158,9 +172,14 @@ impl Case<'_> {
         };
         match ty {
             Type::String => {
-                length(NAME.len(), 2);
-                out.extend(NAME.as_bytes());
+                let name = self.subject.unwrap_or(NAME);
+                length(name.len(), 2);
+                out.extend(name.as_bytes());
                 Some(out.len())
+            }
+            Type::Array(_) if self.is_null(field) => {
+                out.push(0);
+                None
             }
             Type::Bytes | Type::Records | Type::Parts => {
                 length(0, 4);
@@ -179,6 +198,7 @@ impl Case<'_> {
                 if is_list? {
                     let mut first = Vec::new();
                     let key = self.value(field, element, count, &mut first);
+                    let key = key.filter(|_| self.subject.is_none());
                     out.extend_from_slice(&distinct_copies(&first, key, count));
                 } else {
                     self.value(field, element, count, out);

@@ -250,3 +250,32 @@ fn too_many_committed_offsets_keep_new_groups_out() {
     delete(client, "old");
     assert_eq!(commit(client, "new", 0), OK);
 }
+
+#[test]
+fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
+    const LIMIT: &str = "trialog.max.coordinator.bytes";
+    let large = |member_epoch, names: u32| ConsumerGroupHeartbeatRequest {
+        group_id: "large".into(),
+        member_id: "member".into(),
+        member_epoch,
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some((0..names).map(|name| name.to_string().into()).collect()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let mut node = Node::start(&[(LIMIT, "200000")]);
+    let client = &mut node.group_client();
+    assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
+    assert_eq!(heartbeat(client, "new"), REJECTED);
+
+    node.restart_with(LIMIT, "100000");
+    let client = &mut node.group_client();
+    assert_eq!(heartbeat(client, "new"), REJECTED);
+    assert_eq!(join(client, "new"), REJECTED);
+    assert_eq!(commit(client, &"l".repeat(1_000), 0), REJECTED);
+    assert_eq!(commit(client, "simple", 0), OK);
+    assert_eq!(call(client, 1, &large(0, 1_001)).error_code, REJECTED);
+    assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
+    assert_eq!(call(client, 1, &large(-1, 0)).error_code, OK);
+    assert_eq!(heartbeat(client, "new"), OK);
+}

@@ -1,6 +1,6 @@
 //! The limits on state that any client can create: producer ids, transactional ids and groups. Kafka has none.
 //!
-//! A limit only rejects a request that would add an id. Replication, recovery and coordinator loads ignore it, and nothing is evicted.
+//! A limit only rejects a request that would add state. Replication, recovery and coordinator loads ignore it, and nothing is evicted.
 
 use super::{BrokerKey, Config, broker_key};
 
@@ -17,16 +17,19 @@ pub enum Limit {
     Groups,
     /// The committed offsets of the cluster. Only new groups are rejected.
     CommittedOffsets,
+    /// The estimated memory of one coordinator of a broker, beyond what the other limits count.
+    CoordinatorBytes,
 }
 
 impl Limit {
     /// Every limit, in the order of the discriminants.
-    pub const ALL: [Limit; 5] = [
+    pub const ALL: [Limit; 6] = [
         Limit::ProducerIds,
         Limit::PartitionProducerIds,
         Limit::TransactionalIds,
         Limit::Groups,
         Limit::CommittedOffsets,
+        Limit::CoordinatorBytes,
     ];
 
     /// The broker property that sets the limit.
@@ -42,6 +45,7 @@ impl Limit {
             Limit::TransactionalIds => broker_key::TRIALOG_MAX_TRANSACTIONAL_IDS,
             Limit::Groups => broker_key::TRIALOG_MAX_GROUPS,
             Limit::CommittedOffsets => broker_key::TRIALOG_MAX_COMMITTED_OFFSETS,
+            Limit::CoordinatorBytes => broker_key::TRIALOG_MAX_COORDINATOR_BYTES,
         }
     }
 }

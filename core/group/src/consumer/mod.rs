@@ -114,6 +114,11 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    /// The sorted topic names of a member.
+    pub(crate) fn subscription(&self, member: &Str) -> Option<&[Str]> {
+        Some(&self.members.get(member)?.subscription.topics)
+    }
+
     /// The number of members.
     #[must_use]
     pub fn member_count(&self) -> usize {

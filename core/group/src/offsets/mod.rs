@@ -202,6 +202,11 @@ impl Offsets {
         self.committed.get(group, topic, partition).is_some()
     }
 
+    /// The length of the metadata of a committed offset.
+    pub(crate) fn metadata_bytes(&self, group: &str, topic: &str, partition: i32) -> Option<usize> {
+        Some(self.committed.get(group, topic, partition)?.metadata.len())
+    }
+
     /// Whether an open transaction has a pending offset for the partition.
     #[must_use]
     pub fn has_open_transaction(&self, group: &str, topic: &str, partition: i32) -> bool {

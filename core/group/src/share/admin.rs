@@ -19,7 +19,7 @@ use trialog_wire::{
     DeleteShareGroupOffsetsResponse, ErrorCode, Str,
 };
 
-use super::partitions::Stored;
+use super::partitions::{Stored, check_repeated_id};
 use super::records::Entry;
 use super::{INITIAL_EPOCH, Rejection, Request, Response, ShareGroup, assignor, by_topic};
 use crate::{CoordinatorContext, Groups, Mutant};
@@ -151,6 +151,7 @@ impl Groups {
                     ..Default::default()
                 });
         }
+        check_repeated_id(id, starts.len())?;
         if starts.is_empty() {
             ctx.reply(waiter, Response::AlterOffsets(response));
             return Ok(());

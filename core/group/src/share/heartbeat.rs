@@ -13,6 +13,7 @@ use trialog_wire::{
 };
 
 use super::assignor::{Subscriber, assign};
+use super::partitions::check_repeated_id;
 use super::records::Entry;
 use super::{
     INITIAL_EPOCH, Member, Partitions, Rejection, ShareGroup, Timer, by_topic, of_topic, settings,
@@ -61,6 +62,16 @@ impl Groups {
             Some(before) => (topic_names(before) != topic_names(&metadata))
                 .then_some(RebalanceReason::SubscriptionChanged),
         };
+        if reason.is_some() || group.is_some_and(|group| group.is_stale) {
+            let topics = metadata
+                .subscribed_topic_names
+                .iter()
+                .filter_map(|name| ctx.image.topics.by_name(name));
+            let added = topics.filter(|topic| {
+                group.is_none_or(|group| !group.stored.names.contains_key(&topic.id))
+            });
+            check_repeated_id(id, added.map(|topic| topic.partitions.len()).sum())?;
+        }
         if before != Some(&metadata) {
             self.put_share(ctx, id, Entry::Subscription(member_id, Some(metadata)));
         }
@@ -267,10 +278,7 @@ impl ShareGroup {
 
     /// The subscribed partitions whose state is initialized, and is not being reset.
     fn assignable(&self, ctx: &mut CoordinatorContext) -> Partitions {
-        let topics = self
-            .subscribed_topics()
-            .into_iter()
-            .filter_map(|name| ctx.image.topics.id(name));
+        let topics = self.subscribed_topics(ctx.image).map(|topic| topic.id);
         let mut assignable = Partitions::from_iter(
             topics.flat_map(|topic| of_topic(&self.stored.initialized, topic)),
         );
@@ -292,10 +300,7 @@ impl ShareGroup {
 
     /// It is only compared with itself, so it need not equal Kafka's: a migration causes one extra epoch.
     fn current_hash(&self, image: &Image) -> i64 {
-        let topics = self
-            .subscribed_topics()
-            .into_iter()
-            .filter_map(|name| image.topics.by_name(name));
+        let topics = self.subscribed_topics(image);
         let bytes = topics.flat_map(|topic| {
             topic
                 .id
@@ -309,11 +314,7 @@ impl ShareGroup {
 
 impl Member {
     fn topic_ids(&self, image: &Image) -> BTreeSet<Uuid> {
-        self.metadata
-            .subscribed_topic_names
-            .iter()
-            .filter_map(|name| image.topics.id(name))
-            .collect()
+        self.topics(image).iter().map(|topic| topic.id).collect()
     }
 }
 

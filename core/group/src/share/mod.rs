@@ -17,6 +17,7 @@ use std::ops::Bound;
 
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use trialog_machine::IdMap;
+use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, ShareGroupMemberMetadataValue, Str};
 
@@ -72,6 +73,7 @@ pub(crate) struct ShareGroup {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Member {
+    /// Its topic names are sorted.
     metadata: ShareGroupMemberMetadataValue,
     epoch: i32,
     previous_epoch: i32,
@@ -104,11 +106,41 @@ impl ShareGroup {
         self.assigned.map_or(INITIAL_EPOCH, |(epoch, _)| epoch)
     }
 
-    fn subscribed_topics(&self) -> BTreeSet<&Str> {
-        self.members
+    /// The sorted topic names of a member.
+    pub(crate) fn subscription(&self, member: &Str) -> Option<&[Str]> {
+        Some(&self.members.get(member)?.metadata.subscribed_topic_names)
+    }
+
+    /// The subscribed topics that exist, ordered by name.
+    fn subscribed_topics<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a Topic> + use<'a> {
+        let mut topics = BTreeMap::new();
+        for topic in self
+            .members
             .values()
-            .flat_map(|member| &member.metadata.subscribed_topic_names)
-            .collect()
+            .flat_map(|member| member.topics(image))
+        {
+            topics.insert(&topic.name, topic);
+        }
+        topics.into_values()
+    }
+}
+
+impl Member {
+    /// The subscribed topics that exist. It walks the shorter of the two lists, because a client
+    /// can subscribe to any number of names.
+    fn topics<'a>(&self, image: &'a Image) -> Vec<&'a Topic> {
+        let (names, topics) = (&self.metadata.subscribed_topic_names, &image.topics);
+        if names.len() <= topics.len() {
+            names
+                .iter()
+                .filter_map(|name| topics.by_name(name))
+                .collect()
+        } else {
+            topics
+                .iter()
+                .filter(|topic| names.binary_search(&topic.name).is_ok())
+                .collect()
+        }
     }
 }
 

@@ -12,16 +12,33 @@ use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, Str};
 
 use super::records::Entry;
-use super::{Partitions, Timer};
+use super::{Partitions, Rejection, Timer};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// The backoff after a share coordinator was full, which lasts until an operator acts.
+const LIMIT_BACKOFF: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Lets the partition's leader apply `share.auto.offset.reset`.
 const NO_START: i64 = -1;
 /// The most by which one fenced attempt raises the group epoch.
 const EPOCH_STEP_MAX: i32 = 10_000;
+/// A group id up to this length may have any number of partitions.
+const PLAIN_ID_BYTES: usize = 256;
+/// The limit on a longer id, counted once for each partition that a request initializes.
+const REPEATED_ID_BYTES_MAX: usize = 1 << 20;
+
+/// Checks a request that initializes partitions. The state record of each repeats the group id.
+pub(super) fn check_repeated_id(id: &str, partitions: usize) -> Result<(), Rejection> {
+    if id.len() > PLAIN_ID_BYTES && id.len() * partitions > REPEATED_ID_BYTES_MAX {
+        return Err((
+            ErrorCode::INVALID_REQUEST,
+            "The group id is too long for so many partitions. Use at most 256 bytes.",
+        ));
+    }
+    Ok(())
+}
 
 /// The partitions for which the share coordinators have state, or may have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,11 +152,7 @@ impl Groups {
         if !stored.deleting.is_empty() {
             return self.delete_share_state(ctx, id, &stored, None);
         }
-        for topic in group
-            .subscribed_topics()
-            .into_iter()
-            .filter_map(|name| topics.by_name(name))
-        {
+        for topic in group.subscribed_topics(ctx.image) {
             // Partitions that were added during a topic's first initialization wait for its end,
             // because the stored intent could not tell them from the original ones.
             if !stored.knows(topic.id) && has_topic(&stored.initializing, topic.id) {
@@ -289,7 +302,11 @@ impl Groups {
                 epoch.saturating_add(epoch.clamp(1, EPOCH_STEP_MAX)),
             );
         }
-        let pause = change.error.map_or(Duration::ZERO, |_| RETRY_BACKOFF);
+        let pause = match change.error {
+            None => Duration::ZERO,
+            Some(ErrorCode::POLICY_VIOLATION) => LIMIT_BACKOFF,
+            Some(_) => RETRY_BACKOFF,
+        };
         self.timers
             .set(Timer::Partitions(id.clone()).into(), ctx.now.mono + pause);
         if let Some((waiter, response)) = change.request {

@@ -144,7 +144,11 @@ impl ShareGroup {
             (_, Some(Value::ShareGroupStatePartitionMetadata(value))) => {
                 self.stored = stored(&value)
             }
-            (Key::ShareGroupMemberMetadata(key), Some(Value::ShareGroupMemberMetadata(value))) => {
+            (
+                Key::ShareGroupMemberMetadata(key),
+                Some(Value::ShareGroupMemberMetadata(mut value)),
+            ) => {
+                value.subscribed_topic_names.sort_unstable();
                 self.members
                     .entry(key.member_id.detached())
                     .or_default()

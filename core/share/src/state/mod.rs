@@ -14,6 +14,7 @@ use std::ops::Bound;
 use trialog_base::config::Config;
 use trialog_base::time::Instant;
 use trialog_coordinator::{ContextOf, Machine, Record, Waiter};
+use trialog_metadata::Image;
 use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
 
@@ -319,6 +320,22 @@ impl Machine for ShareStates {
 
     fn read(&self, _: &Self, ctx: &mut Context, waiter: Waiter, (key, _): Self::Request) {
         ctx.reply(waiter, self.summarize(ctx, &key));
+    }
+
+    fn enlarged_by<'a>(&self, _: &Image, (key, operation): &'a Self::Request) -> Option<&'a Str> {
+        let creates =
+            matches!(operation, Operation::Initialize { .. }) && !self.entries.contains_key(key);
+        creates.then_some(&key.group)
+    }
+
+    fn state_bytes(record: &Record) -> usize {
+        records::state_bytes(record)
+    }
+
+    fn response_bytes(outcome: &Outcome) -> usize {
+        outcome
+            .as_ref()
+            .map_or(0, |state| size_of_val(state.ranges.as_slice()))
     }
 
     fn inspect(&self, _: &Context, request: Option<&Self::Request>) -> Vec<Outcome> {

@@ -42,8 +42,6 @@ impl Scan {
 impl ShareStates {
     /// Does one chunk, and returns the scan to continue with.
     pub(super) fn resume_pruning(&mut self, ctx: &mut Context, mut scan: Scan) -> Scan {
-        let size =
-            |record: &Record| record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len);
         scan.needed = scan.needed.min(self.position);
         for _ in 0..ENTRIES_PER_CHUNK {
             let Some(key) = self
@@ -63,7 +61,7 @@ impl ShareStates {
                 scan.needed = scan.needed.min(entry.snapshot_position);
             }
             scan.cursor = Some(key);
-            if ctx.records.iter().map(size).sum::<usize>() >= CHUNK_BYTES {
+            if ctx.records.iter().map(Record::size).sum::<usize>() >= CHUNK_BYTES {
                 break;
             }
         }

@@ -10,6 +10,18 @@ use super::ranges::{convert, merge};
 use super::{Context, Entry, ShareStates, State};
 use crate::ShareKey;
 
+/// The memory of a share partition without ranges, in the latest and the committed state.
+const ENTRY_BYTES: usize = 512;
+
+/// Only snapshots are charged: an update merges into one, and gets no tombstone. The entries of a
+/// group share its id, but each repeats it in the log, so the key counts too.
+pub(super) fn state_bytes(record: &Record) -> usize {
+    match ShareRecordKey::decode(record.key.clone()) {
+        Ok(ShareRecordKey::ShareSnapshot(_)) => ENTRY_BYTES + 2 * record.size(),
+        Ok(ShareRecordKey::ShareUpdate(_)) | Err(_) => 0,
+    }
+}
+
 impl ShareStates {
     pub(super) fn apply(&mut self, record: &Record) -> Result<(), DecodeError> {
         let record_key = match ShareRecordKey::decode(record.key.clone()) {

@@ -396,3 +396,27 @@ fn errors_for_the_longest_names_can_be_encoded() {
     let response = world.call(conn, 1, &request);
     assert_eq!(response.error_code, ErrorCode::INVALID_UPDATE_VERSION);
 }
+
+#[test]
+fn writes_are_rejected_while_too_many_wait_for_their_commit() {
+    let (mut world, conn) = world(&[], Sizes::default());
+    let mut large = commit(1, 1);
+    let partitions = &mut large.topics[0].partitions;
+    *partitions = partitions.iter().cycle().take(240).cloned().collect();
+    world.hold_syncs = true;
+    for _ in 0..70 {
+        let conn = world.connect();
+        world.send(conn, 8, &large);
+    }
+    let rejected = world.call(conn, 8, &commit(2, 1));
+    assert_eq!(
+        rejected.topics[0].partitions[0].error_code,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+    );
+    assert_eq!(committed(&mut world, 0), [-1; PARTITIONS as usize]);
+
+    world.hold_syncs = false;
+    world.settle();
+    assert_eq!(committed(&mut world, 0), [1; PARTITIONS as usize]);
+    commits(&mut world, conn, 3..4, 1);
+}
