@@ -12,7 +12,7 @@ use trialog_base::time::{Now, WallMs};
 use trialog_machine::{Record, Waiter};
 use trialog_metadata::{Delta, Image};
 use trialog_wire::ids::{LeaderEpoch, NodeId, ProducerId, RequestId, Uuid};
-use trialog_wire::{PartitionRecord, Str, TopicRecord};
+use trialog_wire::{PartitionRecord, RemoveTopicRecord, Str, TopicRecord};
 
 use super::{CoordinatorContext, Groups, Request, RequestContext, Response, Timer};
 
@@ -95,6 +95,15 @@ impl Bench {
             .expect("new");
         self.add_partitions(id, 0..partitions);
         id
+    }
+
+    pub(super) fn remove_topic(&mut self, name: &str) {
+        let record = RemoveTopicRecord {
+            topic_id: self.image.topics.id(name).expect("created"),
+            ..Default::default()
+        };
+        let applied = self.image.apply(record.into(), &mut Delta::default());
+        applied.expect("it exists");
     }
 
     pub(super) fn add_partitions(&mut self, id: Uuid, indexes: std::ops::Range<i32>) {

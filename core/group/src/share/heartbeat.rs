@@ -75,6 +75,7 @@ impl Groups {
         if before != Some(&metadata) {
             self.put_share(ctx, id, Entry::Subscription(member_id, Some(metadata)));
         }
+        let epoch_before = self.share.groups[id].epoch;
         if let Some(reason) = reason {
             self.start_share_rebalance(ctx, id, reason, Some(member_id));
         }
@@ -86,7 +87,9 @@ impl Groups {
         }
         let settings = settings(ctx, id);
         self.assign_share_partitions(ctx, id, settings.assignment_interval_ms);
-        let is_reassigned = self.reconcile_share_member(ctx, id, member_id, reason.is_some());
+        // The member loses an unsubscribed or deleted topic even if the next assignment is not due.
+        let has_new_topics = reason.is_some() || self.share.groups[id].epoch != epoch_before;
+        let is_reassigned = self.reconcile_share_member(ctx, id, member_id, has_new_topics);
         self.timers.set(
             Timer::Session(id.clone(), member_id.clone()).into(),
             ctx.now.mono + settings.session_timeout,

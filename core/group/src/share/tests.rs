@@ -118,6 +118,19 @@ fn only_an_added_partition_starts_at_its_first_record() {
 }
 
 #[test]
+fn a_deleted_topic_is_revoked_before_the_next_assignment() {
+    let mut bench = bench();
+    assert_eq!(heartbeat(&mut bench, 0), Ok(0));
+    finish_calls(&mut bench, Ok(()));
+    assert_eq!(heartbeat(&mut bench, 2), Ok(2));
+    bench.remove_topic("jobs");
+    bench.step(|groups, ctx| groups.on_topics(ctx, &[], &["jobs".into()]));
+    assert_eq!(heartbeat(&mut bench, 3), Ok(0));
+    let group = &bench.groups.share.groups[&Str::from("queue")];
+    assert_eq!((group.assignment_epoch(), group.epoch), (3, 4));
+}
+
+#[test]
 fn a_new_coordinator_finishes_a_deletion() {
     let mut bench = bench();
     assert_eq!(heartbeat(&mut bench, 0), Ok(0));

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use trialog_metadata::Delta;
-use trialog_wire::{RemoveTopicRecord, Str};
+use trialog_wire::Str;
 
 use super::{all, bench, commit, commit_of, commit_results};
 use crate::testing::Bench;
@@ -16,15 +15,6 @@ fn served() -> Bench {
     let mut bench = bench(&[("offsets.retention.minutes", "1440")]);
     bench.restart();
     bench
-}
-
-fn remove_topic(bench: &mut Bench, name: &'static str) {
-    let record = RemoveTopicRecord {
-        topic_id: bench.image.topics.id(name).expect("created"),
-        ..Default::default()
-    };
-    let applied = bench.image.apply(record.into(), &mut Delta::default());
-    applied.expect("there");
 }
 
 #[test]
@@ -110,7 +100,7 @@ fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_successor() {
             &[("bills", 0, 1), ("orders", 0, 5), ("orders", 1, 6)],
         );
     }
-    remove_topic(&mut bench, "orders");
+    bench.remove_topic("orders");
     bench.step(|groups, ctx| groups.on_topics(ctx, &[], &[Str::from_static("orders")]));
     bench.create_topic("orders", 1);
     commit(&mut bench, "writers", &[("orders", 0, 2)]);
