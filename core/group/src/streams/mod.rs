@@ -30,7 +30,7 @@ use trialog_wire::{
 };
 
 pub(crate) use records::is_streams_key;
-pub use settings::unknown_assignors;
+pub use settings::{ASSIGNOR, unknown_assignors};
 pub use status::StatusCode;
 
 use crate::epochs::{Roster, Topics};

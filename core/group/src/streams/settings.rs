@@ -8,7 +8,7 @@ use crate::CoordinatorContext;
 use crate::epochs::{Setting, group_property};
 
 /// The name of the only assignor.
-pub(super) const ASSIGNOR: &str = "sticky";
+pub const ASSIGNOR: &str = "sticky";
 const ASSIGNOR_CLASS: &str =
     "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor";
 

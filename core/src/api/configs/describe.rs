@@ -8,8 +8,9 @@ use trialog_base::config::dynamic::{self, Properties};
 use trialog_base::config::effective::documentation;
 use trialog_base::config::log::{Source, inherited};
 use trialog_base::config::table::{self, Kind, Property, Update};
-use trialog_base::config::{Config, Value};
+use trialog_base::config::{Config, Value, group_key};
 use trialog_controller::check_topic_name;
+use trialog_group::streams;
 use trialog_metadata::{Image, Resource};
 use trialog_sasl::url;
 use trialog_wire::describe_configs_request::DescribeConfigsResource;
@@ -317,9 +318,7 @@ impl<'a> Describe<'a> {
                 .get(row.name)
                 .and_then(|text| row.parse(text).ok());
             let is_set = set.is_some();
-            let value = set
-                .unwrap_or_else(|| inherited(&self.effective, row))
-                .text();
+            let value = set.unwrap_or_else(|| self.value_if_unset(row)).text();
             let default = || {
                 let value = row.default().and_then(Value::text);
                 let shown = resource.resource_type == Resource::GROUP;
@@ -346,6 +345,14 @@ impl<'a> Describe<'a> {
             self.entry(row.name, Some(row.kind), value, false, levels)
         });
         configs.collect()
+    }
+
+    fn value_if_unset(&self, row: &Property) -> Value {
+        // The broker's property lists names and classes; a group has the name of the one in use.
+        if row.name == group_key::STREAMS_ASSIGNOR_NAME.name {
+            return Value::Text(streams::ASSIGNOR.to_owned());
+        }
+        inherited(&self.effective, row)
     }
 
     /// The values of a broker property at each level, in order of precedence. As in Kafka, synonyms are listed from the requested one on.
@@ -697,6 +704,9 @@ mod tests {
             line(&group, "streams.assignor.name"),
             "sticky 5 [group.streams.assignors=sticky:5]"
         );
+        let classes = [("group.streams.assignors", "sticky,example.Assignor")];
+        let with_classes = describe(Resource::GROUP, "g", &classes, &image);
+        assert!(line(&with_classes, "streams.assignor.name").starts_with("sticky 4 "));
         let on_broker = [("group.streams.num.warmup.replicas", "3")];
         let inherited = describe(Resource::GROUP, "g", &on_broker, &image);
         assert!(line(&inherited, "streams.num.warmup.replicas").starts_with("3 4 "));
