@@ -17,12 +17,16 @@ import org.apache.kafka.metadata.MetadataRecordSerde;
 
 /** Reads the segments of a running node with Kafka's classes. */
 final class LogFiles {
-    static List<RecordBatch> batches(File directory) throws IOException {
+    static File[] segments(File directory) {
         File[] segments = Objects.requireNonNullElse(directory.listFiles((parent, name) -> name.endsWith(".log")), new File[0]);
         Arrays.sort(segments);
+        return segments;
+    }
+
+    static List<RecordBatch> batches(File directory) throws IOException {
         var batches = new ArrayList<RecordBatch>();
         try {
-            for (File segment : segments) {
+            for (File segment : segments(directory)) {
                 MemoryRecords.readableRecords(ByteBuffer.wrap(Files.readAllBytes(segment.toPath()))).batches().forEach(batches::add);
             }
         } catch (KafkaException | NoSuchFileException changing) {

@@ -23,6 +23,7 @@ record ReplicaStandIns(NodeProcess node, KafkaConfig config) {
         return found.map(File::getAbsoluteFile).map(directory -> Proxies.of(UnifiedLog.class, (method, returnType, args) -> switch (method) {
             case "dir" -> directory;
             case "parentDir" -> directory.getParent();
+            case "numberOfSegments" -> LogFiles.segments(directory).length;
             case "logStartOffset" -> logStartOffset(partition);
             case "logEndOffset" -> LogFiles.batches(directory).stream().mapToLong(RecordBatch::nextOffset).max().orElse(0);
             default -> Proxies.UNSUPPORTED;

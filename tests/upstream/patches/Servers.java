@@ -52,6 +52,9 @@ public final class Servers {
         // was requested in advance. These tests draw that directory, so they would pass or fail by chance.
         patcher.append("kafka.integration.KafkaServerTestHarness", "createTopic",
                 "if (TestContext.current().name.contains(\"#testAlterReplicaLogDirs\")) NodeProcess.awaitMoves();");
+        // It counts deleted segments by their suffix, which Trialog's length markers also have.
+        patcher.replaceCalls("kafka.server.AlterReplicaLogDirsRequestTest", "java.lang.String.endsWith",
+                "$_ = $proceed($$) && !$0.contains(\".length-\");");
     }
 
     private static String delegation(String shared, CtMethod method) {
