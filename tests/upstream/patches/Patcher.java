@@ -34,6 +34,7 @@ public final class Patcher {
         Servers.patch(patcher);
         Logins.patch(patcher);
         Meters.patch(patcher);
+        Differences.patch(patcher);
         Wording.patch(patcher);
         patcher.write(Path.of(args[0], "servers"));
     }

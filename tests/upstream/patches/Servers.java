@@ -48,13 +48,6 @@ public final class Servers {
         patcher.allowSubclasses("org.apache.kafka.raft.KafkaRaftClient");
         patcher.replaceCalls("org.apache.kafka.common.test.PreboundSocketFactoryManager", ".*openServerSocket",
                 "$_ = $proceed($1, new java.net.InetSocketAddress(Listeners.nextPort()), $3, $4);");
-        // Trialog creates a log where the controller has placed it, and then moves it to a directory that
-        // was requested in advance. These tests draw that directory, so they would pass or fail by chance.
-        patcher.append("kafka.integration.KafkaServerTestHarness", "createTopic",
-                "if (TestContext.current().name.contains(\"#testAlterReplicaLogDirs\")) NodeProcess.awaitMoves();");
-        // It counts deleted segments by their suffix, which Trialog's length markers also have.
-        patcher.replaceCalls("kafka.server.AlterReplicaLogDirsRequestTest", "java.lang.String.endsWith",
-                "$_ = $proceed($$) && !$0.contains(\".length-\");");
     }
 
     private static String delegation(String shared, CtMethod method) {
