@@ -467,6 +467,7 @@ impl Machine {
         }
         self.disks_replaced += 1;
         self.format(self.features);
+        self.disk.note_fault();
     }
 
     /// Formats its disks with these feature levels.

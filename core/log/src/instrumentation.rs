@@ -150,6 +150,7 @@ trialog_base::mutants! {
     RetireJournalBeforeMarker = 454,
     RemoveListedJournalFile = 455,
     WriteToDeletedJournal = 456,
+    MissDeletedLogByName = 509,
 }
 
 trialog_base::marks! {

@@ -6,7 +6,7 @@ use trialog_base::io::{Boot, Cx};
 use trialog_base::rng::Purpose;
 use trialog_controller::Registration;
 use trialog_log::{LogStore, Missing};
-use trialog_metadata::Image;
+use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_quorum::Quorum;
 use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
@@ -217,8 +217,15 @@ fn is_assigned(store: &LogStore, image: &Image, node: i32, log: &Missing) -> boo
     };
     topic.is_some_and(|topic| {
         let partition = topic.partitions.get(&index.0);
-        partition.is_some_and(|partition| partition.replicas.contains(&node))
+        partition.is_some_and(|partition| must_have_records(partition, node))
             && store.find(topic.id, PartitionIndex(index.0)).is_none()
             && store.repair_directory(topic.id, index).is_none()
     })
+}
+
+/// A replica that a reassignment is adding starts empty, even if the broker has had an earlier one.
+fn must_have_records(partition: &Partition, node: i32) -> bool {
+    let is_electable = partition.isr.contains(&node) || partition.elr.contains(&node);
+    partition.replicas.contains(&node)
+        && (is_electable || !partition.adding_replicas.contains(&node))
 }

@@ -113,6 +113,8 @@ pub struct Disk {
     failed_roots: BTreeSet<usize>,
     /// Files with temporary damage, which [`Disk::repair`] undoes.
     to_repair: Vec<InodeId>,
+    /// A fault other than a crash or a full disk has changed a file or failed an operation.
+    was_faulty: bool,
     rules: rules::Rules,
 }
 
@@ -138,6 +140,7 @@ impl Disk {
             inode_roots: (0..roots).zip(0..).collect(),
             failed_roots: BTreeSet::new(),
             to_repair: Vec::new(),
+            was_faulty: false,
             rules: rules::Rules::default(),
         }
     }
@@ -471,6 +474,7 @@ impl Disk {
         if let Some(done) = flight.done {
             return done;
         }
+        self.was_faulty = true;
         if matches!(flight.op, DiskOp::Sync { .. }) {
             for (inode, upto) in &flight.coverage {
                 if let Some(Inode::File(file)) = self.inodes.get_mut(inode) {

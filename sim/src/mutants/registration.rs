@@ -35,4 +35,9 @@ bank! {
 
     /// An unreadable log of a deleted topic keeps its directory name, so the log of a later topic with that name cannot be created.
     KeepUnreadableLog: on 1 [Replay, Progress],
+
+    /// After a crash, the recovery point of a deleted topic counts as a lost log of a new topic
+    /// with that name. The intact brokers leave every ELR, so a damaged one leads without a
+    /// witness.
+    MissDeletedLogByName: on 3 [Isr, Lost],
 }

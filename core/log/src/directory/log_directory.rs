@@ -377,10 +377,14 @@ impl Directory {
             logs.note_departed(key, log.truncations);
             missing.extend((log.durable > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
         }
+        // Checkpoints have no topic ids. After a crash they may still name a deleted topic, whose
+        // successor would count as lost on all of its brokers. The manifest has the ids.
+        let needs_names = startup.was_clean || !startup.has_manifest;
         let checkpointed = self
             .checkpoints
             .orphans(CheckpointKind::RecoveryPoints)
-            .filter(|(_, offset)| *offset > Offset(0));
+            .filter(|(_, offset)| *offset > Offset(0))
+            .filter(|_| needs_names || mutants.has(Mutant::MissDeletedLogByName));
         missing.extend(
             checkpointed.map(|((topic, partition), _)| Missing::Named(topic.clone(), *partition)),
         );

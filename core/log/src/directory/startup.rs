@@ -40,7 +40,8 @@ pub struct Startup {
     /// The comparison of the journal files with the manifest.
     pub check: JournalCheck,
     manifest: Manifest,
-    has_manifest: bool,
+    /// The manifest exists and, once it has been read, is intact.
+    pub(super) has_manifest: bool,
     has_reserve: bool,
     /// For each identified log, the incarnation of its marks and entries.
     sources: BTreeMap<LogId, u64>,
@@ -166,6 +167,7 @@ impl Startup {
                 manifest::FILE
             );
             io.report(cx, Level::Warn, message);
+            self.has_manifest = false;
             Manifest::default()
         });
     }

@@ -63,6 +63,7 @@ impl Targeted for Duplicate {
             for (name, content) in &self.files {
                 if let Some(name) = Name::new(name) {
                     disk.install(other, Name::new(dir).as_ref(), &name, content);
+                    disk.note_fault();
                 }
             }
             env.emit_fault(machine, || Injection::DuplicateLog {
