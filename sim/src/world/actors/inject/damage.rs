@@ -149,7 +149,12 @@ impl FileDamage {
         env.with(|targeted: &mut TargetedFaults, _| targeted.disarm());
         repair(env, false);
         let kinds = [Fault::ProcessCrash, Fault::ProcessCrash, Fault::PowerCut];
-        let (kind, machines) = match fault.draws.below(6) {
+        let timeout_ms = env.machines[fault.machine]
+            .config()
+            .trialog_leader_verification_timeout_ms();
+        let others_return_in_time = timeout_ms.unsigned_abs() * MILLISECOND > 2 * DOWNTIME_MAX;
+        let cases = if others_return_in_time { 6 } else { 2 };
+        let (kind, machines) = match fault.draws.below(cases) {
             0 => (Fault::CleanRestart, fault.machine..fault.machine + 1),
             1 => (fault.draws.pick(&kinds), fault.machine..fault.machine + 1),
             _ => (fault.draws.pick(&kinds), 0..env.machines.len()),
@@ -294,7 +299,8 @@ fn is_guaranteed(
         Outcome::Hole | Outcome::WrongProducers | Outcome::ForgottenVote => false,
         // The checkers identify a voter by its directory id, which may change.
         _ if kind == Kind::MetaProperties && !matches!(how, How::Missing | How::Empty) => false,
-        _ if may_reject_disk(damage) => is_replaceable,
+        // Without the manifest, a damaged journal takes all logs of its directory offline.
+        _ if may_reject_disk(damage) || kind == Kind::Manifest => is_replaceable,
         _ if kind.scope() == Scope::Directory || log == METADATA_LOG => true,
         // The models of groups and transactions read their logs from the disks, so damage to those must not outlast the recovery.
         _ if log

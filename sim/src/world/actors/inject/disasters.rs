@@ -4,10 +4,15 @@
 //! module checks what must still hold: every partition is served again, and the other brokers keep what they had.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use bytes::Bytes;
 use trialog_core::config::broker_key;
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::io::Name;
+use trialog_core::log::LogView;
+use trialog_core::partition::follower::TAIL_FILE_PREFIX;
+use trialog_core::wire::batch;
 
 use super::lost_metadata::LostMetadata;
 use crate::check::{Invariant, Subject};
@@ -114,6 +119,7 @@ impl Disasters {
             }
         }
         victim.disk = backup;
+        victim.disk.note_fault();
         victim.fingerprint += u64::from(fault == Fault::DisksRestored);
         Ok(())
     }
@@ -203,7 +209,7 @@ fn recover(
     let mut watch = Watch {
         victim,
         committed,
-        high_watermarks: BTreeMap::new(),
+        kept: BTreeMap::new(),
     };
     for absent in [late, None] {
         for machine in (0..env.machines.len()).filter(|at| Some(*at) != absent) {
@@ -271,8 +277,8 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&
 struct Watch<'a> {
     victim: MachineId,
     committed: &'a BTreeMap<Key, Offset>,
-    /// The last high watermark of each replica; 0 if it was empty, or may lose records.
-    high_watermarks: BTreeMap<(MachineId, Key), Offset>,
+    /// From each replica's local start to its last high watermark, or to 0 if it may lose records.
+    kept: BTreeMap<(MachineId, Key), Range<Offset>>,
 }
 
 impl Watch<'_> {
@@ -296,8 +302,10 @@ impl Watch<'_> {
                     .get(&key)
                     .filter(|_| view.log_start < view.end);
                 let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
-                if let Some(before) = self.high_watermarks.insert((at, key), kept)
+                if let Some(Range { start, end: before }) =
+                    self.kept.insert((at, key), view.start..kept)
                     && now < before
+                    && !is_set_aside(&machines[at].disk, &view, now.max(start)..before)
                 {
                     return Err(format!(
                         "{}-{}: node {} truncated to {now}, below its high watermark {before}, after node {} lost records",
@@ -311,4 +319,19 @@ impl Watch<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether synced tail files have these offsets. A witness that returns after the leader's timeout
+/// keeps its records there. Kafka's `AbstractFetcherThread.truncateOnFetchResponse` discards them.
+fn is_set_aside(disk: &Disk, view: &LogView<'_>, offsets: Range<Offset>) -> bool {
+    let files = disk.durable_files(view.dir, &format!("{}-{}", view.topic, view.partition));
+    let mut next = offsets.start;
+    for (_, tail) in (files.iter()).filter(|(name, _)| name.starts_with(TAIL_FILE_PREFIX)) {
+        for batch in batch::batches(&Bytes::copy_from_slice(tail)).map_while(Result::ok) {
+            if batch.header.base_offset <= next || view.config.compact {
+                next = next.max(batch.header.next_offset());
+            }
+        }
+    }
+    next >= offsets.end
 }
