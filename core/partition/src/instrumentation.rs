@@ -55,6 +55,8 @@ trialog_base::mutants! {
     ForgetProducersAtLeaderStart = 398,
     AwaitRepeatedLeaderStart = 503,
     LeadWhileBlocked = 504,
+    ServeWithoutAborted = 510,
+    KeepStartOfTruncatedLog = 511,
 }
 
 trialog_base::marks! {

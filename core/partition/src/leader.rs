@@ -668,6 +668,14 @@ impl Partition {
         self.durable_start = self.durable_start.max(start);
     }
 
+    /// A truncation has left the log with this durable start, which may be below the previous one.
+    pub(super) fn limit_start(&mut self, start: Offset, mutants: &mut Mutants) {
+        if start < self.durable_start && !mutants.has(Mutant::KeepStartOfTruncatedLog) {
+            self.durable_start = start;
+            self.low_watermark = self.low_watermark.min(start);
+        }
+    }
+
     /// Removes and returns the DeleteRecords requests whose offset the low watermark has reached.
     pub fn take_deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<(Watch, Waiter)> {
         if !self.watchers.has_deletions() {

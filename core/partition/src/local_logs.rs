@@ -10,7 +10,8 @@ use trialog_wire::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
 use super::in_sync::FollowerState;
-use super::{Acks, Partitions};
+use super::{Acks, Partition, Partitions};
+use crate::instrumentation::Mutant;
 
 /// The local replicas, with the metadata and configuration that describe them. Borrowed for one call.
 #[derive(Debug)]
@@ -46,6 +47,27 @@ impl LocalLogs<'_> {
             }
             None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
+    }
+
+    /// Checks that the log still knows the aborted transactions from offset `from` on. A truncation
+    /// or a deletion waits for the reads from disk, but not for the use of their results.
+    pub fn check_aborted_known(
+        &self,
+        cx: &mut Cx,
+        log: LogId,
+        from: Offset,
+    ) -> Result<(), ErrorCode> {
+        let error = if self.partitions.of(log).is_none_or(Partition::is_truncating) {
+            Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else if from < self.view(log)?.log_start {
+            Some(ErrorCode::OFFSET_OUT_OF_RANGE)
+        } else {
+            None
+        };
+        let error = cx
+            .mutants
+            .instead(Mutant::ServeWithoutAborted, error, || None);
+        error.map_or(Ok(()), Err)
     }
 
     /// The result of an append that ends at `end`; `None` while it still waits for `acks`.

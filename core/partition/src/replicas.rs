@@ -436,6 +436,7 @@ impl Replicas {
             return;
         };
         partition.truncated(view.start, end);
+        partition.limit_start(view.durable_start, cx.mutants);
         store.note_high_watermark(log, partition.high_watermark());
         if partition.leads() {
             store.begin_epoch(cx, log, partition.assignment().leader_epoch);

@@ -92,4 +92,9 @@ bank! {
     /// A new leader remembers only a producer's last five batches, and rejects the retries of those that the old leader never acknowledged.
     ForgetBatchesOfOldLeader: on 3 [Order]
         missed "simulated producers do not write to a new leader while requests to the old one are pending; a scenario does",
+
+    /// A replica that is truncated below its log start remembers the old start. When it leads
+    /// again, it admits no follower to the ISR.
+    KeepStartOfTruncatedLog: on 3 [Progress]
+        missed "it takes a deletion, an unclean election and a failback: one seed in a thousand; a scenario does it",
 }

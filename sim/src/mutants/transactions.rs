@@ -120,4 +120,10 @@ bank! {
 
     /// TxnOffsetCommit ignores the member and generation that it names, so a consumer that has lost its partitions can commit. (KIP-447.)
     IgnoreTransactionalMember: on 1 [GroupModel],
+
+    /// A truncation or a deletion begins when a read from disk ends, and drops the aborted
+    /// transactions before the response lists them. A `read_committed` consumer gets aborted
+    /// records.
+    ServeWithoutAborted: on 3 [Atomicity]
+        missed "the change must wait for that very read: one seed in a thousand; a unit test does it",
 }

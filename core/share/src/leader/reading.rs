@@ -222,7 +222,9 @@ impl SharePartition {
         };
         // The aborted transactions are unknown if the records have left the disk or the cache meanwhile. The fetch reads them again.
         let is_unknown = |span: &BatchSpan| {
-            span.producer.is_some() && logs.store.awaits_remote(self.log, span.last)
+            span.producer.is_some()
+                && (logs.store.awaits_remote(self.log, span.last)
+                    || logs.check_aborted_known(cx, self.log, span.last).is_err())
         };
         if source.is_read_committed && spans.iter().any(is_unknown) {
             return;

@@ -8,8 +8,12 @@ use trialog_log::Sizes;
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::ids::{PartitionIndex, ProducerId, Uuid};
 
+use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use trialog_wire::metadata_request::MetadataRequestTopic;
-use trialog_wire::{CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest};
+use trialog_wire::{
+    CreateTopicsRequest, DeleteRecordsRequest, ErrorCode, FetchRequest, MetadataRequest,
+    ProduceRequest,
+};
 
 use super::clients::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
 use super::world::{World, batch};
@@ -383,4 +387,39 @@ fn what_the_leader_acknowledges_alone_never_times_out() {
         let response = world.call(conn, 13, &request);
         assert_eq!(produced(&response).error_code, error, "acks={acks}");
     }
+}
+
+/// The deletion drops the aborted transactions, which the response would have to list.
+#[test]
+fn a_committed_read_from_disk_fails_if_its_records_are_deleted_meanwhile() {
+    let mut world = World::ready();
+    let producer = world.connect();
+    let topic = create_topic(&mut world, producer, "t", 1);
+    world.call(producer, 13, &produce(-1, topic, 0, &["a"]));
+    world.restart();
+    let (consumer, admin) = (world.connect(), world.connect());
+    let request = FetchRequest {
+        isolation_level: 1,
+        ..fetch(topic, 0)
+    };
+    let poll = world.send(consumer, 17, &request);
+    assert!(!world.has_response(consumer), "it reads from disk");
+    let deletion = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: "t".into(),
+            partitions: vec![DeleteRecordsPartition {
+                offset: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    world.send(admin, 2, &deletion);
+    world.settle();
+    let response = world.receive::<FetchRequest>(consumer, poll);
+    assert_eq!(
+        fetched(&response).error_code,
+        ErrorCode::OFFSET_OUT_OF_RANGE
+    );
 }

@@ -36,7 +36,7 @@ impl DelayedOperation for PendingFetch {
                 let slot = &mut self.slots[index];
                 slot.reading = None;
                 match outcome {
-                    Ok(records) => slot.set_records(&env.logs, self.reader, records),
+                    Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
                     // The segment has left the disk meanwhile. The next fetch reads its copy.
                     Err(ReadError::Remote) => {}
                     Err(error) => slot.fail(ErrorCode(error.code())),

@@ -86,10 +86,13 @@ impl Slot {
     }
 
     /// Stores the records, and for `read_committed` the aborted transactions among them.
-    pub fn set_records(&mut self, logs: &LocalLogs, reader: Reader, records: Records) {
+    pub fn set_records(&mut self, cx: &mut Cx, logs: &LocalLogs, reader: Reader, records: Records) {
         let filters = reader.reads_committed_only() && !records.parts.is_empty();
         if let Some(log) = self.log.filter(|_| filters) {
             let from = self.result.position.offset;
+            if let Err(error) = logs.check_aborted_known(cx, log, from) {
+                return self.fail(error);
+            }
             let aborted = logs.store.aborted(log, from, records.next);
             self.result.aborted = aborted.collect();
         }
@@ -197,7 +200,7 @@ impl Slot {
                         } else {
                             self.bytes
                         };
-                        self.set_records(logs, reader, records);
+                        self.set_records(cx, logs, reader, records);
                         None
                     }
                     ReadOutcome::Later(read) => {
