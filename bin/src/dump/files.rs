@@ -63,6 +63,11 @@ impl Listing {
         files.map(|file| file.0).collect()
     }
 
+    /// The offset of the last producer snapshot. After a clean shutdown, the log reached that far.
+    pub fn last_producer_snapshot(&self) -> Option<Offset> {
+        self.offsets(names::PRODUCER_SNAPSHOT).pop()
+    }
+
     /// The closed segments that contradict their length markers, oldest first.
     pub fn mismatches(&self, pending: Option<Target>) -> Vec<Mismatch> {
         let length = |base| Some((base, fs::metadata(self.file(base, LOG)).ok()?.len()));

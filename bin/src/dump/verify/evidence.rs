@@ -69,6 +69,8 @@ impl Evidence {
             .min(limit);
         if shutdown == Shutdown::CrashWithFrontier {
             synced = synced.max(truncation.synced);
+        } else if shutdown == Shutdown::Clean {
+            synced = synced.max(log.last_producer_snapshot().unwrap_or_default());
         }
         let log_start = checkpoint(CheckpointKind::StartOffsets).unwrap_or_default();
         let cleaned = gap_limit.max(checkpoint(CheckpointKind::CleanerOffsets));

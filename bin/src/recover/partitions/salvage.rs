@@ -189,6 +189,9 @@ impl Salvage {
 
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);
         let mut durable = recovery_point.unwrap_or_default().max(recorded.synced);
+        if dir.is_clean {
+            durable = durable.max(log.last_producer_snapshot().unwrap_or_default());
+        }
         if is_current {
             durable = durable.max(journaled.durable);
         }

@@ -286,3 +286,25 @@ fn markers_of_old_producers_and_old_coordinators_are_rejected() {
     assert_eq!(write(4, 4, 0), Err(52));
     assert!(write(4, 5, 0).is_ok());
 }
+
+/// The snapshot's producers are those of the complete log.
+#[test]
+fn a_log_that_ends_below_the_snapshot_of_its_clean_stop_goes_offline() {
+    let mut fixture = Fixture::new(0);
+    fixture.send(Kind::Part(7));
+    let len = fixture.world.contents(fixture.id).size_bytes() as usize;
+    fixture.send(Kind::End(7, false));
+    let world = &mut fixture.world;
+    world.settle();
+    world.stop();
+    world
+        .disk
+        .corrupt("t-0/00000000000000000000.log", |bytes| bytes.truncate(len));
+    world.disk.remove("", "recovery-point-offset-checkpoint");
+    world.start();
+    let cause = world.store.view(world.find("t")).expect("there").offline;
+    assert!(
+        cause.is_some_and(|cause| cause.contains("files were lost")),
+        "{cause:?}"
+    );
+}

@@ -169,6 +169,12 @@ impl Loader {
         }
         self.small_files.retain(|pending| *pending != file);
         if self.small_files.is_empty() {
+            // A clean shutdown writes a snapshot at the log end. A shorter log has lost records, and
+            // must not get the producers of that snapshot.
+            if let Some(end) = data.snapshots.last().filter(|_| evidence.clean) {
+                evidence.recovery_point = evidence.recovery_point.max(*end);
+                evidence.synced = evidence.synced.max(*end);
+            }
             io.signal(self.identify(io, data)?);
         }
         Ok(())

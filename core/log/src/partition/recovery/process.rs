@@ -111,6 +111,8 @@ impl Recovery {
         let evidence =
             Evidence::for_truncation(data.recovery_point(cx.mutants), data.offsets.synced, target);
         data.offsets.truncations = data.offsets.truncations.saturating_add(1);
+        // That voids the journal's entries, so a writeback that begins now has nothing to wait for.
+        data.offsets.journaled = Offset(0);
         let start = data
             .checkpointed
             .get(CheckpointKind::StartOffsets)

@@ -26,6 +26,8 @@ pub(super) fn applies(
         last.end <= evidence.synced || (evidence.has_frontier && evidence.truncation.is_none());
     data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
+            // The replay may have written to an earlier segment, which only a scan syncs.
+            && evidence.synced >= active.base
             && active.size >= last.end_position()
             && rolled.iter().all(|segment| segment.sealed)
             && data.epochs.at(Offset(last.end.0 - 1)) == last.epoch
