@@ -50,6 +50,10 @@ fn start_without_copies(epochs: &Epochs, range: Range<Offset>) -> Offset {
         .entries()
         .first()
         .map_or(range.start, |entry| entry.1);
+    // The epoch file begins with the last deleted record, and only the true start trims that entry.
+    if first > Offset(0) && epochs.before_start(first).is_none() && first.next() == range.end {
+        return range.end;
+    }
     first.max(range.start).min(range.end)
 }
 

@@ -345,7 +345,13 @@ impl Work {
             let (remote, epochs) = (self.consumer.catalog.of(&view), ctx.logs.store.epochs(log)?);
             let end = remote
                 .map(|remote| remote.copied_end(epochs, view.start..view.end, ctx.cx.mutants));
-            let mut end = end.filter(|end| *end > view.log_start).unwrap_or_default();
+            // After damage to its checkpoint, the log may start below records that have no copy.
+            let has_copy =
+                |offset| remote.is_some_and(|remote| remote.find(epochs, offset).is_some());
+            let is_copied = |end: &Offset| *end > view.start || has_copy(Offset(end.0 - 1));
+            let mut end = end
+                .filter(|end| *end > view.log_start && is_copied(end))
+                .unwrap_or_default();
             let visible = visible.max(view.copied_end);
             if end > visible.max(view.start)
                 && ctx.leader_epoch(log).is_none()

@@ -93,6 +93,17 @@ fn trimmed_epochs_move_the_start_only_if_no_copy_remains() {
 }
 
 #[test]
+fn the_epoch_of_the_last_deleted_record_does_not_hold_the_start() {
+    let start = |last_deleted, checkpoint| {
+        let mut stored = epochs(&[(0, last_deleted)]);
+        stored.truncate_start(Offset(checkpoint));
+        surviving_start(&log_of(&[]), &stored, Offset(checkpoint)..Offset(15))
+    };
+    assert_eq!([start(14, 0), start(14, 14)], [Offset(15); 2]);
+    assert_eq!(start(13, 14), Offset(14), "its copy may be unknown");
+}
+
+#[test]
 fn a_duplicate_has_the_same_offsets_and_epochs() {
     let log = log_of(&[(0, 10, 0)]);
     let others = log_of(&[(0, 10, 0), (0, 10, 1), (0, 11, 0)]);
