@@ -183,7 +183,8 @@ impl Controller {
         mutants: &mut Mutants,
     ) -> Result<Option<Vec<VersionedRecord>>, String> {
         // Inside a metadata transaction a change is not visible in the image, so the next decision would miss it.
-        if self.is_creating() && self.image.in_transaction() {
+        // Before it begins, a change of the brokers would outdate the placement.
+        if self.is_creating() {
             return Ok(None);
         }
         while let Some(job) = self.jobs.pop_front() {

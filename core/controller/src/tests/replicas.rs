@@ -488,6 +488,26 @@ fn a_new_controller_lets_a_broker_hand_over_before_it_stops() {
 }
 
 #[test]
+fn a_shutdown_does_not_overtake_a_placed_topic() {
+    let mut world = World::of_three(&[]);
+    world.batches_of(2);
+    world.begin_to_create(vec![super::topic("u", 6)]);
+    let stop = BrokerHeartbeatRequest {
+        want_shut_down: true,
+        ..heartbeat(&world, 1)
+    };
+    world.controller.heartbeat(&stop, Instant(1));
+    let next = world.committed.offset.next();
+    assert_eq!(
+        world.controller.resume(next, &mut Mutants::default()),
+        Ok(None)
+    );
+    world.finish_creation();
+    world.settle();
+    assert!(world.committed.brokers[&1].in_controlled_shutdown);
+}
+
+#[test]
 fn a_broker_that_does_not_wait_is_fenced_at_once() {
     let mut world = World::of_three(&[]);
     let request = BrokerHeartbeatRequest {
