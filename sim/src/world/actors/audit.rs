@@ -1,7 +1,7 @@
 //! The periodic audit: compares the history with the disks, and each node's state with the replay of its logs.
 
 use trialog_core::config::broker_key;
-use trialog_core::ids::PartitionIndex;
+use trialog_core::ids::{PartitionIndex, Uuid};
 
 use super::compaction::audit_compacted;
 use super::transactions::audit_marked_producers;
@@ -62,8 +62,13 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
         return;
     };
     let disk = &env.machines[machine].disk;
-    // In the end every disk has everything.
-    let lags = env.is_cluster && !matches!(env.stage, Stage::LastRead { .. });
+    // In the end every disk has everything, apart from the writes in flight.
+    let is_writing = node
+        .store()
+        .logs()
+        .filter_map(|id| node.store().view(id))
+        .any(|log| log.topic_id == Uuid::METADATA_TOPIC && log.written < log.end);
+    let lags = env.is_cluster && (is_writing || !matches!(env.stage, Stage::LastRead { .. }));
     let differs = match env.checker.is_damaged(machine, image::METADATA_LOG) {
         true => Ok(()),
         false => image::equals_replay(disk, node.image(), lags, env.checker.names()),

@@ -60,6 +60,7 @@ impl Streams {
             Some(topology) => self.join(cx, request, topology)?,
             None => self.identify(request, reported.as_ref())?,
         }
+        self.check_reported(cx, id, reported.as_ref())?;
         self.is_shutting_down |= request.shutdown_application;
         if epoch < 0 {
             self.leave(cx, id, epoch);
@@ -81,6 +82,29 @@ impl Streams {
             || before != *assigned
             || reported.is_some_and(|reported| reported != *assigned);
         Ok(self.reply(cx, request, has_tasks, needs))
+    }
+
+    /// A coordinator that has seen a source topic shrink rejects a report of a task that no longer
+    /// exists, as `GroupMetadataManager.throwIfRequestContainsInvalidTasks` does.
+    fn check_reported(
+        &self,
+        cx: &Context,
+        id: &Str,
+        reported: Option<&Tasks>,
+    ) -> Result<(), ErrorCode> {
+        let Some((_, Response::StreamsGroupHeartbeat(result))) = cx.decision.responses.last()
+        else {
+            return Ok(());
+        };
+        if result.response.error_code != ErrorCode::INVALID_REQUEST {
+            return Ok(());
+        }
+        let tasks = topology::needs(&self.topology, cx.image).tasks;
+        let owned = &self.members[id].owned;
+        let mut reported = reported.into_iter().flatten();
+        let is_known =
+            reported.all(|task| tasks.contains_key(&task.id) || owned.contains_key(task));
+        require(is_known, ErrorCode::INVALID_REQUEST)
     }
 
     fn holder_of(&self, instance: Option<&Str>) -> Option<(&Str, &Member)> {
