@@ -151,6 +151,7 @@ trialog_base::mutants! {
     RemoveListedJournalFile = 455,
     WriteToDeletedJournal = 456,
     MissDeletedLogByName = 509,
+    TrustTransactionIndex = 512,
 }
 
 trialog_base::marks! {

@@ -151,6 +151,7 @@ impl Snapshot {
         match cell.kind {
             // The first record of a file names the last round of its predecessor.
             Kind::Journal if self.has_later_journal(content) => Outcome::Reported,
+            Kind::TransactionIndex if self.checksum_markers(path) == 1 => Outcome::Unaffected,
             Kind::Segment | Kind::MetadataSegment if content.starts_with(left) => {
                 if self.has_length_marker(path) {
                     Outcome::Reported
@@ -187,11 +188,28 @@ impl Snapshot {
         files.any(|file| file.starts_with(&prefix) && Kind::of(file) == Some(Kind::LengthMarker))
     }
 
-    /// A closed segment in `folder` whose loss no marker would reveal.
+    /// Counts the markers of the transaction index at `path`. A crash while it is written can leave
+    /// none, or two.
+    fn checksum_markers(&self, path: &str) -> usize {
+        let files = self.below(folder_of(path)).map(|(path, _)| path);
+        let is_marker = |file: &&String| Kind::of(file) == Some(Kind::ChecksumMarker);
+        files
+            .filter(|file| file.starts_with(path))
+            .filter(is_marker)
+            .count()
+    }
+
+    /// A closed segment or a transaction index in `folder` whose loss no marker would reveal.
     #[must_use]
-    pub fn unmarked_segment<'a>(&'a self, folder: &'a str) -> Option<&'a str> {
+    pub fn unmarked_file<'a>(&'a self, folder: &'a str) -> Option<&'a str> {
         let mut paths = self.below(folder).map(|(path, _)| path.as_str());
-        paths.find(|path| self.is_closed_segment(path) && !self.has_length_marker(path))
+        paths.find(|path| {
+            if path.ends_with(".txnindex") {
+                self.checksum_markers(path) == 0
+            } else {
+                self.is_closed_segment(path) && !self.has_length_marker(path)
+            }
+        })
     }
 
     /// Whether the path is a segment that a later one follows.

@@ -1,5 +1,6 @@
 //! The rows of the table: each kind of file and folder, its names, and the outcome of damage to it.
 
+use trialog_core::log::format::checksum_marker::ChecksumMarker;
 use trialog_core::log::format::length_marker::LengthMarker;
 
 use super::{How, Outcome, Scope};
@@ -91,7 +92,7 @@ table! {
     OffsetIndex "offset-index" in Partition ["*.index"]: Reported, Missing | Empty | Shortened => Unaffected;
     /// The offsets of a segment's timestamps. Kafka's format has no checksum.
     TimeIndex "time-index" in Partition ["*.timeindex"]: WrongLookups, Missing | Empty => Unaffected;
-    /// A segment's aborted transactions. Kafka's format has no checksum, and a segment need not have the file.
+    /// A segment's aborted transactions. Only its checksum marker reveals damage.
     TransactionIndex "transaction-index" in Partition ["*.txnindex"]: WrongProducers;
     /// The producers at an offset. It is the only evidence of their deleted batches, and a log without producers has none.
     ProducerSnapshot "producer-snapshot" in Partition ["*.snapshot"]: WrongProducers;
@@ -106,6 +107,8 @@ table! {
     JournalMarker "journal-marker" in Partition ["trialog-unsynced-*.tmp"]: Unaffected;
     /// An empty file whose name has the length of a closed segment.
     LengthMarker "length-marker" in Partition []: Unaffected;
+    /// An empty file whose name has the checksum of a transaction index.
+    ChecksumMarker "checksum-marker" in Partition []: Unaffected;
     /// The offset below which compaction may have left gaps.
     Gaps "gaps" in Partition ["trialog-gaps"]: Reported;
     /// A pending truncation, and the count that voids older journal entries.
@@ -161,6 +164,7 @@ impl Kind {
             }
             _ if name.starts_with("trialog-unsynced-") => named(Scope::Partition),
             _ if LengthMarker::parse(name).is_some() => Some(Kind::LengthMarker),
+            _ if ChecksumMarker::parse(name).is_some() => Some(Kind::ChecksumMarker),
             _ if TEMPORARY.iter().any(|suffix| name.ends_with(suffix)) => Some(Kind::Temporary),
             ("", _) => named(Scope::Directory),
             _ if is_metadata => named(Scope::Metadata).or_else(|| named(Scope::Partition)),

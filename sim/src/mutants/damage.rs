@@ -16,4 +16,8 @@ bank! {
     /// Recovery believes a batch whose leader epoch is later than any that was checkpointed with it.
     AdoptUnknownEpoch: on storage [Derived, Altered]
         missed "the table permits wrong epochs, which most flips cause anyway; a unit test covers it",
+
+    /// Recovery loads a damaged transaction index that looks plausible. Consumers see aborted
+    /// records, or miss committed ones.
+    TrustTransactionIndex: on storage [Derived],
 }

@@ -38,8 +38,8 @@ impl World {
         Ok(())
     }
 
-    /// The table excuses damage to a closed segment without a length marker. So each must have one
-    /// after a clean shutdown, unless the disk was full.
+    /// The table excuses damage to a closed segment or a transaction index without a marker. So each
+    /// must have one after a clean shutdown, unless the disk was full.
     pub fn check_length_markers(&self) -> Checked {
         if self.process.was_full || self.process.has_failed {
             return Ok(());
@@ -49,11 +49,11 @@ impl World {
             let is_clean = disk.durable_root_file(partition.dir, ".kafka_cleanshutdown");
             let files = disk.snapshot(partition.dir);
             let folder = format!("{partition}/");
-            let unmarked = files.unmarked_segment(&folder);
+            let unmarked = files.unmarked_file(&folder);
             require!(
                 unmarked.is_none() || is_clean.is_none() || partition.state != State::Exists,
                 Derived,
-                "{} has no length marker after a clean shutdown",
+                "{} has no marker after a clean shutdown",
                 unmarked.unwrap_or_default()
             );
         }

@@ -90,6 +90,7 @@ fn a_follower_fetches_a_gap_between_two_segments_again() {
                 Kind::CleanShutdown
                     | Kind::RecoveryPoints
                     | Kind::LengthMarker
+                    | Kind::ChecksumMarker
                     | Kind::RecoverySnapshot
             )
         ) {

@@ -1,6 +1,7 @@
 //! File names and file contents. Everything here is pure: no I/O, and no knowledge of when a file is written.
 
 pub mod checkpoint;
+pub mod checksum_marker;
 pub mod frontier;
 pub mod gaps;
 pub mod incarnations;

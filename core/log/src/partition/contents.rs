@@ -20,6 +20,7 @@ use super::tier::{RestorePoint, Tier};
 use crate::config::LogConfig;
 use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, Step, files};
 use crate::format::checkpoint::LEADER_EPOCHS;
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
 use crate::format::index::{EntryCounts, SegmentIndex};
@@ -206,9 +207,27 @@ impl Contents {
 
     /// The step that creates the marker of a synced segment. If the disk is full, the next recovery
     /// creates it instead.
-    pub fn create_length_marker(&self, io: &mut Io, marker: LengthMarker) -> Step {
-        let create = self.folder().create(marker.name(), io.ops.new_file());
+    pub fn create_marker(&self, io: &mut Io, marker: Name) -> Step {
+        let create = self.folder().create(marker, io.ops.new_file());
         create.scoped().if_exists().optional()
+    }
+
+    /// Segment `base` gets this transaction index, or none. Returns the stage that creates its marker,
+    /// and the one that removes the other markers once the index is durable.
+    pub fn replace_checksum(
+        &mut self,
+        io: &mut Io,
+        base: Offset,
+        index: Option<&[u8]>,
+    ) -> [Stage; 2] {
+        let new = index.map(|index| ChecksumMarker::of(base, index));
+        let old = (self.segment_mut(base))
+            .map(|segment| std::mem::replace(&mut segment.checksums, Vec::from_iter(new)));
+        let outdated = old.into_iter().flatten().filter(|old| Some(*old) != new);
+        [
+            Vec::from_iter(new.map(|marker| self.create_marker(io, marker.name()))),
+            self.folder().unlink_all(outdated.map(ChecksumMarker::name)),
+        ]
     }
 
     pub fn is_active(&self, base: Offset) -> bool {

@@ -179,7 +179,10 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         folder.sync_unless(Mutant::DeleteSegmentBeforeItsMarker, cx.mutants),
         rename.collect(),
         folder.sync_unless(Mutant::TrustRemovalOfSegment, cx.mutants),
-        folder.unlink_all(last),
+        folder.unlink_all(
+            last.into_iter()
+                .chain(segment.checksums.iter().map(|marker| marker.name())),
+        ),
     ];
     if cx.mutants.has(Mutant::RemoveSnapshotBeforeSegment) {
         stages.rotate_right(1);

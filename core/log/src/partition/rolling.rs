@@ -69,7 +69,7 @@ pub fn create_file(
 pub fn sync_name(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) {
     let closed = data.segment_at(Offset(base.0 - 1));
     let marker = closed.map(|index| data.segments[index].length_marker());
-    let mark = Vec::from_iter(marker.map(|marker| data.create_length_marker(io, marker)));
+    let mark = Vec::from_iter(marker.map(|marker| data.create_marker(io, marker.name())));
     let sync = (data.folder()).sync_unless(Mutant::TrustNameOfNewSegment, cx.mutants);
     data.run(cx, io, [mark, sync], LogPlan::DirectorySynced);
 }
@@ -109,7 +109,8 @@ pub fn seal(
         return;
     };
     let mut contents = segment.index_files();
-    let stale = segment.add_transaction_index(aborted, &mut contents);
+    let stale = segment.add_transaction_index(aborted.clone(), &mut contents);
+    let [mark, unmark] = data.replace_checksum(io, base, aborted.as_deref());
     if let Some((end, snapshot)) = next.zip(snapshot) {
         data.snapshots.insert(end);
         contents.push((file_name(end, PRODUCER_SNAPSHOT), snapshot));
@@ -117,6 +118,8 @@ pub fn seal(
     // A rebuilt segment may be below the recovery point, where a torn index would be trusted. One with a partial index never is.
     let mut stages = files::replace_all(cx, io, folder, contents);
     stages[0].extend(folder.unlink_all(stale));
+    stages[0].extend(mark);
+    stages.push(unmark);
     stages.splice(1..1, index_flush::write_remaining(cx, io, data, base));
     data.run(cx, io, stages, LogPlan::Sealed(base));
 }
@@ -165,6 +168,7 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     }
     let base = data.active().base;
     let aborted = data.aborted.encode(base, end);
+    let [mark, unmark] = data.replace_checksum(io, base, aborted.as_deref());
     let active = data.active();
     active.finish_index(cx.mutants);
     let stale = active.add_transaction_index(aborted, &mut contents);
@@ -172,6 +176,8 @@ pub fn close(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
 
     let mut stages = files::write(io, folder, contents);
     stages[0].extend(folder.unlink_all(stale));
+    // Until the shutdown is clean, recovery trusts no index of the active segment.
+    stages[0].extend(mark.into_iter().chain(unmark));
     stages.extend(index_flush::write_remaining(cx, io, data, base));
     if data.epochs.resume_writes()
         && let Some((_, epochs)) = data.epochs.start_write()

@@ -10,9 +10,12 @@ use trialog_wire::batch::{BatchHeader, NO_TIMESTAMP};
 use trialog_wire::ids::{FileId, LogId, Offset};
 
 use crate::config::LogConfig;
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::{MaxTimestamp, SegmentIndex, relative};
 use crate::format::length_marker::LengthMarker;
-use crate::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX, file_name};
+use crate::format::names::{
+    LOG, OFFSET_INDEX, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name,
+};
 use crate::format::recovery_snapshot::BatchIdentity;
 
 /// A segment. The last one of a log is active; the others are rolled.
@@ -32,6 +35,8 @@ pub struct Segment {
     pub index: Option<SegmentIndex>,
     /// The segment may have a `.txnindex` file.
     pub has_aborted: bool,
+    /// The markers of that file. Only a crash leaves more than one.
+    pub checksums: Vec<ChecksumMarker>,
     /// The indexes were built from the batches since startup.
     pub verified: bool,
     /// A cleaning pass of this process has left only empty batches.
@@ -65,6 +70,7 @@ impl Segment {
             sealed: false,
             index: Some(SegmentIndex::default()),
             has_aborted: false,
+            checksums: Vec::new(),
             verified: false,
             has_no_records: false,
             max_is_from_index: false,
@@ -247,6 +253,14 @@ impl Segment {
             .into_iter()
             .chain(aborted)
             .map(|suffix| self.name(suffix))
+            .chain(self.checksums.iter().map(|marker| marker.name()))
+    }
+
+    /// The names of all files that it may have, apart from its length marker.
+    pub fn into_file_names(self) -> impl Iterator<Item = Name> {
+        let files = SEGMENT_FILES.map(|suffix| self.name(suffix));
+        let markers = self.checksums.into_iter().map(ChecksumMarker::name);
+        files.into_iter().chain(markers)
     }
 
     /// Adds the `.txnindex` file to `files`, if there are aborted transactions. Otherwise returns the name of a stale one.

@@ -12,6 +12,7 @@ use trialog_wire::ids::{FileId, Offset};
 
 use crate::disk::{DiskResult, Folder, Io, Step};
 use crate::format::checkpoint::PARTITION_METADATA;
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::length_marker::LengthMarker;
 use crate::format::names::{
     LEFTOVER_SUFFIXES, LOG, file_name, parse_file_name, parse_topic_marker,
@@ -329,7 +330,11 @@ impl Copier {
         for entry in std::mem::take(&mut self.listing) {
             let text = entry.name.as_str();
             let len = match segment_base(&entry.name) {
-                _ if LengthMarker::parse(text).is_some() => self.is_last_pass.then_some(0),
+                _ if LengthMarker::parse(text).is_some()
+                    || ChecksumMarker::parse(text).is_some() =>
+                {
+                    self.is_last_pass.then_some(0)
+                }
                 _ if entry.dir || LEFTOVER_SUFFIXES.iter().any(|end| text.ends_with(end)) => None,
                 Some(base) => log.written_bytes(base),
                 None if !self.is_last_pass && log.is_growing_index(text) => None,

@@ -114,7 +114,22 @@ fn producers_are_known_though_their_snapshot_is_too_large() {
     assert_producers(&mut world, id);
 }
 
-/// A clean stop without a snapshot knew no producers; one whose snapshot is damaged did.
+#[test]
+fn producers_are_known_though_every_snapshot_is_missing() {
+    let (mut world, _) = world_with_producers(1 << 20);
+    for file in world.disk.tree().into_keys() {
+        if let Some(name) = file
+            .strip_prefix("t-0/")
+            .filter(|name| name.ends_with(".snapshot"))
+        {
+            world.disk.remove("t-0", name);
+        }
+    }
+    world.start();
+    let id = world.find("t");
+    assert_producers(&mut world, id);
+}
+
 #[test]
 fn producers_are_known_though_every_snapshot_is_damaged() {
     damage_every_snapshot(Mutants::NONE);

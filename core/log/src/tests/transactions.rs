@@ -228,10 +228,18 @@ fn a_damaged_transaction_index_is_rebuilt_from_the_log() {
                 .all(|file| tree[*file].len().is_multiple_of(34))
         );
         let damaged = files[fixture.world.draws.below(files.len())];
-        fixture
-            .world
-            .disk
-            .corrupt(damaged, |bytes| bytes.truncate(33));
+        if seed >= 5 {
+            fixture.world.remove_length_markers();
+            fixture.world.start();
+            fixture.world.stop();
+        }
+        let disk = &mut fixture.world.disk;
+        match seed % 4 {
+            0 => disk.corrupt(damaged, |bytes| bytes.truncate(33)),
+            1 => disk.corrupt(damaged, |bytes| bytes.clear()),
+            2 => disk.corrupt(damaged, |bytes| bytes[9] ^= 1),
+            _ => disk.remove("t-0", &damaged["t-0/".len()..]),
+        }
         fixture.world.start();
         fixture.reopened();
         fixture.check(&format!("seed {seed}, {damaged}"));

@@ -11,6 +11,7 @@ use trialog_wire::ids::{FileId, Offset};
 
 use crate::config::BATCH_MAX;
 use crate::disk::{Io, LogPlan, Stage, Step};
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::{TIME_ENTRY, relative};
 use crate::format::names::{
     CLEANED, LOG, OFFSET_INDEX, SWAP, TIME_INDEX, TRANSACTION_INDEX, staged_name,
@@ -221,6 +222,7 @@ impl Output {
             .collect();
         if let Some(aborted) = data.aborted.encode(start, end) {
             self.segment.has_aborted = true;
+            self.segment.checksums = vec![ChecksumMarker::of(start, &aborted)];
             self.indexes
                 .push((temporary_name(start, TRANSACTION_INDEX), aborted));
         }

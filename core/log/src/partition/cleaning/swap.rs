@@ -73,16 +73,25 @@ pub(super) fn start(
     let markers = data.length_markers();
     let markers = markers.filter(|marker| output.offsets.contains(&marker.base));
     prepare.extend(folder.unlink_all(markers.map(LengthMarker::name)));
-    let mark = data.create_length_marker(io, output.segment.length_marker());
+    let mark = data.create_marker(io, output.segment.length_marker().name());
+    let checksums = &output.segment.checksums;
+    prepare.extend(
+        checksums
+            .iter()
+            .map(|new| data.create_marker(io, new.name())),
+    );
+    let outdated = data
+        .segment(base)
+        .into_iter()
+        .flat_map(|old| &old.checksums);
+    let outdated = outdated.filter(|old| !checksums.contains(old));
+    let mut replace = vec![install(LOG), unlink(OFFSET_INDEX), unlink(TIME_INDEX)];
+    replace.extend(folder.unlink_all(outdated.map(|old| old.name())));
 
     let others = data.segments.iter();
     let others = others.filter(|segment| base < segment.base && segment.base < end);
     let remove = folder.unlink_all(others.flat_map(Segment::file_names));
-    let mut stages = vec![
-        prepare,
-        folder.sync(cx.mutants),
-        vec![install(LOG), unlink(OFFSET_INDEX), unlink(TIME_INDEX)],
-    ];
+    let mut stages = vec![prepare, folder.sync(cx.mutants), replace];
     if !remove.is_empty() {
         cx.out.mark(Mark::SegmentsMerged);
         let sync = folder.sync_unless(Mutant::RemoveSegmentsBeforeSwap, cx.mutants);

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::io::Cx;
+use trialog_base::io::{Cx, Name};
 
 use crate::disk::{Io, LogPlan, Stage};
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::journal_check::REMEDY;
 use crate::format::length_marker::LengthMarker;
 use crate::format::names::{LOG, file_name};
@@ -21,15 +22,21 @@ pub(super) struct Lengths {
     /// The markers on disk.
     found: BTreeSet<LengthMarker>,
     /// The markers that the recovered log lacks.
-    missing: Vec<LengthMarker>,
+    missing: Vec<Name>,
+    /// The checksums of the transaction indexes that had no marker.
+    missing_checksums: Vec<ChecksumMarker>,
 }
 
 impl Lengths {
     pub(super) fn new(found: impl IntoIterator<Item = LengthMarker>) -> Lengths {
         Lengths {
             found: found.into_iter().collect(),
-            missing: Vec::new(),
+            ..Lengths::default()
         }
+    }
+
+    pub(super) fn add_missing_checksum(&mut self, marker: ChecksumMarker) {
+        self.missing_checksums.push(marker);
     }
 
     /// Fails if a closed segment is missing or has another length.
@@ -64,7 +71,7 @@ impl Lengths {
     /// must be durable before the log grows.
     pub(super) fn reconcile(&mut self, data: &Contents) -> Stage {
         let closed = BTreeSet::from_iter(data.length_markers());
-        self.missing = closed.difference(&self.found).copied().collect();
+        self.missing = closed.difference(&self.found).map(|it| it.name()).collect();
         let outdated = self.found.difference(&closed);
         data.folder().unlink_all(outdated.map(|it| it.name()))
     }
@@ -72,9 +79,15 @@ impl Lengths {
     /// Starts to create some of the missing markers, once their segments are synced. Returns false if
     /// none is left.
     pub(super) fn create_next(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> bool {
+        // Recovery may have rebuilt or removed the index since.
+        let is_current = |marker: &ChecksumMarker| {
+            (data.segment(marker.base)).is_some_and(|segment| segment.checksums.contains(marker))
+        };
+        let checksums = self.missing_checksums.drain(..).filter(is_current);
+        self.missing.extend(checksums.map(ChecksumMarker::name));
         let from = self.missing.len().saturating_sub(MARKERS_PER_PLAN);
         let markers = self.missing.drain(from..);
-        let stage = Stage::from_iter(markers.map(|marker| data.create_length_marker(io, marker)));
+        let stage = Stage::from_iter(markers.map(|marker| data.create_marker(io, marker)));
         let is_started = !stage.is_empty();
         if is_started {
             data.run(cx, io, [stage], LogPlan::LengthsMarked);

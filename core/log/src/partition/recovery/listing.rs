@@ -6,6 +6,7 @@ use trialog_base::io::{Entry, Name};
 use trialog_base::time::WallMs;
 use trialog_wire::ids::{Offset, Uuid};
 
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::journal_marker::{self, JournalId};
 use crate::format::length_marker::LengthMarker;
@@ -25,6 +26,7 @@ pub(super) struct Listing {
     pub(super) topic_marker: Option<Uuid>,
     pub(super) journal_markers: Vec<JournalId>,
     pub(super) length_markers: Vec<LengthMarker>,
+    checksums: Vec<ChecksumMarker>,
     pub(super) recovery_snapshot_len: Option<u64>,
     /// The entries in the index files of the last segment.
     pub(super) active_entries: EntryCounts,
@@ -85,6 +87,16 @@ impl Listing {
                 _ => {}
             }
         }
+        for marker in std::mem::take(&mut listing.checksums) {
+            let segments = &mut listing.segments;
+            match segments.binary_search_by_key(&marker.base, |segment| segment.base) {
+                Ok(index) => {
+                    segments[index].has_aborted = true;
+                    segments[index].checksums.push(marker);
+                }
+                Err(_) => listing.unlink.push(marker.name()),
+            }
+        }
         listing
     }
 
@@ -98,6 +110,8 @@ impl Listing {
                 self.journal_markers.push(journal);
             } else if let Some(marker) = LengthMarker::parse(text) {
                 self.length_markers.push(marker);
+            } else if let Some(marker) = ChecksumMarker::parse(text) {
+                self.checksums.push(marker);
             } else if text.contains(".checkpoint") {
                 self.metadata_snapshots.push(entry.name.clone());
             } else if LEFTOVER_SUFFIXES

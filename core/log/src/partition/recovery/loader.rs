@@ -13,6 +13,7 @@ use super::listing::Listing;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
 use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
+use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::EntryCounts;
 use crate::format::journal_check::REMEDY;
 use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
@@ -33,7 +34,8 @@ pub(super) struct Loader {
     transaction_indexes: VecDeque<Offset>,
     /// The first segment with an unusable transaction index. Producer state is replayed from there, to rebuild it.
     replay_from: Option<Offset>,
-    has_corrupt_snapshot: bool,
+    /// A producer snapshot is corrupt, or Trialog created the log and has written one at each stop.
+    expects_snapshot: bool,
     tried_recovery_snapshot: bool,
     /// The entries in the index files of the active segment.
     pub(super) active_entries: EntryCounts,
@@ -98,6 +100,7 @@ impl Loader {
         self.lengths = Lengths::new(listing.length_markers);
         data.segments = listing.segments;
         data.segments.shrink_to_fit();
+        self.expects_snapshot = listing.topic_marker.is_some() && data.size_bytes() > 0;
         data.recovery_snapshot_len = listing.recovery_snapshot_len;
         self.active_entries = listing.active_entries;
         data.snapshots = listing.producer_snapshots;
@@ -245,10 +248,10 @@ impl Loader {
             read_file(cx, io, data, file_name(*offset, PRODUCER_SNAPSHOT));
             return None;
         }
-        // As in Kafka, a clean shutdown without a snapshot means that there were no producers.
+        // In a log of Kafka, a clean shutdown without a snapshot means that there were no producers.
         if evidence.clean
             && self.replay_from.is_none()
-            && (!self.has_corrupt_snapshot || cx.mutants.has(Mutant::ForgetProducersOfLostSnapshot))
+            && (!self.expects_snapshot || cx.mutants.has(Mutant::ForgetProducersOfLostSnapshot))
         {
             return Some(Offset(i64::MAX));
         }
@@ -266,10 +269,15 @@ impl Loader {
         cx: &mut Cx<'_>,
         io: &Io,
         data: &mut Contents,
+        evidence: &Evidence,
         base: Offset,
         content: Option<Bytes>,
     ) {
         let end = data.next_base(base).unwrap_or(Offset(i64::MAX));
+        let content = content.filter(|content| {
+            self.matches_marker(data, ChecksumMarker::of(base, content))
+                || cx.mutants.has(Mutant::TrustTransactionIndex)
+        });
         if content.is_some_and(|content| {
             cx.mutants.has(Mutant::SkipTransactionIndexAtLoad)
                 || data.aborted.load(content, base, end)
@@ -280,12 +288,27 @@ impl Loader {
             segment.sealed = false;
         }
         self.replay_from.get_or_insert(base);
+        // A crash may have interrupted the write of this index.
+        if !evidence.clean && end >= evidence.recovery_point {
+            return;
+        }
         let (path, file) = (data.identity.path(io), file_name(base, TRANSACTION_INDEX));
         io.report(
             cx,
             Level::Warn,
             format!("{path}/{file} does not match its segment or is too large, and is rebuilt from the log"),
         );
+    }
+
+    /// An index without a marker, as Apache Kafka and earlier releases leave it, gets `found`.
+    fn matches_marker(&mut self, data: &mut Contents, found: ChecksumMarker) -> bool {
+        data.segment_mut(found.base).is_some_and(|segment| {
+            if segment.checksums.is_empty() {
+                segment.checksums.push(found);
+                self.lengths.add_missing_checksum(found);
+            }
+            segment.checksums.contains(&found)
+        })
     }
 
     /// Returns false, and removes the file, if the snapshot is unusable.
@@ -302,7 +325,7 @@ impl Loader {
             return true;
         }
         data.snapshots.remove(&offset);
-        self.has_corrupt_snapshot = true;
+        self.expects_snapshot = true;
         let (path, file) = (data.identity.path(io), file_name(offset, PRODUCER_SNAPSHOT));
         let message = format!(
             "producer snapshot {path}/{file} is damaged or too large: rebuilding producer state from an earlier snapshot and the log"

@@ -23,8 +23,7 @@ use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_check::REMEDY;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
-    OFFSET_INDEX, PRODUCER_SNAPSHOT, SEGMENT_FILES, TIME_INDEX, TRANSACTION_INDEX, file_name,
-    parse_file_name,
+    OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, parse_file_name,
 };
 use crate::format::recovery_snapshot;
 use crate::format::transaction_index::AbortedTransactions;
@@ -32,6 +31,7 @@ use crate::format::truncation::Target;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
+use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
 use crate::partition::tier::{RestorePoint, Tier};
 
@@ -301,7 +301,7 @@ impl Recovery {
             }
             Some((base, TRANSACTION_INDEX)) => {
                 self.loader
-                    .on_transaction_index(cx, io, data, base, content);
+                    .on_transaction_index(cx, io, data, &self.evidence, base, content);
                 self.load(cx, io, data)
             }
             Some((offset, PRODUCER_SNAPSHOT)) => {
@@ -408,9 +408,7 @@ impl Recovery {
         let removed = data
             .segments
             .extract_if(.., |segment| segment.base > last_kept);
-        let mut unlink = folder.unlink_all(
-            removed.flat_map(|segment| SEGMENT_FILES.map(|suffix| segment.name(suffix))),
-        );
+        let mut unlink = folder.unlink_all(removed.flat_map(Segment::into_file_names));
         if !unlink.is_empty() && cx.mutants.has(Mutant::LeaveSegmentsBehindCut) {
             unlink.clear();
         }
@@ -429,10 +427,7 @@ impl Recovery {
 
     fn remove_all(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, start: Offset) {
         let folder = data.folder();
-        let segments = data
-            .segments
-            .drain(..)
-            .flat_map(|segment| SEGMENT_FILES.map(|suffix| segment.name(suffix)));
+        let segments = data.segments.drain(..).flat_map(Segment::into_file_names);
         let snapshots = std::mem::take(&mut data.snapshots)
             .into_iter()
             .map(|offset| file_name(offset, PRODUCER_SNAPSHOT));
