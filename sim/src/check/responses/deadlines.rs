@@ -139,7 +139,7 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
 }
 
 /// Until when a single node may wait for a coordinator's or the controller's write, because not even the reserve has space. Their timeouts
-/// apply as in a cluster. A Produce never waits for its own batch.
+/// apply as in a cluster. A Produce never waits for its own batch, or beyond its own timeout.
 /// Kafka sends no response at all: `LogManager.handleLogDirFailure` halts a broker whose only directory has failed a write.
 fn awaits_space_until(
     request: &InFlight,
@@ -153,7 +153,9 @@ fn awaits_space_until(
     let retried_at =
         (machine.contended_until > 0).then_some(machine.contended_until + FULL_DISK_RETRY)?;
     let timeout = match (&request.kind, wait_of(request, true, node_view, model)) {
-        (RequestKind::Produce(produce), _) if produce.is_transactional => verification(node_view),
+        (RequestKind::Produce(produce), _) if produce.is_transactional => {
+            verification(node_view).min(produce.timeout)
+        }
         (RequestKind::Produce(_), _) => return None,
         (_, Wait::Timeout(timeout)) => timeout,
         (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,

@@ -178,7 +178,8 @@ impl Produces {
                 if !cx.mutants.has(Mutant::ForgetVerifierWakeup) {
                     cx.wake(Trigger::Transaction);
                 }
-                return delayed.set_deadline(cx, id, None);
+                let deadline = produce.acks_deadline();
+                return delayed.set_deadline(cx, id, deadline);
             }
             if !produce.is_appended() {
                 delayed.set_deadline(cx, id, None);

@@ -13,7 +13,7 @@ use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
 use crate::instrumentation::Mutant;
 
-/// How often an overdue `acks=1` request checks whether it waits for a full disk.
+/// How often an overdue request checks whether it waits for a full disk.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Such a batch cannot be rolled back, because a replay of the journal may restore it.
@@ -67,7 +67,7 @@ impl DelayedOperation for PendingProduce {
                 !cx.mutants.has(Mutant::WaitForSpaceToProduce) && self.fail_blocked(&env.logs)
             }
             Progress::Reached(Key::LogOpened(_)) => true,
-            Progress::Verified(rejections) => {
+            Progress::Verified(rejections) if self.is_verifying() => {
                 self.on_verified(&mut env.logs, rejections);
                 true
             }
@@ -88,9 +88,11 @@ impl DelayedOperation for PendingProduce {
             .append_in_order(cx, env.conns, &mut env.logs, delayed, conn);
     }
 
-    /// Unacknowledged partitions get REQUEST_TIMED_OUT. Before the append, only the wait for a new log has a deadline.
+    /// Unacknowledged partitions get REQUEST_TIMED_OUT. Before the append, the wait for a new log
+    /// ends, and so does that for a verification if the disk is full.
     fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
-        if self.is_appended() && !self.may_time_out(&env.logs) {
+        self.fail_verification_on_full_disk(&mut env.logs);
+        if self.is_verifying() || (self.is_appended() && !self.may_time_out(&env.logs)) {
             let (id, deadline) = (self.ctx.id, cx.now.mono + FULL_DISK_CHECK_INTERVAL);
             return delayed.insert(cx, env.logs.partitions, id, self, Some(deadline));
         }

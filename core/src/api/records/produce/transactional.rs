@@ -154,6 +154,23 @@ impl PendingProduce {
         (waiter, what)
     }
 
+    /// The coordinator's write may wait for the same space as the batches. Their producer retries them.
+    pub fn fail_verification_on_full_disk(&mut self, logs: &mut LocalLogs) {
+        let Some(transaction) = &mut self.transaction else {
+            return;
+        };
+        let awaited = transaction.awaited.iter();
+        let mut views = awaited.filter_map(|(at, _)| logs.store.view(self.slots[*at].log?));
+        if views.any(|view| logs.store.is_full(view.dir)) {
+            // The late result must not count for another verification.
+            transaction.rounds = ROUNDS_MAX;
+            for (at, _) in std::mem::take(&mut transaction.awaited) {
+                let outcome = failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol);
+                self.slots[at].reject(logs, outcome);
+            }
+        }
+    }
+
     pub fn on_verified(&mut self, logs: &mut LocalLogs, rejections: &Rejections) {
         let Some(transaction) = &mut self.transaction else {
             return;
