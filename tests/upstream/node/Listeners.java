@@ -2,8 +2,11 @@ package upstream.node;
 
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.net.SocketException;
 import java.util.*;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
 import kafka.server.SharedServer;
 
 /** The ports of a node. Tests configure port 0, and the adapter must know the real one. */
@@ -59,7 +62,21 @@ public final class Listeners {
             try (var channel = server.socketFactory().openServerSocket(name, address, 1, -1)) {
                 ports.put(name, channel.socket().getLocalPort());
             }
+            awaitRelease(ports.get(name));
         }
         return configured == 0 ? endpoint.substring(0, portIndex) + ports.get(name) : endpoint;
+    }
+
+    /** A child that another thread is starting holds all of the JVM's sockets for a moment. */
+    private static void awaitRelease(int port) throws IOException {
+        for (int attempt = 0; attempt < 500; attempt++) {
+            try {
+                new Socket("127.0.0.1", port).close();
+            } catch (SocketException released) {
+                return;
+            }
+            LockSupport.parkNanos(20_000_000);
+        }
+        throw new IOException("port " + port + " stays in use");
     }
 }

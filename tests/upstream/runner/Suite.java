@@ -91,15 +91,14 @@ public final class Suite {
      */
     private void run(List<Method> methods) throws Exception {
         int jobs = setting("TRIALOG_UPSTREAM_JOBS", Math.min(4 * Runtime.getRuntime().availableProcessors(), 16));
-        int fewJobs = Math.max(1, jobs / 4);
         runSideBySide(methods.stream().filter(method -> !method.name().matches(MEASURES_RATE)).toList(), jobs);
-        runSideBySide(methods.stream().filter(method -> method.name().matches(MEASURES_RATE)).toList(), fewJobs);
+        runSideBySide(methods.stream().filter(method -> method.name().matches(MEASURES_RATE)).toList(), 1);
         for (int attempt = 2; attempt <= setting("TRIALOG_UPSTREAM_ATTEMPTS", 3); attempt++) {
             List<Method> retried = methods.stream().filter(this::isRetriable).toList();
             for (Method method : retried) {
                 CONSOLE.printf("RETRIED: %s, attempt %d%n", method.name(), attempt);
             }
-            runSideBySide(retried, attempt == 2 ? fewJobs : 1);
+            runSideBySide(retried, attempt == 2 ? Math.max(1, jobs / 4) : 1);
         }
     }
 
