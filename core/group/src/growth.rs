@@ -14,10 +14,16 @@ impl Groups {
     pub(crate) fn would_grow(&self, image: &Image, id: &Str, request: &Request) -> bool {
         match request {
             // The coordinator generates the ids of classic members, and rejects unknown ones.
-            Request::JoinGroup(join) => join.member_id.is_empty(),
+            Request::JoinGroup(join) => {
+                join.member_id.is_empty()
+                    && self.holder(id, join.group_instance_id.as_ref()).is_none()
+            }
             Request::ConsumerGroupHeartbeat(heartbeat) => {
+                let holder = self.holder(id, heartbeat.instance_id.as_ref());
                 let stored = match self.groups.get(id) {
-                    Some(Group::Consumer(group)) => group.subscription(&heartbeat.member_id),
+                    Some(Group::Consumer(group)) => {
+                        group.subscription(holder.unwrap_or(&heartbeat.member_id))
+                    }
                     Some(_) | None => None,
                 };
                 subscribes_to_more(
@@ -41,7 +47,9 @@ impl Groups {
             Request::StreamsGroupHeartbeat(heartbeat) => {
                 let is_known = matches!(self.groups.get(id), Some(Group::Streams(group))
                     if group.roster().members.contains_key(&heartbeat.member_id));
-                heartbeat.member_epoch == JOIN && !is_known
+                heartbeat.member_epoch == JOIN
+                    && !is_known
+                    && self.holder(id, heartbeat.instance_id.as_ref()).is_none()
             }
             Request::OffsetCommit(commit) | Request::TxnOffsetCommit { commit, .. } => {
                 self.adds_large_offset(image, commit)
@@ -59,6 +67,16 @@ impl Groups {
             | Request::DeleteGroup(_)
             | Request::ListGroups { .. } => false,
         }
+    }
+
+    /// The member that a restarted static member replaces.
+    fn holder(&self, group: &Str, instance: Option<&Str>) -> Option<&Str> {
+        let static_members = match self.groups.get(group)? {
+            Group::Classic(group) => &group.instances,
+            Group::Consumer(group) => group.roster().static_members,
+            Group::Streams(group) => group.roster().static_members,
+        };
+        static_members.get(instance?)
     }
 
     /// Whether a commit has a large offset that replaces none of at least half its size.

@@ -391,7 +391,7 @@ impl Connections {
 
     /// The bytes left in the budget for responses.
     pub fn free_response_bytes(&self) -> u64 {
-        RESPONSE_BYTES_MAX.saturating_sub(self.unsent)
+        RESPONSE_BYTES_MAX.saturating_sub(self.unsent.max(self.large_responses.total()))
     }
 
     /// The bytes left in the budget for requests.

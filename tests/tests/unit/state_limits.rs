@@ -257,6 +257,7 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     let large = |member_epoch, names: u32| ConsumerGroupHeartbeatRequest {
         group_id: "large".into(),
         member_id: "member".into(),
+        instance_id: Some("instance".into()),
         member_epoch,
         rebalance_timeout_ms: 60_000,
         subscribed_topic_names: Some((0..names).map(|name| name.to_string().into()).collect()),
@@ -276,6 +277,12 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     assert_eq!(commit(client, "simple", 0), OK);
     assert_eq!(call(client, 1, &large(0, 1_001)).error_code, REJECTED);
     assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
-    assert_eq!(call(client, 1, &large(-1, 0)).error_code, OK);
+    assert_eq!(call(client, 1, &large(-2, 0)).error_code, OK);
+    let restarted = |member_epoch, names| ConsumerGroupHeartbeatRequest {
+        member_id: "restarted".into(),
+        ..large(member_epoch, names)
+    };
+    assert_eq!(call(client, 1, &restarted(0, 1_000)).error_code, OK);
+    assert_eq!(call(client, 1, &restarted(-1, 0)).error_code, OK);
     assert_eq!(heartbeat(client, "new"), OK);
 }

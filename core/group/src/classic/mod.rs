@@ -93,7 +93,7 @@ pub struct ClassicGroup {
     /// The members, by id.
     members: BTreeMap<Str, Member>,
     /// The member of each `group.instance.id`.
-    instances: BTreeMap<Str, Str>,
+    pub(crate) instances: BTreeMap<Str, Str>,
     /// Pending members: ids that were returned with MEMBER_ID_REQUIRED and have not joined yet. KIP-394.
     pending: BTreeSet<Str>,
     /// The number of members with a pending JoinGroup.

@@ -78,10 +78,11 @@ impl LargeResponses {
         if bytes <= SMALL_BYTES_MAX || ctx.from_replica || ctx.on_controller_listener {
             return true;
         }
-        let fits_total = bytes <= SMALL_FETCH_BYTES_MAX || self.total() < 2 * RESPONSE_BYTES_MAX;
         match Kind::of(ctx.api) {
-            Kind::Fetch => fits_total,
-            Kind::Other => fits_total && self.bytes[Kind::Other as usize] < RESPONSE_BYTES_MAX,
+            // Its records are acquired, so each drop would use up one of their delivery attempts.
+            Kind::Fetch if ctx.api == ApiKey::ShareFetch => true,
+            Kind::Fetch => bytes <= SMALL_FETCH_BYTES_MAX || self.total() < 2 * RESPONSE_BYTES_MAX,
+            Kind::Other => self.bytes[Kind::Other as usize] < RESPONSE_BYTES_MAX,
         }
     }
 
@@ -164,7 +165,8 @@ impl LargeResponses {
         assert_eq!(bytes, self.bytes, "bytes of large responses");
     }
 
-    fn total(&self) -> u64 {
+    /// The memory that the responses keep, including their sent parts.
+    pub fn total(&self) -> u64 {
         self.bytes.iter().sum()
     }
 }
