@@ -13,6 +13,7 @@ pub fn equals_original(disk: &Disk, source: usize, log: &LogView<'_>) -> Result<
     let dir = format!("{}-{}", log.topic, log.partition);
     let is_needed = |name: &&str| {
         name.contains(".length-")
+            || name.contains(".txnindex-")
             || ![".deleted", ".tmp", ".cleaned"]
                 .iter()
                 .any(|end| name.ends_with(end))
