@@ -236,6 +236,9 @@ impl Disk {
         let dir = self.dirs.get_mut(&at).expect("there");
         dir.now.remove(name);
         dir.durable.remove(name);
+        for change in &mut dir.changes {
+            change.retain(|(changed, _)| changed != name);
+        }
     }
 
     pub(super) fn issue(&mut self, token: Token, op: DiskOp) {

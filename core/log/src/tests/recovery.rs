@@ -724,7 +724,8 @@ fn gaps_of_compaction_survive_an_interrupted_first_start() {
         }
         world.remove_journal_as_if_unused();
         let log = "t-0/00000000000000000000.log";
-        // The second batch's offset.
+        // The second batch's offset. No snapshot of Kafka lies within a gap.
+        world.disk.remove("t-0", "00000000000000000004.snapshot");
         world
             .disk
             .corrupt(log, |bytes| bytes[sent[0].len() + 7] = 9);

@@ -646,6 +646,25 @@ fn only_a_few_logs_are_truncated_at_a_time() {
     }
 }
 
+#[test]
+fn a_writeback_may_begin_at_any_step_of_a_truncation() {
+    for steps in 0..40 {
+        let mut world = world_with(steps, 8);
+        let id = world.find("t");
+        for n in 8..11 {
+            world.put(id, &batch(&values(n, 1), 1000, None));
+            world.settle();
+        }
+        assert_eq!(world.contents(id).offsets.journaled, Offset(11));
+        start_truncation(&mut world, id, Truncation::To(4));
+        for _ in 0..steps {
+            world.step();
+        }
+        world.sleep(world.config.writeback_delay_ms);
+        assert_eq!(bounds(&world, id), (0, 4), "{steps} steps");
+    }
+}
+
 /// Apache Kafka may have had the directory in between, and truncated the log for itself.
 #[test]
 fn what_another_broker_truncated_since_is_not_missed() {
