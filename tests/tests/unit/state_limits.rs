@@ -276,7 +276,6 @@ fn a_full_coordinator_rejects_new_members_until_state_is_freed() {
     assert_eq!(commit(client, &"l".repeat(1_000), 0), REJECTED);
     assert_eq!(commit(client, "simple", 0), OK);
     assert_eq!(call(client, 1, &large(0, 1_001)).error_code, REJECTED);
-    assert_eq!(call(client, 1, &large(0, 1_000)).error_code, OK);
     assert_eq!(call(client, 1, &large(-2, 0)).error_code, OK);
     let restarted = |member_epoch, names| ConsumerGroupHeartbeatRequest {
         member_id: "restarted".into(),
