@@ -19,5 +19,6 @@ bank! {
 
     /// Recovery loads a damaged transaction index that looks plausible. Consumers see aborted
     /// records, or miss committed ones.
-    TrustTransactionIndex: on storage [Derived],
+    TrustTransactionIndex: on storage [Derived]
+        missed "few seeds damage the index of a transaction that they then read: one in hundreds; a unit test does it",
 }
