@@ -60,6 +60,10 @@ impl ObjectStore {
                     .then(|| ObjectDone::Read(object.slice(range)))
                     .ok_or(ObjectError::Failed);
             }
+            ObjectOp::Head => {
+                let object = self.objects.get(key).ok_or(ObjectError::NotFound)?;
+                return Ok(ObjectDone::Size(object.len() as u64));
+            }
             ObjectOp::Delete => _ = self.objects.remove(key),
         }
         Ok(ObjectDone::Done)

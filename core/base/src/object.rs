@@ -41,8 +41,11 @@ pub enum ObjectOp {
     CompleteUpload { upload: String, parts: Vec<String> },
     /// Discard the parts. [`ObjectDone::Done`].
     AbortUpload { upload: String },
-    /// Read a range that is not empty and starts within the object; short at its end. [`ObjectDone::Read`].
+    /// Read a range that is not empty and starts within the object; short at its end. An empty
+    /// object reads as no bytes. [`ObjectDone::Read`].
     Get(Range<u64>),
+    /// Look up the object's size. [`ObjectDone::Size`].
+    Head,
     /// Remove the object if it exists. [`ObjectDone::Done`].
     Delete,
 }
@@ -58,6 +61,7 @@ impl ObjectOp {
             ObjectOp::CompleteUpload { .. } => ("complete-upload", 0),
             ObjectOp::AbortUpload { .. } => ("abort-upload", 0),
             ObjectOp::Get(range) => ("get", range.end - range.start),
+            ObjectOp::Head => ("head", 0),
             ObjectOp::Delete => ("delete", 0),
         }
     }
@@ -75,6 +79,8 @@ pub enum ObjectDone {
     Id(String),
     /// The bytes that were read.
     Read(Bytes),
+    /// The object's size in bytes.
+    Size(u64),
 }
 
 /// Why a request failed. It has no text, because a store's error message may quote credentials.

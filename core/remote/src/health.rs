@@ -59,6 +59,7 @@ impl Health {
         match result {
             Ok(ObjectDone::Read(read)) => self.gauges.downloaded_bytes += read.len() as u64,
             Ok(ObjectDone::Done | ObjectDone::Id(_)) => self.gauges.uploaded_bytes += bytes,
+            Ok(ObjectDone::Size(_)) => {}
             // It is never retried, and the upload may be gone already.
             Err(_) if operation == "abort-upload" => {}
             Err(_) => {

@@ -137,6 +137,7 @@ fn change(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
                 return Err(error);
             }
         }
+        ObjectOp::Head => return Ok(ObjectDone::Size(fs::metadata(path)?.len())),
         ObjectOp::Get(_) => unreachable!("a read changes nothing"),
     }
     Ok(ObjectDone::Done)

@@ -157,6 +157,7 @@ async fn run_in_cloud(
     let payload = |data: Parts| PutPayload::from_iter(data.slices().iter().cloned());
     match op {
         ObjectOp::Get(range) => return store.get_range(path, range).await.map(ObjectDone::Read),
+        ObjectOp::Head => return Ok(ObjectDone::Size(store.head(path).await?.size)),
         ObjectOp::CreateUpload => return store.create_multipart(path).await.map(ObjectDone::Id),
         ObjectOp::PutPart {
             upload,

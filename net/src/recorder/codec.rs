@@ -474,6 +474,7 @@ enums! {
         0 => Done {}
         1 => Id { 0: id }
         2 => Read { 0: bytes }
+        3 => Size { 0: bytes }
     }
     ObjectError {
         0 => NotFound {}
