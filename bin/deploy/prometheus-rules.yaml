@@ -106,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free."
-          description: "Add space, or lower the retention of its topics."
+          description: "Add space, or lower the retention of its topics. For tiered topics, check the object store, and lower only local.retention.ms."
 
       - alert: TrialogDiskFull
         expr: trialog_log_dir_full > 0

@@ -44,4 +44,6 @@ pub mod tidy;
 #[cfg(not(madsim))]
 pub mod tls;
 #[cfg(not(madsim))]
+pub mod tmpfs;
+#[cfg(not(madsim))]
 pub mod transactional;

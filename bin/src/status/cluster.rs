@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
@@ -134,7 +135,11 @@ impl Cluster {
             .collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let mut problems = problems_of_nodes(responses, probes, &nodes);
-        problems.extend(nodes.values().flat_map(problems_of_disks));
+        problems.extend(
+            nodes
+                .values()
+                .flat_map(|node| problems_of_disks(responses, node)),
+        );
         problems.extend(faults.problems(&nodes, &outages.explained));
         problems.extend(outages.problems);
         let hanging = blocking
@@ -448,11 +453,18 @@ fn problems_of_nodes(
     problems
 }
 
-fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
+fn problems_of_disks(responses: &Responses, node: &Node) -> impl Iterator<Item = Problem> {
     let id = node.id;
+    let mut topics = responses.metadata.topics.iter();
+    let remedy = if topics.any(|topic| topic.name.as_deref() == Some(METADATA_TOPIC)) {
+        "Tiered topics free their space once the object store has their segments. Do not lower their retention.ms, which deletes remote records first. If the store works, free space on that disk, or lower local.retention.ms (retention.ms for other topics)"
+    } else {
+        // ACLs may hide the metadata topic.
+        "Free space on that disk, or lower the retention of its topics, unless they are tiered"
+    };
     let full = node.full_log_dirs.iter().map(move |path| Problem {
         what: format!("The disk of log directory {path} on broker {id} is full."),
-        to_do: format!("Free space on that disk, or lower the retention of its topics: `trialog cluster log-dirs --broker {id} --replicas` lists the largest. The broker then catches up without a restart."),
+        to_do: format!("{remedy}: `trialog cluster log-dirs --broker {id} --replicas` lists the largest. The broker then catches up without a restart."),
     });
     let offline = node.offline_log_dirs.iter().map(move |path| Problem {
         what: format!("Log directory {path} on broker {id} is offline."),

@@ -152,6 +152,7 @@ trialog_base::mutants! {
     WriteToDeletedJournal = 456,
     MissDeletedLogByName = 509,
     TrustTransactionIndex = 512,
+    RejectRemoteMetadataOnFullDisk = 530,
 }
 
 trialog_base::marks! {

@@ -11,6 +11,10 @@ bank! {
     /// A broker with a full disk keeps leading, and rejects every write.
     LeadOnFullDisk: on 3 [Progress],
 
+    /// A full disk rejects the metadata of the uploads that would free it.
+    RejectRemoteMetadataOnFullDisk: on 3 [Progress]
+        missed "a run frees its disks before it expects progress; the scenario tiered_full_disk covers it",
+
     /// A follower with a full disk stays in the ISR, so writes wait for `replica.lag.time.max.ms`.
     FollowOnFullDisk: on 3 [Progress],
 

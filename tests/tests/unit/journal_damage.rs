@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{self, Broker, Kind, Setup};
+use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::cluster::until;
+use trialog_tests::tmpfs::Tmpfs;
 
 const RECORDS: usize = 30;
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -145,22 +145,11 @@ fn a_running_node_replaces_a_damaged_journal() {
     }
 }
 
-struct Tmpfs(PathBuf);
-
-impl Drop for Tmpfs {
-    fn drop(&mut self) {
-        broker::finish(Command::new("umount").arg(&self.0), TIMEOUT);
-    }
-}
-
 #[test]
 fn records_get_most_of_a_small_mounted_volume() {
     let home = tempfile::tempdir().unwrap();
-    let volume = Tmpfs(home.path().join("volume"));
-    fs::create_dir(&volume.0).unwrap();
-    let options = ["-t", "tmpfs", "-o", "size=64m", "tmpfs"];
-    broker::run(Command::new("mount").args(options).arg(&volume.0), TIMEOUT);
-    let setup = Setup::new(Kind::Trialog, home.path(), &volume.0.join("data"));
+    let volume = Tmpfs::mount(home.path().join("volume"), 64);
+    let setup = Setup::new(Kind::Trialog, home.path(), &volume.path().join("data"));
     let node = start_with_records(&setup);
     let mut client = node.client();
     let records = batch(&[vec![7; 100_000]], PLAIN, Compression::None);

@@ -1,11 +1,15 @@
 //! A full disk: producers' batches are rejected, and everything else continues out of a reserve.
 //!
-//! Each log directory holds an empty file that reserves space on its device. The first operation that finds the disk full deletes it. Writes
-//! that keep the node alive (the metadata log, indexes, checkpoints, journaled batches) are retried in that space, and offset commits get a share
-//! of it. Other batches are rejected until the device has space for the reserve and some headroom. A clean stop removes the file.
+//! Each log directory holds an empty file that reserves space on its device. The first operation
+//! that finds the disk full deletes it. Writes that keep the node alive (the metadata log, indexes,
+//! checkpoints, journaled batches) are retried in that space. The coordinators get a quarter of it.
+//! The metadata of tiered storage gets another, because a tiered segment leaves the disk only after
+//! its upload is committed. Other batches are rejected until the device has space for the reserve
+//! and some headroom. A clean stop removes the file.
 
 use std::collections::BTreeSet;
 
+use trialog_base::config::tiering;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError, DiskOp};
 use trialog_base::trigger::Trigger;
@@ -44,13 +48,20 @@ pub struct Reserve {
     shortage: DiskError,
     /// Consecutive retries at which operations were waiting for space.
     retries: u8,
-    /// Bytes of the reserve that the offsets topic has used.
-    lent_bytes: u64,
+    lent: Lent,
     /// Since the last retry, the write of a batch failed although the reserve was released.
     write_failed: bool,
     deferred_steps: Vec<(PlanId, usize)>,
     /// Each by the last offset of its batch.
     deferred_writes: Vec<(LogId, Offset)>,
+}
+
+/// The bytes of the reserve that batches have used. They are counted apart, because offset commits
+/// use up their quarter during a long outage of the object store.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lent {
+    coordinator_bytes: u64,
+    remote_metadata_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +81,7 @@ impl Reserve {
             rejection: None,
             shortage: DiskError::Full,
             retries: 0,
-            lent_bytes: 0,
+            lent: Lent::default(),
             write_failed: false,
             deferred_steps: Vec::new(),
             deferred_writes: Vec::new(),
@@ -107,6 +118,7 @@ impl Reserve {
     /// Rejects a batch of `bytes` if the disk is full and the batch may not use the reserve.
     pub fn admit(
         &mut self,
+        cx: &mut Cx<'_>,
         io: &Io,
         log: &Log,
         origin: Origin,
@@ -121,14 +133,24 @@ impl Reserve {
         if origin == Origin::Coordinator && !holds_state {
             return Ok(());
         }
-        let lent_bytes = self.lent_bytes + bytes as u64 + BATCH_OVERHEAD;
-        if !(holds_state || matches!(origin, Origin::Marker { .. }))
-            || self.write_failed
-            || lent_bytes > io.space(self.root.dir).reserve_bytes / 4
-        {
+        let frees_space = log.identity().topic == tiering::METADATA_TOPIC;
+        let frees_space =
+            cx.mutants
+                .instead(Mutant::RejectRemoteMetadataOnFullDisk, frees_space, || {
+                    false
+                });
+        let lent_bytes = if frees_space {
+            &mut self.lent.remote_metadata_bytes
+        } else if holds_state || matches!(origin, Origin::Marker { .. }) {
+            &mut self.lent.coordinator_bytes
+        } else {
+            return Err(AppendError::Full(message.clone()));
+        };
+        let total = *lent_bytes + bytes as u64 + BATCH_OVERHEAD;
+        if self.write_failed || total > io.space(self.root.dir).reserve_bytes / 4 {
             return Err(AppendError::Full(message.clone()));
         }
-        self.lent_bytes = lent_bytes;
+        *lent_bytes = total;
         Ok(())
     }
 
@@ -186,7 +208,9 @@ impl Reserve {
             return;
         }
         let dir = self.root.dir;
-        (self.retries, self.lent_bytes, self.write_failed) = (0, 0, false);
+        self.retries = 0;
+        self.lent = Lent::default();
+        self.write_failed = false;
         io.schedule
             .timers
             .retain(|(_, timer)| *timer != Timer::DiskSpace(dir));
@@ -231,6 +255,9 @@ impl Reserve {
         if !io.has_failed(dir) && !io.stopping {
             if self.rejection.is_none() {
                 let message = match shortage {
+                    DiskError::Full if io.config.default_config.may_be_tiered => format!(
+                        "{cause}: writes are rejected, reads continue. Tiered topics free their space once the object store has their segments. Otherwise free some disk space, or lower local.retention.ms. Lower retention.ms only for topics that are not tiered: it deletes remote records first"
+                    ),
                     DiskError::Full => format!(
                         "{cause}: writes are rejected, reads continue. Free some disk space, or lower the retention of its topics"
                     ),

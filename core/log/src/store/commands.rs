@@ -251,6 +251,7 @@ impl LogStore {
             .get_mut(id)
             .ok_or_else(|| AppendError::Offline(DELETED.to_owned()))?;
         let admitted = self.dirs[log.dir()].reserve.admit(
+            cx,
             &self.io,
             log,
             append.origin,
