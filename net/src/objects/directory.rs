@@ -1,24 +1,26 @@
 //! A directory as the object store.
 //!
 //! The file store of `object_store` cannot repeat a part, and a crash leaves its temporary files for ever. So writes go to `KEY.upload`, which
-//! the deletion of the key removes too. All writes of a key have the same bytes, so attempts can share that file.
+//! the deletion of the key removes too. All multipart uploads of a key have the same bytes, so attempts
+//! can share that file. A put never shares it: several brokers may overwrite a marker at once.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use object_store::ObjectStoreExt;
-use object_store::local::LocalFileSystem;
+use bytes::Bytes;
 use trialog_core::config::tiering::METADATA_TOPIC;
-use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
+use trialog_core::object::{ObjectDone, ObjectError, ObjectOp};
 use trialog_core::wire::Parts;
+
+use super::failure::Failure;
 
 pub struct Directory {
     root: PathBuf,
-    files: LocalFileSystem,
     /// The keys that a thread is changing. It outlasts its timeout on a mount that hangs, and must not overlap the retry.
     busy: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
@@ -45,66 +47,81 @@ impl Directory {
         Ok(Directory {
             root,
             busy: Arc::default(),
-            files: LocalFileSystem::new(),
         })
     }
 
-    pub async fn run(&self, key: &object_store::path::Path, op: ObjectOp) -> ObjectResult {
+    pub async fn run(
+        &self,
+        key: &object_store::path::Path,
+        op: ObjectOp,
+    ) -> Result<ObjectDone, Failure> {
         let (root, path) = (self.root.clone(), self.root.join(key.as_ref()));
-        if let ObjectOp::Get(range) = op {
-            let location = object_store::path::Path::from_absolute_path(path)
-                .map_err(|_| ObjectError::Failed)?;
-            return self
-                .files
-                .get_range(&location, range)
-                .await
-                .map(ObjectDone::Read)
-                .map_err(super::classify);
-        }
-
+        let is_change = !matches!(op, ObjectOp::Get(_) | ObjectOp::Head);
         let busy = self.busy.clone();
-        if !busy
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(path.clone())
+        if is_change
+            && !busy
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(path.clone())
         {
-            return Err(ObjectError::Failed);
+            return Err(Failure::other("an earlier write of the object still runs"));
         }
         let result = tokio::task::spawn_blocking(move || {
-            let result = change(&root, &path, op);
-            busy.lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(&path);
+            let result = run_in_root(&root, &path, op);
+            if is_change {
+                busy.lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .remove(&path);
+            }
             result
-        })
-        .await;
+        });
         result
-            .map_err(|_| ObjectError::Failed)?
-            .map_err(|error| match error.kind() {
-                ErrorKind::NotFound => ObjectError::NotFound,
-                ErrorKind::PermissionDenied => ObjectError::Denied,
-                _ => ObjectError::Failed,
-            })
+            .await
+            .map_err(|error| Failure::other(error.to_string()))?
     }
 }
 
-fn change(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
-    // A root that is gone is an outage. It must neither be created again nor look empty.
-    fs::metadata(root)?;
+/// A root that is gone is an outage. It must neither be created again nor look empty, even if it
+/// goes during the operation.
+fn run_in_root(root: &Path, path: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
+    let check_root = || match fs::metadata(root) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(Failure::other(format!(
+            "the directory {} does not exist. Check its mount",
+            root.display()
+        ))),
+        other => other.map_err(classify),
+    };
+    check_root()?;
+    let result = apply(root, path, op);
+    check_root()?;
+    result.map_err(classify)
+}
+
+fn classify(cause: io::Error) -> Failure {
+    Failure {
+        error: match cause.kind() {
+            ErrorKind::NotFound => ObjectError::NotFound,
+            ErrorKind::PermissionDenied => ObjectError::Denied,
+            _ => ObjectError::Failed,
+        },
+        cause: cause.to_string(),
+    }
+}
+
+fn apply(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
     let (staged, parent) = (
         path.with_added_extension("upload"),
         path.parent().unwrap_or(root),
     );
     let create = || {
-        fs::create_dir_all(parent)?;
+        create_below(root, parent)?;
         File::options()
             .write(true)
             .create(true)
             .truncate(false)
             .open(&staged)
     };
-    let publish = || {
-        fs::rename(&staged, path)?;
+    let sync_directories = || {
         parent
             .ancestors()
             .take_while(|dir| dir.starts_with(root))
@@ -117,10 +134,14 @@ fn change(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
             return write(&File::options().write(true).open(&staged)?, at, &data).map(|()| id);
         }
         ObjectOp::Put(data) => {
-            write(&create()?, 0, &data)?;
-            publish()?;
+            create_below(root, parent)?;
+            put(path, staged, &data)?;
+            sync_directories()?;
         }
-        ObjectOp::CompleteUpload { .. } => publish()?,
+        ObjectOp::CompleteUpload { .. } => {
+            fs::rename(&staged, path)?;
+            sync_directories()?;
+        }
         // The next attempt may be using the file already.
         ObjectOp::AbortUpload { .. } => {}
         ObjectOp::Delete => {
@@ -137,10 +158,57 @@ fn change(root: &Path, path: &Path, op: ObjectOp) -> io::Result<ObjectDone> {
                 return Err(error);
             }
         }
-        ObjectOp::Head => return Ok(ObjectDone::Size(fs::metadata(path)?.len())),
-        ObjectOp::Get(_) => unreachable!("a read changes nothing"),
+        // NFS checks its cached attributes when a file is opened.
+        ObjectOp::Head => return Ok(ObjectDone::Size(File::open(path)?.metadata()?.len())),
+        ObjectOp::Get(range) => return read(path, range).map(ObjectDone::Read),
     }
     Ok(ObjectDone::Done)
+}
+
+/// Creates `dir` and its ancestors, but never `root`.
+fn create_below(root: &Path, dir: &Path) -> io::Result<()> {
+    if dir == root || dir.is_dir() {
+        return Ok(());
+    }
+    create_below(root, dir.parent().unwrap_or(root))?;
+    match fs::create_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        other => other,
+    }
+}
+
+/// Replaces `path` with a file that only this call has written.
+fn put(path: &Path, mut staged: PathBuf, data: &Parts) -> io::Result<()> {
+    let file = match File::create_new(&staged) {
+        // Another broker is writing the key, or has crashed while it did.
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            staged = path.with_added_extension(format!("{:016x}.upload", rand::random::<u64>()));
+            File::create_new(&staged)?
+        }
+        other => other?,
+    };
+    let result = write(&file, 0, data).and_then(|()| fs::rename(&staged, path));
+    // If the file is gone, its name may belong to the next writer already.
+    if result
+        .as_ref()
+        .is_err_and(|error| error.kind() != ErrorKind::NotFound)
+    {
+        let _ = fs::remove_file(&staged);
+    }
+    result
+}
+
+fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    if range.start > 0 && range.start >= size {
+        return Err(io::Error::other(
+            "the object ends before the requested range",
+        ));
+    }
+    let mut bytes = vec![0; range.end.min(size).saturating_sub(range.start) as usize];
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes.into())
 }
 
 fn write(file: &File, mut at: u64, data: &Parts) -> io::Result<()> {
@@ -149,4 +217,65 @@ fn write(file: &File, mut at: u64, data: &Parts) -> io::Result<()> {
         at += slice.len() as u64;
     }
     file.sync_data()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(root: &Path, op: ObjectOp) -> Result<ObjectDone, ObjectError> {
+        run_in_root(root, &root.join("a/key"), op).map_err(|failure| failure.error)
+    }
+
+    fn put_of(bytes: &[u8]) -> ObjectOp {
+        ObjectOp::Put(Bytes::copy_from_slice(bytes).into())
+    }
+
+    #[test]
+    fn a_missing_root_is_an_outage() {
+        let home = tempfile::tempdir().expect("a directory");
+        let root = home.path().join("unmounted");
+        for op in [
+            put_of(b"a"),
+            ObjectOp::Get(0..1),
+            ObjectOp::Head,
+            ObjectOp::Delete,
+        ] {
+            assert_eq!(run(&root, op), Err(ObjectError::Failed));
+        }
+        for op in [ObjectOp::Get(0..1), ObjectOp::Head] {
+            assert_eq!(run(home.path(), op), Err(ObjectError::NotFound));
+        }
+    }
+
+    #[test]
+    fn a_read_ends_with_the_object() {
+        let home = tempfile::tempdir().expect("a directory");
+        let run = |op| run(home.path(), op);
+        for text in ["abc", ""] {
+            assert_eq!(run(put_of(text.as_bytes())), Ok(ObjectDone::Done));
+            assert_eq!(run(ObjectOp::Head), Ok(ObjectDone::Size(text.len() as u64)));
+            assert_eq!(run(ObjectOp::Get(0..9)), Ok(ObjectDone::Read(text.into())));
+            assert_eq!(run(ObjectOp::Get(3..9)), Err(ObjectError::Failed));
+        }
+    }
+
+    #[test]
+    fn concurrent_puts_of_a_key_all_succeed_and_never_mix() {
+        let home = tempfile::tempdir().expect("a directory");
+        let root = home.path();
+        let overwrite = |broker| {
+            for _ in 0..20 {
+                assert_eq!(run(root, put_of(&[broker; 9000])), Ok(ObjectDone::Done));
+                let bytes = read(&root.join("a/key"), 0..9000).expect("the object");
+                assert!(bytes == vec![bytes[0]; 9000]);
+            }
+        };
+        std::thread::scope(|scope| {
+            for broker in 1..=4 {
+                scope.spawn(move || overwrite(broker));
+            }
+        });
+        assert_eq!(fs::read_dir(root.join("a")).expect("a listing").count(), 1);
+    }
 }

@@ -1,0 +1,37 @@
+//! Limits a panic of the S3 library to its request.
+//!
+//! The library unwraps values that servers send, such as upload ids and temporary credentials. Its
+//! threads hold none of the node's state, so such a panic breaks no invariant.
+
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe};
+use std::thread;
+
+use futures::FutureExt;
+
+use crate::objects::THREAD_NAME;
+use crate::objects::failure::Failure;
+
+thread_local! {
+    /// Where this thread last panicked. The panic's message may quote credentials.
+    static LOCATION: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Exempts the store's threads from the current panic hook, which ends the process.
+pub fn install_hook() {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        if thread::current().name() == Some(THREAD_NAME) {
+            LOCATION.set(panic.location().map(ToString::to_string));
+        } else {
+            previous(panic);
+        }
+    }));
+}
+
+pub async fn catch<T>(request: impl Future<Output = T>) -> Result<T, Failure> {
+    AssertUnwindSafe(request).catch_unwind().await.map_err(|_| {
+        let location = LOCATION.take().unwrap_or_default();
+        Failure::other(format!("the S3 client panicked at {location}"))
+    })
+}

@@ -1,0 +1,244 @@
+//! Tiered storage with wrong `AWS_*` settings, and with an S3 server that misbehaves.
+
+mod mock;
+mod node;
+
+use std::time::Duration;
+
+use trialog_tests::broker::Setup;
+use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::tls::fixture;
+
+use mock::{Mock, Operation, Response};
+use node::{Node, ONE_PUT, SECRET, TWO_PARTS, setup};
+
+fn assert_rejected(setup: &Setup, setting: &str) {
+    let Err(log) = setup.try_start(TIMEOUT) else {
+        panic!("the node started with a wrong {setting}");
+    };
+    assert!(
+        log.contains("exit status: 78") && !log.contains(SECRET),
+        "{log}"
+    );
+    let message = log.lines().last().expect("a message");
+    assert!(message.contains(setting), "{setting}: {message}");
+}
+
+#[test]
+fn a_redirected_put_is_not_stored() {
+    let mock = Mock::http();
+    let redirect = |status| {
+        mock.inject(move |request| {
+            if request.path == "/login" {
+                return Some(Response::new(200, "Please log in"));
+            }
+            (request.operation == Operation::Put && request.path.ends_with(".log"))
+                .then(|| Response::new(status, "").with_header("Location", "/login"))
+        });
+    };
+    redirect(303);
+    let (_home, setup) = setup(&mock);
+    let node = Node::start(&setup, "t", ONE_PUT);
+    for status in [303, 301, 302, 307, 308] {
+        redirect(status);
+        node.await_log(&format!("status {status}. Redirects are not followed"));
+    }
+    until("status fails", || node.cli.spawn("status").wait() != 0);
+    assert!(node.has_local_segment());
+    let requests = [Operation::Get, Operation::Put]
+        .map(|operation| mock.requests(operation))
+        .concat();
+    assert!(requests.iter().all(|request| request.path != "/login"));
+    mock.recover();
+    node.check_tiered();
+}
+
+#[test]
+fn a_wrong_setting_is_named_at_the_start() {
+    let mock = Mock::http();
+    let (_home, setup) = setup(&mock);
+    let two_lines = format!("{SECRET}\n{SECRET}");
+    let high_port = format!("http://{SECRET}@{}:90000", mock.address.ip());
+    for (name, value) in [
+        ("AWS_ACCESS_KEY_ID", two_lines.as_str()),
+        ("AWS_SECRET_ACCESS_KEY", &two_lines),
+        ("AWS_SESSION_TOKEN", &two_lines),
+        ("AWS_REGION", "eu west"),
+        ("AWS_ENDPOINT_URL", &high_port),
+        ("AWS_ENDPOINT_URL", &mock.address.to_string()),
+        ("AWS_ENDPOINT_URL_S3", &(mock.endpoint() + "/a b")),
+        ("AWS_ENDPOINT_URL_S3", &(mock.endpoint() + "/#a")),
+        ("AWS_ENDPOINT_URL_STS", &high_port),
+        ("AWS_PROXY_URL", &high_port),
+        ("AWS_ALLOW_HTTP", "false"),
+        ("AWS_CONNECT_TIMEOUT", "soon"),
+        ("AWS_UNSIGNED_PAYLOAD", SECRET),
+        ("AWS_SERVER_SIDE_ENCRYPTION", SECRET),
+        ("AWS_CA_BUNDLE", &fixture("missing.pem")),
+        ("AWS_CA_BUNDLE", &fixture("ca.jks")),
+    ] {
+        assert_rejected(&setup.clone().with_variable(name, value), name);
+    }
+    for url in ["s3://my bucket/prefix", "s3://a#b", "s3://../prefix"] {
+        let property = "trialog.remote.url";
+        assert_rejected(&setup.clone().with(property, url), property);
+    }
+}
+
+#[test]
+fn settings_are_trimmed_and_applied() {
+    let mock = Mock::http();
+    let (_home, setup) = setup(&mock);
+    let endpoint = mock.endpoint().replace("127.0.0.1", "localhost");
+    let setup = setup
+        .with("trialog.remote.url", "s3://bucket/a prefix")
+        .with_variable("AWS_ACCESS_KEY_ID", "id\n")
+        .with_variable("AWS_REGION", " north\r\n")
+        .with_variable("AWS_USER_AGENT", "agent ")
+        .with_variable("AWS_ENDPOINT_URL_S3", &(endpoint + "\n"));
+    Node::start(&setup, "t", ONE_PUT).check_tiered();
+    let headers = &mock.requests(Operation::Put)[0].headers;
+    assert!(headers["authorization"].contains("Credential=id/"));
+    assert!(headers["authorization"].contains("/north/"));
+    assert_eq!(headers["user-agent"], "agent");
+}
+
+#[test]
+fn a_panic_of_the_library_fails_one_request() {
+    let mock = Mock::http();
+    // No URL can hold this id.
+    let mut id = Some(format!("<UploadId>{}</UploadId>", SECRET.repeat(6000)));
+    mock.inject(move |request| {
+        let id = id.take_if(|_| request.operation == Operation::CreateUpload)?;
+        Some(Response::result("InitiateMultipartUpload", &id))
+    });
+    let (_home, setup) = setup(&mock);
+    let mut node = Node::start(&setup, "t", TWO_PARTS);
+    node.await_log("the S3 client panicked at");
+    node.cli
+        .text("topic create other -p 1 -X remote.storage.enable=true -X segment.ms=1");
+    until("another topic is uploaded", || {
+        node.cli.pipe("produce other", "a\n");
+        let puts = mock.requests(Operation::Put);
+        puts.iter().any(|put| put.path.contains("/other-"))
+    });
+    assert!(node.broker.stop().0.success());
+}
+
+#[test]
+fn a_topic_may_be_named_like_an_error() {
+    let mock = Mock::http();
+    let (_home, setup) = setup(&mock);
+    let node = Node::start(&setup, "InternalErrors.SlowDown", TWO_PARTS);
+    node.check_tiered();
+    assert_eq!(mock.requests(Operation::CompleteUpload).len(), 1);
+    assert!(!node.log().contains("object_request_failed"));
+}
+
+#[test]
+fn a_failed_completion_is_retried_without_its_parts() {
+    let mock = Mock::http();
+    let errors = [
+        (503, "SlowDown"),
+        (200, "InternalError"),
+        (200, "InvalidPart"),
+    ];
+    let mut remaining = errors.into_iter();
+    mock.inject(move |request| {
+        let (status, code) =
+            (request.operation == Operation::CompleteUpload).then(|| remaining.next())??;
+        Some(Response::error(request, status, code))
+    });
+    let (_home, setup) = setup(&mock);
+    let node = Node::start(&setup, "t", TWO_PARTS);
+    node.check_tiered();
+    for (status, code) in errors {
+        node.await_log(&format!("status {status} and error code {code}"));
+    }
+    assert_eq!(mock.requests(Operation::CompleteUpload).len(), 4);
+    assert_eq!(mock.requests(Operation::PutPart).len(), 2);
+}
+
+#[test]
+fn retries_back_off_and_are_logged_once() {
+    let mock = Mock::http();
+    let mut failures = 0..4;
+    mock.inject(move |request| {
+        (request.path.ends_with(".log") && failures.next().is_some())
+            .then(|| Response::error(request, 503, "SlowDown"))
+    });
+    let (_home, setup) = setup(&mock);
+    let setup = setup
+        .with("remote.log.manager.task.retry.backoff.ms", "100")
+        .with("remote.log.manager.task.retry.backoff.max.ms", "800")
+        .with("remote.log.manager.task.retry.jitter", "0");
+    let node = Node::start(&setup, "t", ONE_PUT);
+    node.check_tiered();
+    let mut puts = mock.requests(Operation::Put);
+    puts.retain(|request| request.path.ends_with(".log"));
+    assert_eq!(puts.len(), 5);
+    for (pair, backoff_ms) in puts.windows(2).zip([100, 200, 400, 800]) {
+        let pause = pair[1].received_at - pair[0].received_at;
+        // The node reads its clock once for a batch of inputs.
+        assert!(
+            pause >= Duration::from_millis(backoff_ms * 9 / 10),
+            "{pause:?} instead of {backoff_ms} ms"
+        );
+    }
+    assert_eq!(node.log().matches("error code SlowDown").count(), 1);
+}
+
+#[test]
+fn the_log_has_the_status_and_the_error_code() {
+    let mock = Mock::http();
+    mock.inject(|request| {
+        let response = Response::error(request, 301, "PermanentRedirect");
+        Some(response.with_header("x-amz-bucket-region", "eu-west-1"))
+    });
+    let (_home, setup) = setup(&mock);
+    let node = Node::start(&setup, "t", ONE_PUT);
+    node.await_log("The bucket's region is eu-west-1");
+    for (status, code) in [
+        (400, "ExpiredToken"),
+        (403, "SignatureDoesNotMatch"),
+        (404, "NoSuchBucket"),
+    ] {
+        mock.inject(move |request| Some(Response::error(request, status, code)));
+        node.await_log(&format!("status {status} and error code {code}"));
+    }
+    mock.inject(|_| Some(Response::new(404, "A gateway's page")));
+    node.await_log("responded with status 404.");
+    mock.recover();
+    node.check_tiered();
+    assert!(!node.log().contains("NoSuchKey"));
+}
+
+#[test]
+fn an_empty_copy_is_no_outage_and_is_uploaded_again() {
+    let mock = Mock::http();
+    let mut uploads = 0;
+    mock.inject(move |request| {
+        let is_log = request.path.ends_with(".log");
+        uploads += u32::from(is_log && request.operation == Operation::Put);
+        (is_log && request.operation == Operation::Get && uploads == 1)
+            .then(|| Response::error(request, 416, "InvalidRange"))
+    });
+    let (_home, setup) = setup(&mock);
+    let node = Node::start(&setup, "t", ONE_PUT);
+    node.check_tiered();
+    assert!(!node.log().contains("object_request_failed"));
+}
+
+#[test]
+fn https_needs_a_trusted_authority() {
+    let mock = Mock::https();
+    let (_home, setup) = setup(&mock);
+    let setup = setup.with_variable("AWS_ALLOW_HTTP", "false");
+    assert_rejected(&setup, "AWS_CA_BUNDLE");
+    let trusting = |file| setup.clone().with_variable("AWS_CA_BUNDLE", &fixture(file));
+    let mut node = Node::start(&trusting("foreign.pem"), "t", ONE_PUT);
+    node.await_log("invalid peer certificate: UnknownIssuer");
+    node.broker.stop();
+    node.broker = trusting("ca.pem").start();
+    node.check_tiered();
+}

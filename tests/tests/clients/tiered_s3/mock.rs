@@ -1,0 +1,269 @@
+//! An S3 server on the loopback interface, whose responses a test can replace. It keeps its objects
+//! in memory, and checks no signature.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+use std::time::Instant;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use trialog_tests::tls::fixture;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Get,
+    Put,
+    Delete,
+    CreateUpload,
+    PutPart,
+    CompleteUpload,
+    AbortUpload,
+}
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub operation: Operation,
+    pub path: String,
+    /// By their names in lower case.
+    pub headers: BTreeMap<String, String>,
+    pub received_at: Instant,
+    query: BTreeMap<String, String>,
+}
+
+pub struct Response {
+    status: u16,
+    headers: String,
+    body: Vec<u8>,
+}
+
+impl Response {
+    pub fn new(status: u16, body: impl Into<Vec<u8>>) -> Response {
+        Response {
+            status,
+            headers: "ETag: \"1\"\r\n".to_owned(),
+            body: body.into(),
+        }
+    }
+
+    /// As with S3, the message quotes the request's credentials, and an error may name an ETag.
+    pub fn error(request: &Request, status: u16, code: &str) -> Response {
+        let details = format!("<Message>{:?}</Message><ETag>1</ETag>", request.headers);
+        Response::new(
+            status,
+            format!("<Error><Code>{code}</Code>{details}</Error>"),
+        )
+    }
+
+    pub fn result(name: &str, content: &str) -> Response {
+        Response::new(200, format!("<{name}Result>{content}</{name}Result>"))
+    }
+
+    pub fn with_header(mut self, name: &str, value: &str) -> Response {
+        self.headers += &format!("{name}: {value}\r\n");
+        self
+    }
+}
+
+pub struct Mock {
+    pub address: SocketAddr,
+    scheme: &'static str,
+    state: Arc<Mutex<State>>,
+}
+
+impl Mock {
+    pub fn http() -> Mock {
+        Mock::start(None)
+    }
+
+    /// With a certificate of the authority `ca.pem`.
+    pub fn https() -> Mock {
+        let pem = fixture("node.pem");
+        let certificate = CertificateDer::from_pem_file(&pem).expect("a certificate");
+        let key = PrivateKeyDer::from_pem_file(&pem).expect("a key");
+        #[allow(deprecated, reason = "the node uses ring too")]
+        let provider = rustls::crypto::ring::default_provider();
+        let config = ServerConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .expect("a version")
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate], key);
+        Mock::start(Some(Arc::new(config.expect("a matching key"))))
+    }
+
+    pub fn endpoint(&self) -> String {
+        format!("{}://{}", self.scheme, self.address)
+    }
+
+    /// From now on, a request for which `fault` returns a response has no effect.
+    pub fn inject(&self, fault: impl FnMut(&Request) -> Option<Response> + Send + 'static) {
+        self.state().fault = Some(Box::new(fault));
+    }
+
+    pub fn recover(&self) {
+        self.state().fault = None;
+    }
+
+    pub fn requests(&self, operation: Operation) -> Vec<Request> {
+        let mut requests = self.state().requests.clone();
+        requests.retain(|request| request.operation == operation);
+        requests
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no thread has panicked")
+    }
+
+    fn start(tls: Option<Arc<ServerConfig>>) -> Mock {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mock = Mock {
+            address: listener.local_addr().expect("an address"),
+            scheme: if tls.is_some() { "https" } else { "http" },
+            state: Arc::default(),
+        };
+        let state = Arc::downgrade(&mock.state);
+        thread::spawn(move || {
+            while let Ok((socket, _)) = listener.accept()
+                && let Some(state) = state.upgrade()
+            {
+                let session = tls
+                    .clone()
+                    .map(|tls| ServerConnection::new(tls).expect("a session"));
+                thread::spawn(move || match session {
+                    Some(session) => serve(StreamOwned::new(session, socket), &state),
+                    None => serve(socket, &state),
+                });
+            }
+        });
+        mock
+    }
+}
+
+impl Drop for Mock {
+    fn drop(&mut self) {
+        // The listener's thread wakes up, and ends because the state is gone.
+        self.state = Arc::default();
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+#[derive(Default)]
+struct State {
+    objects: BTreeMap<String, Vec<u8>>,
+    /// The parts of each upload, by their numbers.
+    uploads: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
+    requests: Vec<Request>,
+    fault: Option<Box<dyn FnMut(&Request) -> Option<Response> + Send>>,
+}
+
+impl State {
+    fn respond(&mut self, request: &Request, body: Vec<u8>) -> Response {
+        self.requests.push(request.clone());
+        let injected = self.fault.as_mut().and_then(|fault| fault(request));
+        injected
+            .or_else(|| self.apply(request, body))
+            .unwrap_or_else(|| Response::error(request, 404, "NoSuchUpload"))
+    }
+
+    /// `None` for an unknown upload.
+    fn apply(&mut self, request: &Request, body: Vec<u8>) -> Option<Response> {
+        let (path, upload) = (&request.path, request.query.get("uploadId"));
+        match request.operation {
+            Operation::Get => return Some(self.read(request)),
+            Operation::Put => _ = self.objects.insert(path.clone(), body),
+            Operation::Delete => _ = self.objects.remove(path),
+            Operation::CreateUpload => {
+                // Some servers derive the id from the key, so it can have any word too.
+                let id = format!("SlowDown{}", self.requests.len());
+                let content = format!("<Key>{path}</Key><UploadId>{id}</UploadId>");
+                self.uploads.insert(id, BTreeMap::new());
+                return Some(Response::result("InitiateMultipartUpload", &content));
+            }
+            Operation::PutPart => {
+                let number = request.query["partNumber"].parse().expect("a number");
+                self.uploads.get_mut(upload?)?.insert(number, body);
+            }
+            Operation::CompleteUpload => {
+                let parts: Vec<_> = self.uploads.remove(upload?)?.into_values().collect();
+                self.objects.insert(path.clone(), parts.concat());
+                let content = format!("<Key>{path}</Key><ETag>1</ETag>");
+                return Some(Response::result("CompleteMultipartUpload", &content));
+            }
+            Operation::AbortUpload => _ = self.uploads.remove(upload?)?,
+        }
+        Some(Response::new(200, ""))
+    }
+
+    fn read(&self, request: &Request) -> Response {
+        let Some(object) = self.objects.get(&request.path) else {
+            return Response::error(request, 404, "NoSuchKey");
+        };
+        let range = request.headers["range"].trim_start_matches("bytes=");
+        let (first, last) = range.split_once('-').expect("a range");
+        let [first, last] = [first, last].map(|at| at.parse::<usize>().expect("a position"));
+        if first >= object.len() {
+            return Response::error(request, 416, "InvalidRange");
+        }
+        let last = last.min(object.len() - 1);
+        let range = format!("bytes {first}-{last}/{}", object.len());
+        Response::new(206, &object[first..=last]).with_header("Content-Range", &range)
+    }
+}
+
+fn serve(stream: impl Read + Write, state: &Mutex<State>) {
+    let mut stream = BufReader::new(stream);
+    while let Some((request, body)) = receive(&mut stream) {
+        let Response {
+            status,
+            headers,
+            body,
+        } = state
+            .lock()
+            .expect("no thread has panicked")
+            .respond(&request, body);
+        let length = body.len();
+        let head = format!("HTTP/1.1 {status} Mock\r\n{headers}Content-Length: {length}\r\n\r\n");
+        let stream = stream.get_mut();
+        // After an error, the next read fails too.
+        let _ = stream.write_all(&[head.into_bytes(), body].concat());
+        let _ = stream.flush();
+    }
+}
+
+fn receive(stream: &mut impl BufRead) -> Option<(Request, Vec<u8>)> {
+    let lines = stream.by_ref().lines().map_while(Result::ok);
+    let lines: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    let mut words = lines.first()?.split(' ');
+    let (method, target) = (words.next()?, words.next()?);
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let query: BTreeMap<_, _> = (query.split('&').filter_map(|pair| pair.split_once('=')))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    let headers: BTreeMap<_, _> = (lines.iter().filter_map(|line| line.split_once(": ")))
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
+        .collect();
+    let length = headers.get("content-length").map_or("0", String::as_str);
+    let mut body = vec![0; length.parse().ok()?];
+    stream.read_exact(&mut body).ok()?;
+    let operation = match (method, query.get("uploadId")) {
+        ("GET", None) => Operation::Get,
+        ("PUT", None) => Operation::Put,
+        ("DELETE", None) => Operation::Delete,
+        ("POST", None) => Operation::CreateUpload,
+        ("PUT", Some(_)) => Operation::PutPart,
+        ("POST", Some(_)) => Operation::CompleteUpload,
+        ("DELETE", Some(_)) => Operation::AbortUpload,
+        _ => panic!("an unexpected request: {method} {target}"),
+    };
+    let request = Request {
+        operation,
+        path: path.to_owned(),
+        headers,
+        received_at: Instant::now(),
+        query,
+    };
+    Some((request, body))
+}
