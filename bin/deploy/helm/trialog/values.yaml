@@ -35,6 +35,34 @@ scram:
   # The super user with that password. The nodes log in to each other as this user.
   username: admin
 
+# A listener for clients outside Kubernetes, with a Service for each pod and one to bootstrap from.
+external:
+  enabled: false
+  # LoadBalancer, NodePort, or ClusterIP behind a proxy of your own.
+  type: LoadBalancer
+  # The host at which clients reach a pod, such as kafka-{ordinal}.example.com.
+  host: ""
+  # The port of all these Services. With NodePort, or a host without {ordinal}, pod N has port + 1 + N.
+  port: 9095
+  # For each pod's Service. Values may contain {ordinal}.
+  annotations: {}
+  bootstrapAnnotations: {}
+  loadBalancerSourceRanges: []
+  # Allow the listener without scram.secretName.
+  allowAnonymous: false
+
+# For both containers, in Kubernetes' own format. envFrom takes all entries of a secret.
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+serviceAccount:
+  create: false
+  # Default: the StatefulSet's name with `create`, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+
 rack:
   # Set broker.rack from a label of the pod.
   enabled: false

@@ -33,6 +33,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ if .Values.scram.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
+{{/* Empty for the namespace's default account. */}}
+{{- define "trialog.serviceAccount" -}}
+{{ if (.Values.serviceAccount).name }}{{ .Values.serviceAccount.name }}{{ else if (.Values.serviceAccount).create }}{{ include "trialog.name" . }}{{ end }}
+{{- end }}
+
 {{/* What both containers have in common. It ends with the list of variables, which each container extends. */}}
 {{- define "trialog.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
@@ -50,6 +55,12 @@ volumeMounts:
   {{- if .Values.tls.secretName }}
   - {name: tls, mountPath: /etc/trialog/tls, readOnly: true}
   {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- with .Values.envFrom }}
+envFrom: {{ toJson . }}
+{{- end }}
 env:
   - name: POD_NAME
     valueFrom:
@@ -71,5 +82,14 @@ env:
       secretKeyRef:
         name: {{ .Values.scram.secretName | quote }}
         key: password
+  {{- end }}
+  {{- range .Values.env }}
+  {{- $property := regexReplaceAll "^KAFKA_(CFG_)?" .name "" | lower | replace "_" "." }}
+  {{- $isManagedProperty := and (hasPrefix "KAFKA_" .name) (has $property (include "trialog.managedProperties" $ | splitList " ")) }}
+  {{- $variables := list "POD_NAME" "CLUSTER_ID" "SCRAM_PASSWORD" "TRIALOG_ADD_SCRAM" "TRIALOG_BOOTSTRAP_SERVER" "TRIALOG_COMMAND_CONFIG" "TRIALOG_LOG_FORMAT" "TRIALOG_METRICS" }}
+  {{- if or $isManagedProperty (has .name $variables) }}
+  {{- fail (printf "env: the chart manages %s; remove it" .name) }}
+  {{- end }}
+  - {{ toJson . }}
   {{- end }}
 {{- end }}

@@ -18,6 +18,10 @@ ssl.keystore.certificate.chain=${dir:/etc/trialog/tls:tls.crt}
 {{- end }}
 {{- end }}
 
+{{- define "trialog.managedProperties" -}}
+node.id broker.id process.roles log.dir log.dirs metadata.log.dir listeners advertised.listeners controller.quorum.voters controller.quorum.bootstrap.servers controller.quorum.auto.join.enable
+{{- end }}
+
 {{- define "trialog.jaas" -}}
 org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .Values.scram.username }}" password="${env:SCRAM_PASSWORD}";
 {{- end }}
@@ -35,7 +39,7 @@ log.dirs=/var/lib/trialog/data
 controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers={{ join "," $servers }}
 inter.broker.listener.name=INTERNAL
-listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
+listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if (.Values.external).enabled }},EXTERNAL:{{ $protocol }}{{ end }}
 default.replication.factor={{ $factor }}
 min.insync.replicas={{ $minIsr }}
 offsets.topic.replication.factor={{ $factor }}
@@ -51,11 +55,14 @@ sasl.mechanism.controller.protocol=SCRAM-SHA-512
 {{- range list "client" "internal" "controller" }}
 listener.name.{{ . }}.scram-sha-512.sasl.jaas.config={{ include "trialog.jaas" $ }}
 {{- end }}
+{{- if (.Values.external).enabled }}
+listener.name.external.scram-sha-512.sasl.jaas.config={{ include "trialog.jaas" . }}
+{{- end }}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{{ .Values.scram.username }}
 {{- end }}
 {{- range $name, $value := .Values.config }}
-{{- if has $name (list "node.id" "broker.id" "process.roles" "log.dir" "log.dirs" "metadata.log.dir" "listeners" "advertised.listeners" "controller.quorum.voters" "controller.quorum.bootstrap.servers" "controller.quorum.auto.join.enable") }}
+{{- if has $name (include "trialog.managedProperties" $ | splitList " ") }}
 {{- fail (printf "config: the chart manages %s; remove it" $name) }}
 {{- end }}
 {{- /* toJson prints 604800000 where Go's default is 6.048e+08. */}}

@@ -27,6 +27,9 @@ spec:
         {{- end }}
       annotations:
         checksum/config: {{ include "trialog.nodeProperties" . | sha256sum | quote }}
+        {{- if (.Values.external).enabled }}
+        checksum/external: {{ list (include "trialog.externalAddress" (list . 0)) .Values.external.host | toJson | sha256sum | quote }}
+        {{- end }}
         kubectl.kubernetes.io/default-container: trialog
         {{- if not .Values.metrics.podMonitor }}
         prometheus.io/scrape: "true"
@@ -36,6 +39,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- with include "trialog.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # The variables of a service named kafka-… would be read as properties.
       enableServiceLinks: false
@@ -95,6 +101,9 @@ spec:
             - {name: client, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: internal, containerPort: 9094}
+            {{- if (.Values.external).enabled }}
+            - {name: external, containerPort: 9095}
+            {{- end }}
             - {name: metrics, containerPort: 9404}
           # A pod is not ready until its replicas are in sync, so neither an update nor an eviction stops the next one earlier.
           startupProbe:
@@ -121,6 +130,12 @@ spec:
           secret:
             secretName: {{ quote . }}
             defaultMode: 0440
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        {{- if has .name (list "data" "config" "tls") }}
+        {{- fail (printf "extraVolumes: the chart has a volume named %s; choose another name" .name) }}
+        {{- end }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
