@@ -1,0 +1,39 @@
+# Runs the tests on each change. The release workflow calls it, too.
+name: tests
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # As root in Debian, tests/run installs its own tools. The power loss tests need FUSE and loop devices.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade test builds the previous release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      # Debian has no Helm, and its Go is too old.
+      - uses: azure/setup-helm@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
+      - run: tests/run
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: test-logs-${{ github.run_attempt }}
+          path: target/test-logs
