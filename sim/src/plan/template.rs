@@ -77,26 +77,30 @@ impl Template {
             format_args!("release {RELEASE} reads only format {FORMAT}, not {format}"),
         )?;
         root.allow_only(&FIELDS)?;
-        let cx = self.context(seed)?;
-        let cluster = draw::cluster(&cx)?;
+        draw::with_allowed_workloads(self.context(seed)?, |cx| self.complete(cx))
+    }
+
+    fn complete(&self, cx: &Context<'_>) -> Result<Plan, PlanError> {
+        let root = &cx.root;
+        let cluster = draw::cluster(cx)?;
         validate::cluster(&cluster, cx.nodes)?;
-        let properties = draw::properties(&cx, &cluster);
+        let properties = draw::properties(cx, &cluster);
         let config = validate::properties(&properties, &cluster)?;
-        let topics = draw::topics(&cx, &cluster, &config)?;
+        let topics = draw::topics(cx, &cluster, &config)?;
         validate::topics(&topics, &cluster, &config)?;
         let mutant = root
             .get("mutant")
             .read::<String>()?
             .map(|name| text::lookup(&mutant::ALL.map(|mutant| (mutant.name(), mutant)), &name));
         let mut plan = Plan {
-            format,
+            format: FORMAT,
             release: root
                 .get("release")
                 .read()?
                 .unwrap_or_else(|| RELEASE.to_owned()),
             description: root.get("description").read()?.unwrap_or_default(),
             failure: root.get("failure").read()?,
-            seed,
+            seed: cx.seed,
             mutant: self.mutant.or(mutant
                 .transpose()
                 .map_err(|why| root.get("mutant").error(why))?),
@@ -107,7 +111,7 @@ impl Template {
                 .or(root.get("duration").read()?)
                 .unwrap_or(Nanos(60 * SECOND)),
             faults: Vec::new(),
-            clients: draw::clients(&cx, &cluster, &topics, &config)?,
+            clients: draw::clients(cx, &cluster, &topics, &config)?,
             topics,
             properties,
             cluster,
@@ -118,9 +122,9 @@ impl Template {
             plan.duration.0 >= MILLISECOND,
             "expected 1ms to 24h",
         )?;
-        draw::fit_clocks(&cx, &mut plan);
+        draw::fit_clocks(cx, &mut plan);
         validate::clients(&plan, &config)?;
-        plan.faults = draw::faults(&cx, &plan, self.only.as_ref(), &self.without)?;
+        plan.faults = draw::faults(cx, &plan, self.only.as_ref(), &self.without)?;
         self.check_selection()?;
         let has_default_faults =
             self.only.is_none() && self.without.is_empty() && !root.get("faults").is_written();
@@ -277,6 +281,7 @@ impl Template {
             brokers_min: needed.min(nodes),
             fixed,
             has_config,
+            workloads: draw::Workloads::default(),
             acks,
         })
     }

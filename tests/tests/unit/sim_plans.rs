@@ -632,3 +632,39 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
         assert!(timed[0].get(field).is_some(), "{field}");
     }
 }
+
+#[test]
+fn properties_drop_only_the_clients_that_they_rule_out() {
+    // Whether some seed has a pipeline, a queue, and a streams application.
+    for (name, value, expected) in [
+        ("remote.log.storage.system.enable", "true", [true; 3]),
+        ("offset.metadata.max.bytes", "0", [false, true, true]),
+        (
+            "group.share.session.timeout.ms",
+            "45000",
+            [true, false, true],
+        ),
+        (
+            "group.streams.session.timeout.ms",
+            "45000",
+            [true, true, false],
+        ),
+        ("unclean.leader.election.enable", "true", [false; 3]),
+    ] {
+        let template = Template {
+            overrides: [(name.to_owned(), value.to_owned())].into(),
+            ..Template::default()
+        };
+        let plans = Vec::from_iter((1..=12).map(|seed| json!(template.draw(seed).expect(name))));
+        let is_drawn = |kind| {
+            plans
+                .iter()
+                .any(|plan| plan["clients"][kind][0].is_object())
+        };
+        assert_eq!(
+            ["pipelines", "queues", "streams"].map(is_drawn),
+            expected,
+            "{name}"
+        );
+    }
+}

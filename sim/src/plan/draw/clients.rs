@@ -82,8 +82,9 @@ pub(in crate::plan) fn clients(
     let has_throttles = cx.has_throttles(cluster);
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
     // A copier would repeat its input after its offsets have expired.
-    let has_pipeline = !cx.is_custom() && !offsets_expire(config);
-    let pipelines = list("pipelines", if has_pipeline { &[0, 1, 1, 1] } else { &[0] })?;
+    let has_pipeline = cx.workloads.pipelines && !offsets_expire(config);
+    let counts: &[usize] = if cx.is_custom() { &[1] } else { &[0, 1, 1, 1] };
+    let pipelines = list("pipelines", if has_pipeline { counts } else { &[0] })?;
     let queues = queues::items(cx, cluster)?;
     let applications = streams::items(cx, cluster)?;
     let members = |owners| each(owners, |owner| owner.get("members").items(0));

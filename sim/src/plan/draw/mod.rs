@@ -8,6 +8,7 @@ mod properties;
 mod queues;
 mod streams;
 mod topics;
+mod workloads;
 
 use trialog_core::log::Sizes;
 
@@ -22,6 +23,7 @@ pub(super) use clients::clients;
 pub(super) use faults::faults;
 pub(super) use properties::{is_set_in, is_tiered, producers_expire, properties};
 pub(super) use topics::topics;
+pub(super) use workloads::{Workloads, with_allowed_workloads};
 
 /// The settings that the user has fixed.
 pub(super) struct Context<'a> {
@@ -45,6 +47,7 @@ pub(super) struct Context<'a> {
     pub needs_tiering: bool,
     /// Only `files-damaged` is selected.
     pub needs_protection: bool,
+    pub workloads: Workloads,
 }
 
 impl Context<'_> {

@@ -31,7 +31,9 @@ pub(super) fn pipeline(
 ) -> Result<Pipeline, PlanError> {
     let mut draws = cx.draws("pipeline", id);
     // A partition with one replica has no leader while its broker is down, although the coordinator can still end transactions.
-    let is_unreplicated = cx.draws("pipeline replicas", id).one_in(4) && !cx.is_protected(cluster);
+    let is_unreplicated = cx.draws("pipeline replicas", id).one_in(4)
+        && !cx.is_protected(cluster)
+        && (cx.has_clients() || !cx.is_custom());
     let replication_factor = match is_unreplicated {
         true => 1,
         false => config.transaction_state_log_replication_factor() as i16,
@@ -46,8 +48,8 @@ pub(super) fn pipeline(
         members: Vec::new(),
     };
     let mut pipeline = item.over(drawn, &["members"])?;
-    // A drawn workload has a fuzzer, which is the only member in a third of the pipelines.
-    let has_fuzzer = !cx.root.get("clients").is_written();
+    // A default workload has a fuzzer, which is the only member in a third of the pipelines.
+    let has_fuzzer = !cx.is_custom();
     let count = draws.pick(&[3, 4, 5]);
     let members = item
         .get("members")

@@ -22,7 +22,7 @@ const ROLES: [Role; 5] = [
 /// The queues that the plan lists. Otherwise a quarter of the seeds have one.
 pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {
     let is_supported = cluster.metadata_version == MetadataVersion::Latest;
-    let count = usize::from(is_supported && !cx.is_custom() && cx.draws("queues", 0).one_in(4));
+    let count = usize::from(is_supported && cx.workloads.queues && cx.draws("queues", 0).one_in(4));
     cx.root.get("clients").get("queues").items(count)
 }
 

@@ -13,7 +13,7 @@ use crate::text::Nanos;
 
 /// The applications that the plan lists. Otherwise a quarter of the seeds have one.
 pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {
-    let is_drawn = !cx.is_custom()
+    let is_drawn = cx.workloads.streams
         && cluster.metadata_version == MetadataVersion::Latest
         && cx.draws("streams", 0).one_in(4);
     cx.root

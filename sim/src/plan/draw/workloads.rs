@@ -1,0 +1,58 @@
+//! The drawn clients that only some configurations can serve. A run with the user's properties
+//! keeps those with which its plan is valid.
+
+use trialog_core::config::Config;
+
+use super::{Context, is_set_in, producers_expire};
+use crate::plan::{Plan, PlanError};
+
+/// The kinds of client that the seed may draw. Those that a plan lists are not affected.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::plan) struct Workloads {
+    pub pipelines: bool,
+    pub queues: bool,
+    pub streams: bool,
+}
+
+/// Calls `draw` with as many kinds of client as the user's settings allow.
+pub(in crate::plan) fn with_allowed_workloads(
+    mut cx: Context<'_>,
+    draw: impl Fn(&Context<'_>) -> Result<Plan, PlanError>,
+) -> Result<Plan, PlanError> {
+    if !cx.is_custom() {
+        cx.workloads = Workloads {
+            pipelines: true,
+            queues: true,
+            streams: true,
+        };
+        return draw(&cx);
+    }
+    let mut plan = draw(&cx)?;
+    let config = plan.cluster.config(&plan.properties)?;
+    if cx.has_clients() || cx.root.get("topics").is_written() || permits_loss(&plan, &config) {
+        return Ok(plan);
+    }
+    let additions: [fn(&mut Context<'_>); 3] = [
+        // A broker that forgets a producer cannot detect its duplicates.
+        |cx| cx.workloads.pipelines = !producers_expire(&cx.fixed),
+        |cx| cx.workloads.queues = true,
+        |cx| cx.workloads.streams = true,
+    ];
+    for add in additions {
+        let before = cx.workloads;
+        add(&mut cx);
+        match draw(&cx) {
+            Ok(larger) => plan = larger,
+            Err(_) => cx.workloads = before,
+        }
+    }
+    Ok(plan)
+}
+
+/// The state of all these clients must survive.
+fn permits_loss(plan: &Plan, config: &Config) -> bool {
+    config.unclean_leader_election_enable()
+        || is_set_in(&plan.properties, "flush.ms")
+        || is_set_in(&plan.properties, "flush.messages")
+        || plan.faults.iter().any(|fault| fault.force)
+}
