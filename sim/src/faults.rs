@@ -249,6 +249,18 @@ catalogue! {
     LateCopyFinish "late-copy-finish": Targeted, on Any, nodes 1, seeds 60 every 15;
     /// One node or all end, and files of one broker are then missing, empty, shortened, zeroed, bit-flipped or older.
     FilesDamaged "files-damaged": Disk, on Node, nodes 3, seeds 20 every 8, involves [ProcessCrash, PowerCut, CleanRestart];
+    /// The object store loses objects, mostly new ones, and open uploads.
+    ObjectsLost "objects-lost": Disk, on Any, nodes 1, seeds 60 every 10, lasts 1000 to 6000;
+    /// Objects are shortened, or a bit flips in them.
+    ObjectsCorrupted "objects-corrupted": Disk, on Any, nodes 1, seeds 60 every 10, lasts 1000 to 6000;
+    /// A lifecycle rule removes all objects above some age, including the store's marker, and aborts open uploads.
+    ObjectsExpired "objects-expired": Operator, on Any, nodes 1, seeds 35 every 30, lasts 1000 to 6000;
+    /// A broker restarts with the wrong object store, and later with the right one.
+    WrongStore "wrong-store": Operator, on Node, nodes 1, seeds 50 every 25, lasts 4000 to 12000, involves [CleanRestart];
+    /// A running broker sees an empty, writable directory in place of the object store.
+    StoreUnmounted "store-unmounted": Operator, on Node, nodes 1, seeds 45 every 15, lasts 1000 to 8000;
+    /// A topic's tiering, or only its uploads, is turned off and later on again.
+    TieringToggled "tiering-toggled": Operator, on Any, nodes 1, seeds 45 every 15, lasts 500 to 8000;
 }
 
 impl Fault {
@@ -295,6 +307,12 @@ impl Fault {
                 | Fault::StoreErrors
                 | Fault::DivergedUploads
                 | Fault::LateCopyFinish
+                | Fault::ObjectsLost
+                | Fault::ObjectsCorrupted
+                | Fault::ObjectsExpired
+                | Fault::WrongStore
+                | Fault::StoreUnmounted
+                | Fault::TieringToggled
         )
     }
 

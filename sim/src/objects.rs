@@ -5,8 +5,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_core::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 
+/// Which store a request reaches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Location {
+    /// The cluster's store.
+    #[default]
+    Shared,
+    /// A wrong one, which only the machine with this index sees.
+    Private(usize),
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct ObjectStore {
+    pub location: Location,
     pub objects: BTreeMap<String, Bytes>,
     /// The parts of each open upload.
     uploads: BTreeMap<String, BTreeMap<u32, Bytes>>,
@@ -14,14 +25,26 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
+    pub fn new(location: Location) -> ObjectStore {
+        ObjectStore {
+            location,
+            ..ObjectStore::default()
+        }
+    }
+
+    /// Discards the parts of all open uploads, and returns how many uploads there were.
+    pub fn abort_uploads(&mut self) -> usize {
+        std::mem::take(&mut self.uploads).len()
+    }
+
     pub fn apply(&mut self, key: &str, op: &ObjectOp) -> ObjectResult {
         match op {
             ObjectOp::Put(data) => _ = self.objects.insert(key.to_owned(), data.to_bytes()),
             ObjectOp::CreateUpload => {
                 self.created += 1;
-                self.uploads
-                    .insert(self.created.to_string(), BTreeMap::new());
-                return Ok(ObjectDone::Id(self.created.to_string()));
+                let id = format!("{:?}-{}", self.location, self.created);
+                self.uploads.insert(id.clone(), BTreeMap::new());
+                return Ok(ObjectDone::Id(id));
             }
             ObjectOp::PutPart {
                 upload,
@@ -56,7 +79,7 @@ impl ObjectStore {
             ObjectOp::Get(range) => {
                 let object = self.objects.get(key).ok_or(ObjectError::NotFound)?;
                 let range = range.start as usize..object.len().min(range.end as usize);
-                return (!range.is_empty())
+                return (!range.is_empty() || range.start == 0)
                     .then(|| ObjectDone::Read(object.slice(range)))
                     .ok_or(ObjectError::Failed);
             }
@@ -68,4 +91,9 @@ impl ObjectStore {
         }
         Ok(ObjectDone::Done)
     }
+}
+
+/// Whether a successful `op` makes its object appear.
+pub fn creates_object(op: &ObjectOp) -> bool {
+    matches!(op, ObjectOp::Put(_) | ObjectOp::CompleteUpload { .. })
 }

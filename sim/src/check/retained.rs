@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use trialog_core::ids::PartitionIndex;
+use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 
 use super::invariant::Invariant;
@@ -56,6 +57,13 @@ impl Retention {
             let since = known.map_or(model.now, |(_, since)| {
                 (*since).max(node_view.fault_free_since)
             });
+            // A replica looks for a segment's copy before it deletes the segment.
+            let has_copy = base < model.tiers.copied_end(dir);
+            let since = since.max(if has_copy {
+                model.tiers.disturbed_until
+            } else {
+                0
+            });
             due.insert(dir.clone(), (base, since));
             if model.now.saturating_sub(since)
                 > checks
@@ -83,7 +91,13 @@ impl Retention {
     ) -> Option<i64> {
         let (name, index) = dir.rsplit_once('-')?;
         let topic = node_view.image.topics.id(name)?;
-        let properties = model.admin.properties(topic)?;
+        let properties = if model.tiers.toggled.contains(name) {
+            node_view
+                .image
+                .config(&Resource::topic(name.to_owned().into()))
+        } else {
+            model.admin.properties(topic)?
+        };
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (mut age, mut size) = (value("retention.ms"), value("retention.bytes"));
 
@@ -133,7 +147,7 @@ impl Retention {
 }
 
 /// The greatest timestamp of a segment.
-fn newest(mut segment: &[u8]) -> Option<i64> {
+pub(super) fn newest(mut segment: &[u8]) -> Option<i64> {
     let mut newest = None;
     while let Ok(header) = BatchHeader::decode(segment) {
         newest = newest.max(Some(header.max_timestamp));

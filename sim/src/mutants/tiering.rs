@@ -35,4 +35,16 @@ bank! {
     IgnoreRemoteEpochs: on 3 [Tiered],
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
     FinishDeletedSegment: on 1 [Tiered],
+    /// A broker uses a store that lacks the cluster's marker.
+    TrustAnyStore: on 1 [Tiered],
+    /// A replica deletes a local segment although it has not found the copy.
+    DeleteWithoutFindingCopy: on 1 [Tiered],
+    /// A shortened object counts as a copy.
+    IgnoreObjectSizes: on 1 [Tiered],
+    /// A follower does not upload a segment whose copy is lost.
+    RepairOnLeaderOnly: on 3 [Retained, Progress],
+    /// A broker binds the cluster to a first store that no other broker has seen.
+    BindFirstStoreAlone: on 3 [Tiered],
+    /// An upload finishes before that of an earlier segment.
+    FinishUploadsInAnyOrder: on 1 [Tiered],
 }

@@ -1,9 +1,10 @@
 //! What the checkers of clients and disks need to know about tiered storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Model;
-use crate::check::TopicPartition;
+use super::admin::{Change, FORWARDED};
+use crate::check::{Subject, TopicPartition};
 use crate::net::MachineId;
 
 #[derive(Clone, Debug, Default)]
@@ -12,6 +13,12 @@ pub(in crate::check) struct Tiers {
     pub copied_ends: BTreeMap<String, i64>,
     /// When each node last added a remote block to its cache.
     pub loaded_at: BTreeMap<MachineId, u64>,
+    /// Until when a fault may have kept the nodes from verifying copies.
+    pub disturbed_until: u64,
+    /// The topics whose tiering properties an operator has changed.
+    pub toggled: BTreeSet<String>,
+    /// Those of them whose remote records the operator has given up.
+    pub disabled: BTreeSet<String>,
 }
 
 impl Tiers {
@@ -25,6 +32,40 @@ impl Model {
     #[must_use]
     pub fn copied_end(&self, tp: TopicPartition) -> i64 {
         self.tiers.copied_end(&self.names.directory(tp))
+    }
+
+    /// A fault may keep the nodes from verifying copies until then.
+    pub fn store_disturbed(&mut self, until: u64) {
+        self.tiers.disturbed_until = self.tiers.disturbed_until.max(until);
+    }
+
+    /// An operator requests these tiering properties of a topic, and ignores the response.
+    pub fn tiering_toggled(&mut self, topic: &str, configs: Vec<(String, Option<String>)>) {
+        self.tiers.toggled.insert(topic.to_owned());
+        if configs
+            .iter()
+            .any(|(name, _)| name == "remote.storage.enable")
+        {
+            self.tiers.disabled.insert(topic.to_owned());
+        }
+        // Its connection stays open, so the broker keeps forwarding the request.
+        self.admin.abandon(
+            &Change::Configure(topic.to_owned(), configs),
+            self.now + FORWARDED,
+        );
+    }
+
+    /// Whether an operator has ever turned off the tiering of a partition.
+    #[must_use]
+    pub fn was_tiering_disabled(&self, tp: TopicPartition) -> bool {
+        self.tiers.disabled.contains(self.names.topic(tp.topic))
+    }
+
+    /// A replica of such a partition starts at its first local segment, at `start`.
+    pub(in crate::check) fn remote_records_dropped(&mut self, partition: &str, start: i64) {
+        if let Subject::Partition(tp, _) = self.subject_of_dir(partition, None) {
+            self.may_delete(tp, start.min(self.copied_end(tp)));
+        }
     }
 
     /// The node of `machine` has added a remote block to its cache.

@@ -2,7 +2,10 @@
 //!
 //! Consumers check that both tiers return the same records.
 
+mod binding;
+mod repairs;
 mod retention;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,7 +25,8 @@ use trialog_core::work::{self, Job, JobResult};
 use super::model::Model;
 use crate::machine::Machine;
 use crate::net::MachineId;
-use crate::objects::ObjectStore;
+use crate::objects::{ObjectStore, creates_object};
+use binding::{Binding, STAMP_TOPIC, is_of_segment};
 
 const COPY_STARTED: i8 = 0;
 const COPY_FINISHED: i8 = 1;
@@ -33,8 +37,13 @@ const SUFFIXES: [&str; 3] = ["log", "indexes", "rsm-manifest"];
 
 type Key = (Uuid, i32);
 
+/// A machine and its incarnation.
+pub type Process = (MachineId, u64);
+
 #[derive(Clone, Debug)]
 struct Segment {
+    name: String,
+    condition: repairs::Condition,
     partition: Key,
     offsets: Range<i64>,
     size: usize,
@@ -66,6 +75,12 @@ pub struct TieredModel {
     /// By the name of their objects, without the suffix.
     segments: BTreeMap<String, Segment>,
     names: BTreeMap<Uuid, String>,
+    /// The lowest name of each partition. Its other names follow in `segments`.
+    first_names: BTreeMap<Key, String>,
+    /// The objects of segments as a store without faults would have them.
+    written: BTreeMap<String, Bytes>,
+    binding: Binding,
+    verifications: verification::Verifications,
     /// The next offset in each partition of the metadata topic.
     next: BTreeMap<i32, i64>,
     partitions: BTreeMap<Key, Observed>,
@@ -77,9 +92,14 @@ pub struct TieredModel {
 }
 
 impl TieredModel {
-    pub fn check_request(&self, request: &ObjectRequest) -> Result<(), String> {
+    pub fn binding(&self) -> &Binding {
+        &self.binding
+    }
+
+    pub fn check_request(&self, process: Process, request: &ObjectRequest) -> Result<(), String> {
         let key = &request.key;
         match (&request.op, self.state_of(key)) {
+            _ if !is_of_segment(key) => Ok(()),
             (op, None) => Err(format!(
                 "{} of {key} was sent before COPY_SEGMENT_STARTED was committed",
                 op.summary().0
@@ -87,26 +107,38 @@ impl TieredModel {
             (ObjectOp::Delete, Some(COPY_STARTED | COPY_FINISHED)) => Err(format!(
                 "{key} is deleted before DELETE_SEGMENT_STARTED is committed"
             )),
-            _ => Ok(()),
+            _ => self.binding.check_request(process, request),
         }
     }
 
-    /// A request for `key` has taken effect.
+    /// A request of `process` has taken effect in `store`.
     pub fn check_object(
-        &self,
-        key: &str,
-        before: Option<Bytes>,
+        &mut self,
+        process: Process,
+        request: &ObjectRequest,
         store: &ObjectStore,
     ) -> Result<(), String> {
-        match store.objects.get(key) {
-            Some(after) if before.is_some_and(|before| before != after) => {
-                Err(format!("the object {key} has changed"))
+        let key = &request.key;
+        if request.op == ObjectOp::Delete {
+            self.written.remove(key);
+        } else if !is_of_segment(key) {
+            self.binding.on_success(process, key, store.location)?;
+        } else if creates_object(&request.op) {
+            let after = &store.objects[key];
+            if self
+                .written
+                .insert(key.clone(), after.clone())
+                .is_some_and(|before| before != after)
+            {
+                return Err(format!("the object {key} has changed"));
             }
-            Some(_) if self.state_of(key) == Some(DELETE_FINISHED) => Err(format!(
-                "the object {key} was written after its deletion, and has no metadata"
-            )),
-            _ => Ok(()),
+            if self.state_of(key) == Some(DELETE_FINISHED) {
+                return Err(format!(
+                    "the object {key} was written after its deletion, and has no metadata"
+                ));
+            }
         }
+        Ok(())
     }
 
     fn note_finish(&mut self, shard: i32, record: &RemoteLogRecord) {
@@ -136,7 +168,6 @@ impl TieredModel {
         &mut self,
         machines: &[Machine],
         at: MachineId,
-        store: &ObjectStore,
         model: &mut Model,
     ) -> Result<(), String> {
         let (machine, now) = (&machines[at], model.now);
@@ -145,10 +176,13 @@ impl TieredModel {
         {
             for record in self.read_committed(machine, &view, replica.high_watermark().0) {
                 self.note_finish(view.partition.0, &record);
-                self.apply(record, machines, store, model)?;
+                self.apply(record, machines, model)?;
             }
         }
         self.check_catalog(machine, at)?;
+        self.note_dropped_tiers(machine, model);
+        let process = (at, machine.incarnation);
+        self.verifications.begin_step(process);
         for (node, replica, view) in
             replicas(machine).filter(|(.., view)| view.config.tiering.is_some())
         {
@@ -167,6 +201,18 @@ impl TieredModel {
                     .last_stable_offset(replica.log, replica.high_watermark())
                     .0,
             );
+            observed.hosts.insert(process);
+            if let Some(offset) = self
+                .unverified_deletion(process, node, replica.log, &view)
+                .filter(|_| exists(machines, key.0))
+            {
+                return Err(format!(
+                    "node {} deleted offset {offset} of {}-{} locally without finding a complete copy in the cluster's store",
+                    at + 1,
+                    view.topic,
+                    view.partition
+                ));
+            }
             let before = self
                 .replicas
                 .insert((at, machine.incarnation, replica.log), view.start..view.end);
@@ -176,15 +222,11 @@ impl TieredModel {
             {
                 continue;
             }
-            observed.hosts.insert((at, machine.incarnation));
             let (name, remote) = (
                 format!("{}-{} on node {}", view.topic, view.partition, at + 1),
-                observed.log_start..view.start.0,
+                self.partitions[&key].log_start..view.start.0,
             );
-            let has_epoch = |header: &BatchHeader| {
-                [-1, header.leader_epoch.0]
-                    .contains(&node.store().epoch_at(replica.log, header.base_offset).0)
-            };
+            let has_epoch = |header: &BatchHeader| has_epoch(node, replica.log, header);
             if let Some(offset) = self
                 .first_missing(key, remote.clone(), has_epoch)
                 .filter(|_| exists(machines, key.0))
@@ -350,7 +392,6 @@ impl TieredModel {
         &mut self,
         record: RemoteLogRecord,
         machines: &[Machine],
-        store: &ObjectStore,
         model: &mut Model,
     ) -> Result<(), String> {
         match record {
@@ -375,7 +416,16 @@ impl TieredModel {
                     ));
                 }
                 self.names.insert(id, name.clone());
-                self.segments.entry(name).or_insert(Segment {
+                if self
+                    .first_names
+                    .get(&partition)
+                    .is_none_or(|first| name < *first)
+                {
+                    self.first_names.insert(partition, name.clone());
+                }
+                self.segments.entry(name.clone()).or_insert(Segment {
+                    name,
+                    condition: repairs::Condition::Intact,
                     partition,
                     offsets,
                     size: record.segment_size_in_bytes as usize,
@@ -406,15 +456,16 @@ impl TieredModel {
                         .or_default();
                     *end = self.segments[name].offsets.end.max(*end);
                 }
-                self.change_state(
-                    &name.clone(),
-                    record.remote_log_segment_state,
-                    machines,
-                    store,
-                )
+                self.change_state(&name.clone(), record.remote_log_segment_state, machines)
             }
             RemoteLogRecord::RemotePartitionDeleteMetadata(record) => {
                 let of = record.topic_id_partition;
+                if of.name.starts_with(STAMP_TOPIC) {
+                    let config = machines[0].config();
+                    let replicas =
+                        config.rlmm_config_remote_log_metadata_topic_replication_factor();
+                    return self.binding.on_stamp(of.partition, of.id, replicas);
+                }
                 self.partitions
                     .entry((of.id, of.partition))
                     .or_default()
@@ -425,18 +476,12 @@ impl TieredModel {
         }
     }
 
-    fn change_state(
-        &mut self,
-        name: &str,
-        state: i8,
-        machines: &[Machine],
-        store: &ObjectStore,
-    ) -> Result<(), String> {
+    fn change_state(&mut self, name: &str, state: i8, machines: &[Machine]) -> Result<(), String> {
         let segment = self
             .segments
             .get_mut(name)
             .expect("each name has a segment");
-        let objects = SUFFIXES.map(|suffix| store.objects.get(&format!("{name}.{suffix}")));
+        let objects = objects_of(name).map(|key| self.written.get(&key));
         let before = segment.state;
         segment.state = before.max(state);
         match (before, state) {
@@ -470,6 +515,16 @@ impl TieredModel {
                         segment.offsets
                     ));
                 }
+                // A later leader takes a gap before a finished copy for deleted records.
+                let key = segment.partition;
+                let earlier = self.partitions[&key].log_start..segment.offsets.start;
+                if let Some(offset) = self.first_missing(key, earlier, |_| true)
+                    && exists(machines, key.0)
+                {
+                    return Err(format!(
+                        "the copy of {name} is finished before that of offset {offset}"
+                    ));
+                }
             }
             (COPY_FINISHED, DELETE_STARTED) if exists(machines, segment.partition.0) => {
                 let (key, Range { start, end }) = (segment.partition, segment.offsets.clone());
@@ -493,28 +548,73 @@ impl TieredModel {
         Ok(())
     }
 
+    /// By their start.
     fn finished(&self, key: Key) -> impl Iterator<Item = &Segment> {
-        self.segments
-            .values()
-            .filter(move |segment| segment.partition == key && segment.state == COPY_FINISHED)
+        let first = self.first_names.get(&key).into_iter();
+        first
+            .flat_map(|first| self.segments.range::<String, _>(first..))
+            .map(|(_, segment)| segment)
+            .take_while(move |segment| segment.partition == key)
+            .filter(|segment| segment.state == COPY_FINISHED)
     }
 
-    /// The first offset of `range` that no finished object has. The names order the segments by their start.
+    /// The first offset of `range` that no finished copy has.
     fn first_missing(
         &self,
         key: Key,
-        mut range: Range<i64>,
+        range: Range<i64>,
         accepts: impl Fn(&BatchHeader) -> bool,
     ) -> Option<i64> {
-        for header in self.finished(key).flat_map(|segment| &segment.batches) {
-            if (header.base_offset.0..header.next_offset().0).contains(&range.start)
-                && accepts(header)
-            {
-                range.start = header.next_offset().0;
+        (covered_end(self.finished(key), range.start, accepts)..range.end).next()
+    }
+
+    /// Without tiering, a replica starts at its first local segment. It may apply both changes in
+    /// one step, so its configuration need not show that.
+    fn note_dropped_tiers(&mut self, machine: &Machine, model: &mut Model) {
+        let Some(node) = machine.node().filter(|_| !model.tiers.disabled.is_empty()) else {
+            return;
+        };
+        for view in node.store().logs().filter_map(|log| node.store().view(log)) {
+            if view.log_start == view.start && model.tiers.disabled.contains(view.topic) {
+                let observed = self.partitions.entry(key_of(&view)).or_default();
+                if observed.log_start < view.start.0 {
+                    observed.log_start = view.start.0;
+                    model.remote_records_dropped(
+                        &format!("{}-{}", view.topic, view.partition),
+                        view.start.0,
+                    );
+                }
             }
         }
-        range.next()
     }
+}
+
+/// How far the accepted batches of `segments` reach from `start` without a gap.
+fn covered_end<'a>(
+    segments: impl Iterator<Item = &'a Segment>,
+    start: i64,
+    accepts: impl Fn(&BatchHeader) -> bool,
+) -> i64 {
+    let mut end = start;
+    for header in segments.flat_map(|segment| &segment.batches) {
+        if (header.base_offset.0..header.next_offset().0).contains(&end) && accepts(header) {
+            end = header.next_offset().0;
+        }
+    }
+    end
+}
+
+/// Whether a batch belongs to the history of a log, as far as that is known.
+fn has_epoch(node: &Node, log: LogId, header: &BatchHeader) -> bool {
+    [-1, header.leader_epoch.0].contains(&node.store().epoch_at(log, header.base_offset).0)
+}
+
+fn objects_of(segment: &str) -> [String; 3] {
+    SUFFIXES.map(|suffix| format!("{segment}.{suffix}"))
+}
+
+fn key_of(view: &LogView<'_>) -> Key {
+    (view.topic_id, view.partition.0)
 }
 
 fn replicas(machine: &Machine) -> impl Iterator<Item = (&Node, &Partition, LogView<'_>)> {

@@ -6,8 +6,9 @@ use trialog_core::ids::{LogId, Offset, PartitionIndex};
 use trialog_core::log::LogView;
 use trialog_core::wire::batch::BatchHeader;
 
+use super::repairs::Condition;
 use super::{
-    COPY_STARTED, DELETE_FINISHED, DELETE_STARTED, Key, Segment, TieredModel, exists, replicas,
+    COPY_STARTED, DELETE_FINISHED, DELETE_STARTED, Segment, TieredModel, exists, key_of, replicas,
 };
 use crate::check::model::Model;
 use crate::check::view::NodeView;
@@ -168,6 +169,7 @@ impl TieredModel {
             });
         let is_replaced = || {
             self.finished(segment.partition)
+                .filter(|other| other.condition == Condition::Intact)
                 .any(|other| other.offsets == segment.offsets && other.epochs == segment.epochs)
         };
         leaders.any(|view| {
@@ -177,7 +179,7 @@ impl TieredModel {
         })
     }
 
-    /// An upload or a deletion that is due.
+    /// An upload, a repair or a deletion that is due.
     pub fn unfinished(&self, machines: &[Machine]) -> Option<String> {
         for machine in machines {
             for (node, replica, view) in replicas(machine)
@@ -231,9 +233,6 @@ impl TieredModel {
             .iter()
             .find(|(_, segment)| segment.state != DELETE_FINISHED && is_due(segment))
             .map(|(name, _)| format!("the deletion of {name}"))
+            .or_else(|| self.unfinished_repair(machines))
     }
-}
-
-fn key_of(view: &LogView<'_>) -> Key {
-    (view.topic_id, view.partition.0)
 }

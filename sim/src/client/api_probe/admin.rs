@@ -210,7 +210,8 @@ fn alter_config(target: &mut Target<'_>) -> Option<Probe> {
     let is_tiered = target
         .metadata()
         .config(&Resource::topic(resource_name.clone()))
-        .contains_key("remote.storage.enable");
+        .get("remote.storage.enable")
+        .is_some_and(|value| value == "true");
     let probe = if target.below(2) == 0 {
         let code = if is_tiered && code == ErrorCode::NONE {
             ErrorCode::INVALID_CONFIG

@@ -127,7 +127,8 @@ impl Consumer {
                 // Without a copy, the local log and its pending uploads begin at the log start.
                 let query = match query {
                     OffsetQuery::Tiered(EARLIEST_PENDING_UPLOAD)
-                        if cx.checker.rules(tp.topic).tiered =>
+                        if cx.checker.rules(tp.topic).tiered
+                            && !(result.offset == -1 && cx.checker.was_tiering_disabled(tp)) =>
                     {
                         &OffsetQuery::EarliestLocal
                     }

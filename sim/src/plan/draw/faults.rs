@@ -259,6 +259,10 @@ impl Schedule<'_> {
                 if at >= end {
                     break;
                 }
+                // Only a broker that starts with it can propose a wrong store as the first one.
+                if kind == Fault::WrongStore && nth == 1 && times.one_in(2) {
+                    at = WARM_UP;
+                }
                 let (fault, draws) = self.draw(kind, nth, When::At(at));
                 let combined = Combination {
                     main: fault,

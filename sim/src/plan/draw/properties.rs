@@ -84,6 +84,10 @@ impl Drawn<'_> {
         self.set("log.retention.check.interval.ms", &[500, 2000]);
         self.set("trialog.remote.request.timeout.ms", &[1500]);
         self.set("remote.list.offsets.request.timeout.ms", &[500]);
+        self.set(
+            "remote.log.manager.task.retry.backoff.max.ms",
+            &[1000, 2000],
+        );
         if cx.has_config {
             return;
         }

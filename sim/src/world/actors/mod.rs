@@ -42,6 +42,8 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<invalid_inits::InvalidInits>(),
         actor::<tiering::Tiering>(),
         actor::<inject::FileDamage>(),
+        actor::<tiering::StoreOperator>(),
+        actor::<tiering::Toggles>(),
     ]
 }
 

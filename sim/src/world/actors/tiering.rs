@@ -1,5 +1,10 @@
 //! Serves the nodes' requests to the object store, with latency and faults, and shows the store and the nodes to their checker.
 
+mod damage;
+mod mounts;
+mod operator;
+mod toggles;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use trialog_core::event::Event as NodeEvent;
@@ -13,9 +18,13 @@ use crate::choice::Draws;
 use crate::client::MILLISECOND;
 use crate::faults::Fault;
 use crate::net::MachineId;
-use crate::objects::ObjectStore;
+use crate::objects::{Location, ObjectStore, creates_object};
 use crate::plan::Plan;
 use crate::world::env::{Actor, Env, Event, Hook, Signal, Stage, node_view};
+pub use damage::ObjectFault;
+use mounts::Mount;
+pub use operator::StoreOperator;
+pub use toggles::Toggles;
 
 const AUDIT_INTERVAL: u64 = 200 * MILLISECOND;
 
@@ -27,16 +36,31 @@ struct Caller {
     token: Token,
 }
 
+/// A request that has yet to take effect. It outlives its process.
+#[derive(Clone, Debug)]
+struct InFlight {
+    at: u64,
+    request: ObjectRequest,
+    caller: Caller,
+    location: Location,
+    /// False if it is reported as failed.
+    is_awaited: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Tiering {
     /// The run has a plan with tiered storage. Scenarios and hosted clusters get the store without its checker.
     is_checked: bool,
     /// When the log starts of each node are audited next.
     audits: BTreeMap<MachineId, u64>,
+    /// The shared store.
     store: ObjectStore,
+    wrong_stores: BTreeMap<MachineId, ObjectStore>,
+    mounts: BTreeMap<MachineId, Mount>,
+    damage: damage::Damage,
     model: TieredModel,
-    /// By the time at which they take effect. A request outlives its process. One without a caller has been reported as failed.
-    in_flight: VecDeque<(u64, ObjectRequest, Option<Caller>)>,
+    /// By the time at which they take effect.
+    in_flight: VecDeque<InFlight>,
     requests: u64,
     down_until: u64,
     unreliable_until: u64,
@@ -77,7 +101,7 @@ impl Actor for Tiering {
                     },
                     request,
                 );
-                self.model.check_request(request)
+                self.model.check_request((machine, incarnation), request)
             }
             _ => Ok(()),
         };
@@ -85,23 +109,58 @@ impl Actor for Tiering {
     }
 
     fn on_timer(&mut self, env: &mut Env) {
-        let (_, request, caller) = self
+        let InFlight {
+            request,
+            caller,
+            location,
+            is_awaited,
+            ..
+        } = self
             .in_flight
             .pop_front()
             .expect("each timer has a request");
-        let before = self.store.objects.get(&request.key).cloned();
-        let result = self.store.apply(&request.key, &request.op);
-        self.report(
-            env,
-            self.model.check_object(&request.key, before, &self.store),
-        );
-        if let Some(caller) = caller {
+        let store = match location {
+            Location::Shared => &mut self.store,
+            Location::Private(machine) => self
+                .wrong_stores
+                .entry(machine)
+                .or_insert_with(|| ObjectStore::new(location)),
+        };
+        let result = store.apply(&request.key, &request.op);
+        if self.is_checked
+            && let Ok(done) = &result
+        {
+            let process = (caller.machine, caller.incarnation);
+            let checked = self.model.check_object(process, &request, store);
+            self.report(env, checked);
+            if creates_object(&request.op) {
+                self.note_write(env, &request.key);
+            }
+            if is_awaited && location == Location::Shared {
+                self.model.note_response(process, &request.key, done);
+                self.damage_after_request(env, caller.machine, &request);
+            }
+        }
+        if is_awaited {
             respond(env, caller, MILLISECOND, result);
         }
     }
 }
 
 impl Tiering {
+    pub fn mount(&self, machine: MachineId) -> Mount {
+        self.mounts.get(&machine).copied().unwrap_or_default()
+    }
+
+    pub fn mount_mut(&mut self, machine: MachineId) -> &mut Mount {
+        self.mounts.entry(machine).or_default()
+    }
+
+    /// Whether the cluster is bound to the shared store, and that has its marker.
+    pub fn has_marker(&self) -> bool {
+        self.model.binding().has_marker(&self.store)
+    }
+
     pub fn disturb(&mut self, env: &mut Env, kind: Fault, duration: u64) {
         if env.machines[0].config().remote_log_storage_system_enable() {
             let until = if kind == Fault::StoreOutage {
@@ -125,8 +184,7 @@ impl Tiering {
     }
 
     fn check_step(&mut self, env: &mut Env, at: MachineId) -> Result<(), String> {
-        self.model
-            .check_step(&env.machines, at, &self.store, &mut env.checker)?;
+        self.model.check_step(&env.machines, at, &mut env.checker)?;
         if matches!(env.stage, Stage::Drain { .. }) {
             self.model.mark_obsolete(&env.machines);
         }
@@ -168,14 +226,24 @@ impl Tiering {
             3 => (Some(draws.below(timeout * 9 / 10)), None),
             _ => (Some(latency), None),
         };
+        let location = self.mount_mut(caller.machine).route(env, caller.machine);
+        if location != Location::Shared || failure.is_some() || effect_after != Some(latency) {
+            env.checker.store_disturbed(env.now + timeout);
+        }
         if let Some((delay, error)) = failure {
             respond(env, caller, delay, Err(error));
         }
         if let Some(at) = effect_after.map(|delay| env.now + delay) {
-            let index = self.in_flight.partition_point(|other| other.0 <= at);
+            let index = self.in_flight.partition_point(|other| other.at <= at);
             self.in_flight.insert(
                 index,
-                (at, request.clone(), failure.is_none().then_some(caller)),
+                InFlight {
+                    at,
+                    request: request.clone(),
+                    caller,
+                    location,
+                    is_awaited: failure.is_none(),
+                },
             );
             env.set_timer::<Self>(at);
         }

@@ -81,6 +81,11 @@ impl Env {
         self.emit(|now| Event::new(now, Some(node_id(machine)), Kind::Fault(fault())));
     }
 
+    /// A fault acts on the object store.
+    pub fn emit_store_fault(&mut self, fault: impl FnOnce() -> Injection) {
+        self.emit(|now| Event::new(now, None, Kind::Fault(fault())));
+    }
+
     /// A fault acts on a client.
     pub fn emit_client_fault(&mut self, client: ClientId, fault: impl FnOnce() -> Injection) {
         self.emit(|now| Event {

@@ -9,6 +9,7 @@ mod disk;
 mod lost_metadata;
 pub mod network;
 mod process;
+mod store;
 mod targeted;
 mod voters;
 
@@ -237,6 +238,10 @@ fn apply(env: &mut Env, fault: Active) {
                 tiering.disturb(env, fault.planned.kind, fault.duration)
             })
         },
+        ObjectsLost | ObjectsCorrupted | ObjectsExpired => store::damage,
+        WrongStore => store::misconfigure,
+        StoreUnmounted => store::unmount,
+        TieringToggled => store::toggle,
         SlowDisk => disk::slow_down,
         DiskError => disk::fail_operation,
         DiskFull => disk::fill,

@@ -1,0 +1,98 @@
+//! Checks that a replica deletes a local segment only after its own process has found complete
+//! copies in the cluster's store. The evidence is the store's responses, never the node's state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use trialog_core::ids::{LogId, Offset};
+use trialog_core::log::LogView;
+use trialog_core::node::Node;
+use trialog_core::object::ObjectDone;
+
+use super::{Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Verifications {
+    /// For each object: the processes to which the shared store has shown its full size.
+    found: BTreeMap<String, BTreeSet<Process>>,
+    /// The number of steps of each process.
+    steps: BTreeMap<Process, u64>,
+    logs: BTreeMap<(Process, LogId), LocalLog>,
+}
+
+/// A replica after the last step in which it was open and tiered.
+#[derive(Clone, Debug)]
+struct LocalLog {
+    step: u64,
+    dir: usize,
+    offsets: Range<Offset>,
+}
+
+impl Verifications {
+    pub fn begin_step(&mut self, process: Process) {
+        *self.steps.entry(process).or_default() += 1;
+    }
+
+    pub fn has_found(&self, process: Process, segment: &Segment) -> bool {
+        objects_of(&segment.name).iter().all(|key| {
+            self.found
+                .get(key)
+                .is_some_and(|processes| processes.contains(&process))
+        })
+    }
+
+    /// The offsets that retention has deleted in this step. A truncation, a repair or a move between
+    /// directories also changes the start, but closes the log for a step or replaces it.
+    fn deleted(&mut self, process: Process, log: LogId, view: &LogView<'_>) -> Option<Range<i64>> {
+        let step = self.steps[&process];
+        let now = LocalLog {
+            step,
+            dir: view.dir,
+            offsets: view.start..view.end,
+        };
+        let before = self.logs.insert((process, log), now)?;
+        let is_same_log =
+            before.step + 1 == step && before.dir == view.dir && view.start <= before.offsets.end;
+        (is_same_log && before.offsets.start < view.start)
+            .then_some(before.offsets.start.0..view.start.0)
+    }
+}
+
+impl TieredModel {
+    /// The shared store sends `process` the result of a request for `key`.
+    pub fn note_response(&mut self, process: Process, key: &str, done: &ObjectDone) {
+        let size = match done {
+            ObjectDone::Size(size) => *size as usize,
+            ObjectDone::Read(bytes) => bytes.len(),
+            ObjectDone::Done | ObjectDone::Id(_) => return,
+        };
+        if self
+            .written
+            .get(key)
+            .is_some_and(|object| object.len() == size)
+        {
+            self.verifications
+                .found
+                .entry(key.to_owned())
+                .or_default()
+                .insert(process);
+        }
+    }
+
+    /// A retained offset that the replica has just deleted without having found its copy.
+    pub(super) fn unverified_deletion(
+        &mut self,
+        process: Process,
+        node: &Node,
+        log: LogId,
+        view: &LogView<'_>,
+    ) -> Option<i64> {
+        let deleted = self.verifications.deleted(process, log, view)?;
+        let start = deleted.start.max(self.partitions[&key_of(view)].log_start);
+        let found = self.finished(key_of(view)).filter(|segment| {
+            start < segment.offsets.end && self.verifications.has_found(process, segment)
+        });
+        let end = covered_end(found, start, |header| has_epoch(node, log, header));
+        (end < deleted.end).then_some(end)
+    }
+}

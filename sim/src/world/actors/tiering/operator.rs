@@ -1,0 +1,130 @@
+//! The operator of tiered storage: restores lost objects, and rebinds a store whose marker the
+//! brokers cannot write again.
+
+use trialog_core::config::tiering::REBIND;
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::Resource;
+
+use super::Tiering;
+use crate::choice::Draws;
+use crate::clock::{MILLISECOND, SECOND};
+use crate::machine::node_id;
+use crate::net::MachineId;
+use crate::plan::Plan;
+use crate::world::actors::api_probes::ApiProbes;
+use crate::world::env::{Actor, Env, newest};
+
+const INTERVAL: u64 = 500 * MILLISECOND;
+/// How long the brokers get to write a lost marker again.
+const REBIND_AFTER: u64 = 6 * SECOND;
+/// The time between two attempts to change a property.
+pub(super) const RETRY: u64 = 2 * SECOND;
+
+/// Properties and their values; `None` is the default.
+pub(super) type Configs = Vec<(String, Option<String>)>;
+
+#[derive(Clone, Debug, Default)]
+pub struct StoreOperator {
+    /// When the operator acts next, while the marker is missing.
+    rebind_at: Option<u64>,
+    /// The broker and the store id of a rebind that is not committed yet.
+    rebind: Option<(MachineId, Uuid)>,
+    has_rebound: bool,
+}
+
+impl Actor for StoreOperator {
+    fn start(&mut self, env: &mut Env, _: &Plan) {
+        if env.machines[0].config().remote_log_storage_system_enable() {
+            env.set_timer::<Self>(INTERVAL);
+        }
+    }
+
+    fn on_timer(&mut self, env: &mut Env) {
+        env.with(|tiering: &mut Tiering, env| tiering.restore_objects(env));
+        let tiering = env.actor::<Tiering>();
+        let bound = tiering.model.binding().store_id();
+        self.rebind.take_if(|(_, id)| Some(*id) == bound);
+        if self.rebind.is_some() || (bound.is_some() && !tiering.has_marker()) {
+            env.checker.store_disturbed(env.now + INTERVAL);
+            if *self.rebind_at.get_or_insert(env.now + REBIND_AFTER) <= env.now {
+                self.rebind_at = Some(env.now + RETRY);
+                self.request_rebind(env);
+            }
+        } else {
+            self.rebind_at = None;
+        }
+        env.set_timer::<Self>(env.now + INTERVAL);
+    }
+}
+
+impl StoreOperator {
+    /// Whether the store of `machine` is about to become the cluster's, whichever that is.
+    pub fn rebinds_to(&self, machine: MachineId) -> bool {
+        self.rebind.is_some_and(|(broker, _)| broker == machine)
+    }
+
+    fn request_rebind(&mut self, env: &mut Env) -> Option<()> {
+        if self.rebind.is_none() {
+            let mut draws = Draws::new(env.seed, "rebind", env.now);
+            let tiering = env.actor::<Tiering>();
+            // After a rebind, the owner object may still name the former store.
+            if tiering.model.is_recognizable() && !self.has_rebound {
+                return None;
+            }
+            let brokers = (0..env.brokers)
+                .filter(|at| env.machines[*at].serves() && tiering.mount(*at).is_right(env, *at));
+            let id = u128::from(draws.word()) << 64 | u128::from(draws.word());
+            self.rebind = Some((draws.choose(brokers)?, Uuid(id.to_be_bytes())));
+            self.has_rebound = true;
+            env.count("store-rebound");
+        }
+        let (broker, id) = self.rebind?;
+        let configs = vec![(REBIND.to_owned(), Some(format!("{}:{id}", node_id(broker))))];
+        let defaults = Resource {
+            kind: Resource::BROKER,
+            name: "".into(),
+        };
+        if !is_configured(env, &defaults, &configs) {
+            configure(env, defaults, &configs);
+        }
+        Some(())
+    }
+}
+
+/// Whether the newest metadata has these values.
+pub(super) fn is_configured(env: &Env, resource: &Resource, configs: &Configs) -> bool {
+    newest(&env.machines).is_some_and(|image| {
+        configs
+            .iter()
+            .all(|(name, value)| image.config(resource).get(name) == value.as_ref())
+    })
+}
+
+/// Sends the change to some broker. It may be lost.
+pub(super) fn configure(env: &mut Env, resource: Resource, configs: &Configs) {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let brokers = (0..env.brokers).filter(|at| env.machines[*at].serves());
+    let Some(broker) = Draws::new(env.seed, "configured broker", env.now).choose(brokers) else {
+        return;
+    };
+    env.emit_io(Some(broker), |_| {
+        format!("the operator sets {configs:?} of {resource:?}")
+    });
+    let configs = configs.iter().cloned().map(|(name, value)| {
+        message!(incremental_alter_configs_request::AlterableConfig {
+            name: name.into(),
+            config_operation: if value.is_some() { SET } else { DELETE },
+            value: value.map(Into::into)
+        })
+    });
+    let resources = vec![message!(
+        incremental_alter_configs_request::AlterConfigsResource {
+            resource_type: resource.kind,
+            resource_name: resource.name,
+            configs: configs.collect()
+        }
+    )];
+    let request = message!(IncrementalAlterConfigsRequest { resources });
+    env.with(|probes: &mut ApiProbes, env| probes.send_unchecked(env, broker, &request));
+}
