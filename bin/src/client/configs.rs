@@ -14,7 +14,7 @@ use super::cluster::Client;
 use super::error::{Error, Result};
 
 const RESOURCE_TOPIC: i8 = 2;
-const RESOURCE_BROKER: i8 = 4;
+pub(super) const RESOURCE_BROKER: i8 = 4;
 const RESOURCE_GROUP: i8 = 32;
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_BROKER: i8 = 2;

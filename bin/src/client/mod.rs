@@ -27,6 +27,7 @@ pub mod quotas;
 pub mod reassignments;
 pub mod share_groups;
 pub mod share_member;
+pub mod store_report;
 pub mod streams_groups;
 mod topic_partition;
 pub mod transactions;

@@ -16,6 +16,7 @@ mod obstacles;
 mod plan;
 mod planner;
 mod progress;
+mod rebind_store;
 mod snapshot;
 mod throttle;
 mod wait;
@@ -62,6 +63,8 @@ enum Command {
     Wait(wait::Args),
     /// Show or change the dynamic properties of all brokers, or of one.
     Config(config::Args),
+    /// Make the object store of one broker the store of the cluster, after a move or a restore. Trialog only.
+    RebindStore(rebind_store::Args),
     /// List what blocks the migration of an Apache Kafka cluster to Trialog, and the commands that clear it.
     Check(check::Args),
 }
@@ -82,6 +85,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         Command::UpgradeQuorum => nodes::upgrade_quorum(options),
         Command::Unregister(node) => nodes::unregister(node, options),
         Command::Config(args) => config::run(args, options),
+        Command::RebindStore(args) => rebind_store::run(args, options),
         Command::Check(args) => check::run(args, options),
     }
 }

@@ -1,12 +1,14 @@
-//! Finds the brokers whose object store is failing. They report no earliest pending upload for the tiered partitions that they lead.
+//! Collects the problems of tiered storage from the brokers.
 
 use trialog_core::config::tiering::METADATA_TOPIC;
+use trialog_core::remote::StoreProblem;
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_core::wire::{ErrorCode, ListOffsetsRequest};
 
 use super::cluster::{Problem, address};
 use super::{PROBE_TIMEOUT, Probes, Responses};
-use crate::client::Connection;
+use crate::client::{Connection, store_report};
+use crate::output::plain;
 
 /// A ListOffsets timestamp. KIP-1023.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
@@ -17,18 +19,29 @@ pub fn problems(responses: &Responses, probes: &Probes) -> Vec<Problem> {
         .topics
         .iter()
         .any(|topic| topic.name.as_deref() == Some(METADATA_TOPIC));
-    let failing = responses.cluster.brokers.iter().filter(|broker| {
-        is_tiered
-            && matches!(probes.get(&broker.broker_id), Some(Ok(probe)) if !probe.is_kafka)
-            && is_failing(responses, broker.broker_id, &address(broker)) == Some(true)
+    let brokers = responses.cluster.brokers.iter().filter(|broker| {
+        is_tiered && matches!(probes.get(&broker.broker_id), Some(Ok(probe)) if !probe.is_kafka)
     });
-    Vec::from_iter(failing.map(|broker| Problem {
-        what: format!("Node {} cannot use the object store, or the store is slow.", broker.broker_id),
-        to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
+    let problems =
+        brokers.filter_map(|broker| query(responses, broker.broker_id, &address(broker)));
+    Vec::from_iter(problems.flatten().map(|problem| Problem {
+        what: plain(&problem.what),
+        to_do: plain(&problem.to_do),
     }))
 }
 
-fn is_failing(responses: &Responses, broker: i32, address: &str) -> Option<bool> {
+fn query(responses: &Responses, broker: i32, address: &str) -> Option<Vec<StoreProblem>> {
+    let mut connection = Connection::open(address, &responses.connector, PROBE_TIMEOUT).ok()?;
+    let response = connection.call(&store_report::request(broker)).ok()?;
+    match store_report::read(&response) {
+        Some(report) => Some(report.problems),
+        None => is_failing(responses, broker, &mut connection)?
+            .then(|| vec![StoreProblem::failing(broker)]),
+    }
+}
+
+/// A broker with a problem returns no earliest pending upload for the partitions that it leads.
+fn is_failing(responses: &Responses, broker: i32, connection: &mut Connection) -> Option<bool> {
     let topics = responses.metadata.topics.iter().filter_map(|topic| {
         let led = topic
             .partitions
@@ -50,10 +63,7 @@ fn is_failing(responses: &Responses, broker: i32, address: &str) -> Option<bool>
         topics: topics.collect(),
         ..Default::default()
     };
-    let response = Connection::open(address, &responses.connector, PROBE_TIMEOUT)
-        .ok()?
-        .call(&request)
-        .ok()?;
+    let response = connection.call(&request).ok()?;
     Some(
         response
             .topics

@@ -33,6 +33,10 @@ pub enum Purpose {
     RemoteSegmentId = 18,
     /// Ids of ACLs.
     AclId = 20,
+    /// Ids of object stores, and the nonces of their stamps.
+    StoreId = 21,
+    /// The jitter of retries in tiered storage.
+    RemoteJitter = 22,
 }
 
 /// A keyed source of randomness; copying it copies the key, not a position.

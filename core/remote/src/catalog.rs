@@ -1,5 +1,6 @@
 //! The remote segments of all partitions: the replay of `__remote_log_metadata`. Only committed records change it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -9,6 +10,7 @@ use trialog_log::{Epochs, LogView};
 use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 use trialog_wire::{RemoteLogRecord, Str};
 
+use crate::binding::{STAMP_SHARD, Stamp, Stamps};
 use crate::instrumentation::Mutant;
 use crate::segment::{Segment, State};
 
@@ -29,6 +31,8 @@ pub struct RemoteLog {
     ends: BTreeMap<Uuid, Offset>,
     /// No segment has more offsets, which bounds a search.
     extent_max: i64,
+    /// When this broker last failed to read a segment. It only orders the copies of an offset.
+    failed_reads: BTreeMap<Uuid, Instant>,
 }
 
 impl RemoteLog {
@@ -63,8 +67,20 @@ impl RemoteLog {
         (segment.state, segment.since) = (state, now);
         if state == State::DeleteFinished {
             self.ends.remove(&id);
+            self.failed_reads.remove(&id);
             self.segments.remove(&(end, id));
         }
+    }
+
+    /// Makes readers prefer other copies. Returns the segment's offsets.
+    pub fn note_failed_read(&mut self, id: Uuid, now: Instant) -> Option<Range<Offset>> {
+        let offsets = self.segment(id).map(|segment| segment.start..segment.end)?;
+        self.failed_reads.insert(id, now);
+        Some(offsets)
+    }
+
+    pub fn failed_read_at(&self, segment: &Segment) -> Option<Instant> {
+        self.failed_reads.get(&segment.id).copied()
     }
 
     pub fn segment(&self, id: Uuid) -> Option<&Segment> {
@@ -72,7 +88,7 @@ impl RemoteLog {
     }
 
     /// The segments in every state, by end offset.
-    pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> {
+    pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> + DoubleEndedIterator {
         self.segments.values()
     }
 
@@ -84,30 +100,50 @@ impl RemoteLog {
     }
 
     pub fn covering(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
-        let near = self
-            .above(offset)
-            .take_while(move |segment| segment.end.0 - self.extent_max <= offset.0);
-        near.filter(move |segment| segment.start <= offset)
+        self.overlapping(offset..offset.next())
     }
 
-    /// Whether a finished segment has the same records as `segment`. That also holds in a history that an unclean election has lost.
-    pub fn has_finished_duplicate(&self, segment: &Segment) -> bool {
-        self.covering(segment.start).any(|other| {
+    pub fn overlapping(&self, range: Range<Offset>) -> impl Iterator<Item = &Segment> {
+        let Range { start, end } = range;
+        let near = self
+            .above(start)
+            .take_while(move |segment| segment.end.0 - self.extent_max < end.0);
+        near.filter(move |segment| segment.start < end)
+    }
+
+    /// The finished segments with the same records as `segment`. That also holds in a history that
+    /// an unclean election has lost.
+    pub fn finished_duplicates(&self, segment: &Segment) -> impl Iterator<Item = &Segment> {
+        self.covering(segment.start).filter(|other| {
             other.is_finished()
                 && (other.start, other.end, &other.epochs)
                     == (segment.start, segment.end, &segment.epochs)
         })
     }
 
-    /// The finished segment that has `offset` in the history `epochs`, and the offset up to which it follows that history.
-    pub fn find(&self, epochs: &Epochs, offset: Offset) -> Option<(&Segment, Offset)> {
-        let spans = self
-            .covering(offset)
+    /// The finished segments that have `offset` in the history `epochs`, each with the offset up to
+    /// which it follows that history.
+    pub fn readable(
+        &self,
+        epochs: &Epochs,
+        offset: Offset,
+    ) -> impl Iterator<Item = (&Segment, Offset)> {
+        self.covering(offset)
             .filter(|segment| segment.is_finished())
-            .map(|segment| (segment, segment.agrees_until(epochs, offset)));
-        spans
-            .filter(|span| span.1 > offset)
-            .max_by_key(|(segment, until)| (segment.epoch_at(offset), *until))
+            .map(move |segment| (segment, segment.agrees_until(epochs, offset)))
+            .filter(move |span| span.1 > offset)
+    }
+
+    /// The best of [`RemoteLog::readable`]. Copies that fail are tried in rotation.
+    pub fn find(&self, epochs: &Epochs, offset: Offset) -> Option<(&Segment, Offset)> {
+        self.readable(epochs, offset)
+            .max_by_key(|(segment, until)| {
+                (
+                    segment.epoch_at(offset),
+                    Reverse(self.failed_read_at(segment)),
+                    *until,
+                )
+            })
     }
 
     /// The segments that a reader of `range` passes, up to the first missing one, each with the offsets that it reads there.
@@ -127,6 +163,23 @@ impl RemoteLog {
         })
     }
 
+    /// The finished segments that overlap `range`, and end within a log of the history `epochs`.
+    pub fn copies(
+        &self,
+        epochs: &Epochs,
+        range: Range<Offset>,
+        log_end: Offset,
+        mutants: &mut Mutants,
+    ) -> impl Iterator<Item = &Segment> {
+        let from = range.start;
+        self.overlapping(range).filter(move |segment| {
+            segment.end <= log_end
+                && (segment.is_finished() || mutants.has(Mutant::CountUnfinishedCopy))
+                && (segment.agrees_until(epochs, from.max(segment.start)) == segment.end
+                    || mutants.has(Mutant::IgnoreRemoteEpochs))
+        })
+    }
+
     /// How far `range` is covered by finished segments that end within it, and within the history `epochs`.
     pub fn copied_end(
         &self,
@@ -136,12 +189,7 @@ impl RemoteLog {
     ) -> Offset {
         let mut end = range.start;
         loop {
-            let copies = self.covering(end).filter(|segment| {
-                segment.end <= range.end
-                    && (segment.is_finished() || mutants.has(Mutant::CountUnfinishedCopy))
-                    && (segment.agrees_until(epochs, end) == segment.end
-                        || mutants.has(Mutant::IgnoreRemoteEpochs))
-            });
+            let copies = self.copies(epochs, end..end.next(), range.end, mutants);
             match copies.last() {
                 Some(segment) => end = segment.end,
                 None => return end,
@@ -153,6 +201,7 @@ impl RemoteLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub logs: BTreeMap<PartitionKey, RemoteLog>,
+    pub stamps: Stamps,
 }
 
 impl Catalog {
@@ -191,6 +240,10 @@ impl Catalog {
                 self.logs.get_mut(&key)?.update(id.id, state, now, mutants);
             }
             RemoteLogRecord::RemotePartitionDeleteMetadata(record) => {
+                if let Some(stamp) = Stamp::of(&record).filter(|_| shard == STAMP_SHARD) {
+                    self.stamps.apply(stamp);
+                    return None;
+                }
                 key = (
                     record.topic_id_partition.id,
                     PartitionIndex(record.topic_id_partition.partition),

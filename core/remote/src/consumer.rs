@@ -59,7 +59,18 @@ impl Consumer {
     pub fn current_shard(&self, ctx: &Context, key: PartitionKey) -> Option<usize> {
         let known = self.catalog.logs.get(&key).map(|log| log.shard);
         let shard = known.or_else(|| crate::records::shard_of(key, self.feeds.len()))?;
-        is_current(ctx, self.feeds.get(shard)?).then_some(shard)
+        self.is_current(ctx, shard).then_some(shard)
+    }
+
+    pub fn is_current(&self, ctx: &Context, shard: usize) -> bool {
+        self.feeds
+            .get(shard)
+            .is_some_and(|feed| is_current(ctx, feed))
+    }
+
+    /// The catalog has everything that was committed to `shard` at this time.
+    pub fn replayed_at(&self, shard: usize) -> Option<Instant> {
+        self.feeds.get(shard)?.current_at
     }
 
     pub fn offsets(&self) -> impl Iterator<Item = Offset> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::event::{Event, Level};
+use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Name, Token};
 use trialog_base::object::{ObjectOp, ObjectRequest, ObjectResult};
 use trialog_base::pending::Pending;
@@ -19,9 +20,10 @@ use trialog_log::{Read, Records};
 use trialog_partition::LocalLogs;
 use trialog_producer::{InternalProducer, SendId};
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{RemoteLogRecord, Str};
 
+use crate::binding::{Access, Marker};
 use crate::catalog::PartitionKey;
 use crate::health::{Health, SentRequest};
 use crate::records::Author;
@@ -58,6 +60,8 @@ pub struct Io {
     pub reads: BTreeSet<ReadId>,
     pub results: BTreeMap<Ticket, Completion>,
     pub health: Health,
+    /// The segments that readers have failed to load in this run.
+    pub unreadable: Vec<(LogId, Uuid)>,
     /// The earliest time that a machine waits for.
     pub wake_at: Option<Instant>,
     pub upload_pace: Pace,
@@ -72,6 +76,7 @@ impl Io {
             reads: BTreeSet::new(),
             results: BTreeMap::new(),
             health: Health::default(),
+            unreadable: Vec::new(),
             wake_at: None,
             upload_pace: Pace::default(),
             download_pace: Pace::default(),
@@ -114,6 +119,7 @@ pub struct Context<'a, 'c, 'l> {
     pub io: &'a mut Io,
     /// The node is in contact with the metadata quorum.
     pub is_connected: bool,
+    pub access: Option<Access>,
 }
 
 impl Context<'_, '_, '_> {
@@ -183,22 +189,81 @@ impl Context<'_, '_, '_> {
         self.io.results.remove(&ticket)
     }
 
+    pub fn take_object(&mut self, ticket: Ticket) -> Option<ObjectResult> {
+        match self.take(ticket)? {
+            Completion::Object(result) => Some(result),
+            _ => unreachable!("the ticket belongs to a request to the object store"),
+        }
+    }
+
+    pub fn may_write(&self) -> bool {
+        self.access.is_some()
+    }
+
+    pub fn may_delete(&self) -> bool {
+        self.access.as_ref().is_some_and(|access| access.may_delete)
+    }
+
+    /// The marker of the cluster's store, if this broker may write to it.
+    pub fn marker(&self) -> Option<Marker> {
+        self.access.as_ref().map(|access| access.marker.clone())
+    }
+
+    /// Makes readers prefer another copy, and the leader audit this one.
+    pub fn note_unreadable(&mut self, log: LogId, segment: Uuid) {
+        self.io.unreadable.push((log, segment));
+    }
+
     pub fn report_damage(&mut self, problem: std::fmt::Arguments) {
-        self.io.health.set("damage", self.cx.now.mono, true);
+        self.io
+            .health
+            .note_damage(self.cx.now.mono, problem.to_string());
         self.io.warn(self.cx, problem);
     }
 
+    /// Reads, writes or deletes an object of a segment.
     pub fn request(&mut self, key: String, op: ObjectOp) -> Ticket {
-        let summary = op.summary();
+        let (operation, bytes) = op.summary();
+        let is_permitted = match op {
+            ObjectOp::Get(_) | ObjectOp::Head | ObjectOp::AbortUpload { .. } => true,
+            ObjectOp::Delete => self.may_delete(),
+            _ => self.may_write(),
+        };
+        invariant!(
+            self.cx.mutants,
+            is_permitted,
+            "{operation} of {key} in a store that may not be this cluster's"
+        );
         if matches!(op, ObjectOp::Put(_) | ObjectOp::PutPart { .. }) {
-            self.io.upload_pace = Pace(self.now(), summary.1);
+            self.io.upload_pace = Pace(self.now(), bytes);
         }
-        let token = self.io.pending.wait(Some(SentRequest {
-            key: key.clone(),
-            operation: summary.0,
-            bytes: summary.1,
+        let sent = self.describe(key, &op);
+        self.send(sent, op)
+    }
+
+    /// Looks for an object that may be missing, or writes one of the binding.
+    pub fn check(&mut self, key: String, op: ObjectOp) -> Ticket {
+        let sent = SentRequest {
+            is_check: true,
+            ..self.describe(key, &op)
+        };
+        self.send(sent, op)
+    }
+
+    fn describe(&self, key: String, op: &ObjectOp) -> SentRequest {
+        let (operation, bytes) = op.summary();
+        SentRequest {
+            key,
+            operation,
+            bytes,
             slow_at: self.now() + self.timeout() / 3,
-        }));
+            is_check: false,
+        }
+    }
+
+    fn send(&mut self, sent: SentRequest, op: ObjectOp) -> Ticket {
+        let key = sent.key.clone();
+        let token = self.io.pending.wait(Some(sent));
         let request = Box::new(ObjectRequest {
             key,
             op,

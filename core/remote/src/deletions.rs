@@ -1,15 +1,19 @@
 //! Deletes remote segments: commits DELETE_SEGMENT_STARTED, waits for late writes, removes the objects, and commits DELETE_SEGMENT_FINISHED.
 //!
-//! Nothing fences the records of a former leader. So a segment is deleted only for a reason that stays true: it is below a log start, other
-//! segments have its records, or its topic is deleted. A step that fails is repeated at the next periodic check.
+//! Nothing fences the records of a former leader. So a segment is deleted only for a reason that
+//! stays true: it is below a log start, its topic is deleted, or it is `abandoned`. A step that
+//! fails is repeated at the next periodic check.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::object::ObjectOp;
+use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 
+use crate::backoff::Backoff;
+use crate::binding::Marker;
 use crate::catalog::{Catalog, PartitionKey, RemoteLog};
-use crate::context::{Completion, Context, Ticket};
+use crate::context::{Context, Ticket};
 use crate::instrumentation::{Mark, Mutant};
 use crate::layout::ObjectNames;
 use crate::segment::{Segment, State};
@@ -23,11 +27,21 @@ const BATCH_MAX: usize = 1000;
 /// The limit on queued segments, and on remembered topics.
 const BACKLOG_MAX: usize = 10_000;
 
+#[derive(Clone, Debug)]
+enum Stage {
+    /// These objects follow.
+    Deleting(Vec<String>),
+    /// A deletion in another store succeeds too.
+    ReadingMarker,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Deletions {
     queued: BTreeSet<(PartitionKey, Uuid)>,
-    /// The request in flight, and the objects that remain.
-    running: BTreeMap<(PartitionKey, Uuid), (Ticket, Vec<String>)>,
+    running: BTreeMap<(PartitionKey, Uuid), (Ticket, Stage)>,
+    backoff: Backoff,
+    /// No deletion starts before this time.
+    retry_at: Instant,
     /// The topics whose deletion this node has seen. A topic that its metadata merely lacks may be new, or lost by accident.
     removed_topics: VecDeque<Uuid>,
 }
@@ -40,22 +54,10 @@ impl Deletions {
 
     /// Checks a partition that this broker leads, whether or not it is still tiered.
     pub fn review_led(&mut self, ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
-        let (view, epochs, epoch) = (
-            ctx.logs.store.view(log)?,
-            ctx.logs.store.epochs(log)?,
-            ctx.leader_epoch(log)?,
-        );
+        let (view, epoch) = (ctx.logs.store.view(log)?, ctx.leader_epoch(log)?);
         let (remote, key) = (catalog.of(&view)?, (view.topic_id, view.partition));
         let obsolete = select(remote, |segment| {
-            // Its COPY_SEGMENT_FINISHED may be in flight, and replicas may rely on that. So an abandoned copy stays until it is redundant.
-            let from = segment.start.max(view.durable_start);
-            let mut is_redundant = || {
-                remote.has_finished_duplicate(segment)
-                    || segment.agrees_until(epochs, from) == segment.end
-                        && remote.copied_end(epochs, from..view.end, ctx.cx.mutants) >= segment.end
-            };
-            segment.last_epoch() <= epoch
-                && (segment.end <= view.durable_start || (!segment.is_finished() && is_redundant()))
+            segment.last_epoch() <= epoch && segment.end <= view.durable_start
         });
         self.delete(ctx, key, remote, &obsolete);
         Some(())
@@ -119,28 +121,46 @@ impl Deletions {
     }
 
     pub fn poll(&mut self, ctx: &mut Context, catalog: &Catalog) {
-        self.running
-            .retain(|(key, id), (ticket, objects)| match ctx.take(*ticket) {
-                None => true,
-                Some(Completion::Object(Ok(_))) if let Some(object) = objects.pop() => {
-                    *ticket = ctx.request(object, ObjectOp::Delete);
-                    true
+        self.running.retain(|(key, id), (ticket, stage)| {
+            let Some(result) = ctx.take_object(*ticket) else {
+                return true;
+            };
+            if result.is_err() {
+                // Concurrent failures count once.
+                if self.retry_at <= ctx.now() {
+                    self.retry_at = self.backoff.after_failure(ctx);
                 }
-                Some(Completion::Object(Ok(_))) if let Some(remote) = catalog.logs.get(key) => {
+                return false;
+            }
+            self.backoff.reset();
+            let Some(marker) = ctx.marker().filter(|_| ctx.may_delete()) else {
+                return false;
+            };
+            let Stage::Deleting(objects) = stage else {
+                if let Some(remote) = catalog.logs.get(key)
+                    && Marker::is_found(ctx, &result)
+                {
                     ctx.cx.out.mark(Mark::RemoteSegmentDeleted);
-                    let record = ctx
-                        .author(&remote.topic, *key)
-                        .changed(*id, State::DeleteFinished);
-                    ctx.write(remote.shard, &[record]);
-                    false
+                    let author = ctx.author(&remote.topic, *key);
+                    ctx.write(remote.shard, &[author.changed(*id, State::DeleteFinished)]);
                 }
-                Some(_) => false,
-            });
+                return false;
+            };
+            if let Some(object) = objects.pop() {
+                *ticket = ctx.request(object, ObjectOp::Delete);
+            } else {
+                *ticket = marker.read(ctx);
+                *stage = Stage::ReadingMarker;
+            }
+            true
+        });
         while self.running.len()
             < ctx
                 .logs
                 .config
                 .remote_log_manager_expiration_thread_pool_size() as usize
+            && ctx.may_delete()
+            && ctx.has_reached(self.retry_at)
             && let Some((key, id)) = self.queued.pop_first()
         {
             if let Some(remote) = catalog.logs.get(&key)
@@ -148,8 +168,10 @@ impl Deletions {
             {
                 let names = ObjectNames::new(&remote.topic, key, segment);
                 let ticket = ctx.request(names.manifest(), ObjectOp::Delete);
-                self.running
-                    .insert((key, id), (ticket, vec![names.log(), names.indexes()]));
+                self.running.insert(
+                    (key, id),
+                    (ticket, Stage::Deleting(vec![names.log(), names.indexes()])),
+                );
             }
         }
     }

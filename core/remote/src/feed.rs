@@ -9,6 +9,7 @@ use trialog_base::work::{Job, JobResult};
 use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{Parts, RemoteLogRecord};
 
+use crate::binding::STAMP_SHARD;
 use crate::catalog::{Catalog, PartitionKey};
 use crate::context::{Completion, Context, Ticket};
 use crate::instrumentation::Mark;
@@ -95,6 +96,9 @@ impl Feed {
                     {
                         ctx.cx.out.mark(Mark::RemoteSnapshotLoaded);
                         catalog.logs.extend(loaded.logs);
+                        if shard == STAMP_SHARD {
+                            catalog.stamps = loaded.stamps;
+                        }
                         (self.next, self.saved) = (next, (next, file.len()));
                     }
                 }

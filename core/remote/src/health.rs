@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_base::object::{ObjectDone, ObjectResult};
+use trialog_base::object::{ObjectDone, ObjectError, ObjectResult};
 use trialog_base::time::Instant;
 
 /// The state of tiered storage on one broker, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoreGauges {
-    /// A step has failed or was slow, and has not succeeded since.
+    /// The broker's report has a problem.
     pub is_failing: bool,
     /// Requests that have ended.
     pub requests: u64,
@@ -33,6 +33,24 @@ pub struct SentRequest {
     pub bytes: u64,
     /// A later result shows that the store is slow.
     pub slow_at: Instant,
+    /// It checks the store or writes a marker, and transfers no part of a segment.
+    pub is_check: bool,
+}
+
+impl SentRequest {
+    /// Whether the store works, and has reported that the object to read is missing.
+    pub fn is_miss(&self, result: &ObjectResult) -> bool {
+        matches!(self.operation, "get" | "head") && *result == Err(ObjectError::NotFound)
+    }
+
+    /// The success of a check must not hide the failure of an upload or a read.
+    fn kind(&self) -> &'static str {
+        match self.operation {
+            "put" if self.is_check => "check-put",
+            _ if self.is_check => "check",
+            operation => operation,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,33 +58,45 @@ pub struct Health {
     pub gauges: StoreGauges,
     /// The operations whose last request failed, and when. A store may serve one kind and deny another.
     failed: BTreeMap<&'static str, Instant>,
+    /// The last damage that was found, and when.
+    damage: Option<(String, Instant)>,
+    /// The end of the longest backoff of an upload. Failures age from then on.
+    retry_at: Instant,
 }
 
 impl Health {
-    pub fn note(
-        &mut self,
-        now: Instant,
-        &SentRequest {
-            operation,
-            bytes,
-            slow_at,
-            ..
-        }: &SentRequest,
-        result: &ObjectResult,
-    ) {
+    pub fn note(&mut self, now: Instant, request: &SentRequest, result: &ObjectResult) {
         self.gauges.requests += 1;
-        self.set(operation, now, result.is_ok() && now > slow_at);
+        self.set(request.kind(), now, result.is_ok() && now > request.slow_at);
         match result {
+            Ok(_) if request.is_check => {}
             Ok(ObjectDone::Read(read)) => self.gauges.downloaded_bytes += read.len() as u64,
-            Ok(ObjectDone::Done | ObjectDone::Id(_)) => self.gauges.uploaded_bytes += bytes,
-            Ok(ObjectDone::Size(_)) => {}
+            Ok(_) => self.gauges.uploaded_bytes += request.bytes,
             // It is never retried, and the upload may be gone already.
-            Err(_) if operation == "abort-upload" => {}
+            Err(_) if request.operation == "abort-upload" => {}
+            // An audit reports the offsets that have no other copy.
+            Err(_) if request.is_miss(result) => self.gauges.errors += u64::from(!request.is_check),
             Err(_) => {
                 self.gauges.errors += 1;
-                self.failed.insert(operation, now);
+                self.failed.insert(request.kind(), now);
             }
         }
+    }
+
+    pub fn expect_retry(&mut self, at: Instant) {
+        self.retry_at = self.retry_at.max(at);
+    }
+
+    pub fn note_damage(&mut self, now: Instant, problem: String) {
+        self.damage = Some((problem, now));
+    }
+
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_ref().map(|(problem, _)| problem.as_str())
+    }
+
+    pub fn has_failures(&self) -> bool {
+        !self.failed.is_empty()
     }
 
     pub fn set(&mut self, operation: &'static str, now: Instant, has_failed: bool) {
@@ -76,10 +106,10 @@ impl Health {
         };
     }
 
-    /// Forgets the failures that were not retried within `window`. Returns whether others remain.
-    pub fn review(&mut self, now: Instant, window: Duration) -> bool {
-        self.failed.retain(|_, at| now.since(*at) < window);
-        self.gauges.is_failing = !self.failed.is_empty();
-        self.gauges.is_failing
+    /// Forgets the problems that have not recurred within `window`.
+    pub fn expire(&mut self, now: Instant, window: Duration) {
+        self.failed
+            .retain(|_, at| now < self.retry_at.max(*at) + window);
+        self.damage.take_if(|(_, at)| now.since(*at) >= window);
     }
 }

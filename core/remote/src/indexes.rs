@@ -1,11 +1,13 @@
 //! Loads and caches the manifests and indexes of remote segments. It keeps only the index entries at which reads are split.
 
+mod chunks;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::config::Config;
-use trialog_base::object::{ObjectDone, ObjectOp};
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
 use trialog_base::time::Instant;
 use trialog_log::format::checkpoint::decode_epochs;
 use trialog_log::format::index::SegmentIndex;
@@ -14,29 +16,21 @@ use trialog_log::{RestorePoint, decode_producer_snapshot};
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::context::{Completion, Context, Ticket};
-use crate::layout::{Manifest, ObjectNames};
+use crate::layout::{Batches, Manifest, ObjectNames};
 use crate::segment::Segment;
+
+use chunks::Chunks;
+pub use chunks::Span;
 
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 /// So many segments stay cached at least, and at most. In between they may use [`bytes_max`].
 const SEGMENTS: Range<usize> = 8..1024;
 
-/// Consecutive batches that one request reads.
-#[derive(Clone, Debug)]
-pub struct Chunk {
-    /// No offset from here on is in an earlier chunk. An index names the last offset of a batch, so this is exact only after the read of the
-    /// previous chunk.
-    pub from: Offset,
-    /// The offset in the index, which the first batch must not exceed.
-    pub indexed: Option<Offset>,
-    pub bytes: Range<u64>,
-}
-
 #[derive(Clone, Debug)]
 pub struct Indexes {
-    /// Not empty.
-    pub chunks: Vec<Chunk>,
+    pub chunks: Chunks,
+    pub batches: Batches,
     pub times: SegmentIndex,
     pub aborted: AbortedTransactions,
     /// The start of the oldest transaction that is open at the segment's end, or that end.
@@ -50,31 +44,22 @@ pub struct Indexes {
 impl Indexes {
     fn decode(
         segment: &Segment,
-        [offsets, times, producers, epochs, transactions]: [Bytes; 5],
-        chunk_bytes: u32,
+        [offsets, times, producers, epochs, transactions]: [Option<Bytes>; 5],
+        batches: Batches,
+        block_bytes: u32,
         now: Instant,
     ) -> Option<Indexes> {
+        let (offsets, transactions) = (offsets?, transactions?);
+        // The records can be read without these.
+        let [times, producers, epochs] = [times, producers, epochs].map(Option::unwrap_or_default);
         let mut times = SegmentIndex::decode(
             offsets,
             times,
             segment.size,
             segment.end.0 - segment.start.0,
         )?;
-        let size = u64::from(segment.size);
-        let mut chunks = vec![Chunk {
-            from: segment.start,
-            indexed: None,
-            bytes: 0..size,
-        }];
-        for (from, position) in times.thin(segment.start, chunk_bytes) {
-            chunks.last_mut()?.bytes.end = position.into();
-            chunks.push(Chunk {
-                from,
-                indexed: Some(from),
-                bytes: position.into()..size,
-            });
-        }
-        let memory = size_of_val(&chunks[..])
+        let chunks = Chunks::new(segment, &mut times, block_bytes);
+        let memory = chunks.memory()
             + times.memory() as usize
             + producers.len()
             + epochs.len()
@@ -100,6 +85,7 @@ impl Indexes {
             });
         Some(Indexes {
             chunks,
+            batches,
             times,
             aborted,
             stable_end,
@@ -113,14 +99,80 @@ impl Indexes {
 #[derive(Clone, Debug)]
 enum Stage {
     ReadingManifest(Ticket),
-    ReadingIndexes(Ticket, Manifest),
+    ReadingIndexes(Ticket, Box<Manifest>),
     Backoff(Instant),
+}
+
+#[derive(Clone, Debug)]
+struct Load {
+    log: LogId,
+    segment: Segment,
+    names: ObjectNames,
+    stage: Stage,
+}
+
+impl Load {
+    fn has_failed(&self) -> bool {
+        matches!(self.stage, Stage::Backoff(_))
+    }
+
+    /// Returns the indexes once they are read.
+    fn poll(&mut self, ctx: &mut Context) -> Option<Indexes> {
+        let (Stage::ReadingManifest(ticket) | Stage::ReadingIndexes(ticket, _)) = self.stage else {
+            return None;
+        };
+        let result = ctx.take(ticket)?;
+        let ended = std::mem::replace(&mut self.stage, Stage::Backoff(ctx.after_backoff()));
+        match (result, ended) {
+            (
+                Completion::Object(Ok(ObjectDone::Read(bytes))),
+                Stage::ReadingIndexes(_, manifest),
+            ) => {
+                let block_bytes = ctx.part_bytes() as u32 / 2;
+                let files = manifest.split(&bytes);
+                let is_intact = files.iter().all(Option::is_some);
+                let indexes = Indexes::decode(
+                    &self.segment,
+                    files,
+                    manifest.batches,
+                    block_bytes,
+                    ctx.now(),
+                );
+                if !is_intact || indexes.is_none() {
+                    ctx.report_damage(format_args!("{} is damaged", self.names.indexes()));
+                    ctx.note_unreadable(self.log, self.segment.id);
+                }
+                return indexes;
+            }
+            (Completion::Object(Ok(ObjectDone::Read(bytes))), _) => self.on_manifest(ctx, &bytes),
+            // That says nothing about this copy.
+            (Completion::Object(Err(ObjectError::TimedOut)), _) => return None,
+            _ => {}
+        }
+        if self.has_failed() {
+            ctx.note_unreadable(self.log, self.segment.id);
+        }
+        None
+    }
+
+    fn on_manifest(&mut self, ctx: &mut Context, bytes: &[u8]) {
+        match Manifest::decode(bytes) {
+            Ok(manifest) => {
+                let read = ObjectOp::Get(0..manifest.indexes_bytes() as u64);
+                self.stage = Stage::ReadingIndexes(
+                    ctx.request(self.names.indexes(), read),
+                    Box::new(manifest),
+                );
+            }
+            Err(problem) => ctx.report_damage(format_args!("{} {problem}", self.names.manifest())),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct IndexCache {
     pub loaded: BTreeMap<Uuid, Indexes>,
-    loading: BTreeMap<Uuid, (Segment, ObjectNames, Stage)>,
+    loading: BTreeMap<Uuid, Load>,
 }
 
 impl IndexCache {
@@ -130,10 +182,7 @@ impl IndexCache {
             indexes.used = ctx.now();
             return Some(indexes);
         }
-        let in_flight = self
-            .loading
-            .values()
-            .filter(|(.., stage)| !matches!(stage, Stage::Backoff(_)));
+        let in_flight = self.loading.values().filter(|load| !load.has_failed());
         if !self.loading.contains_key(&segment.id)
             && in_flight.count() < ctx.logs.config.remote_log_reader_threads() as usize
         {
@@ -141,51 +190,29 @@ impl IndexCache {
             let ticket = ctx.request(names.manifest(), ObjectOp::Get(0..MANIFEST_BYTES_MAX));
             self.loading.insert(
                 segment.id,
-                (segment.clone(), names, Stage::ReadingManifest(ticket)),
+                Load {
+                    log,
+                    segment: segment.clone(),
+                    names,
+                    stage: Stage::ReadingManifest(ticket),
+                },
             );
         }
         None
     }
 
     pub fn has_failed(&self, segment: Uuid) -> bool {
-        matches!(self.loading.get(&segment), Some((.., Stage::Backoff(_))))
+        self.loading.get(&segment).is_some_and(Load::has_failed)
     }
 
     pub fn poll(&mut self, ctx: &mut Context) {
-        self.loading.retain(|id, (segment, names, stage)| {
-            if let Stage::ReadingManifest(ticket) | Stage::ReadingIndexes(ticket, _) = *stage
-                && let Some(result) = ctx.take(ticket)
-                && let ended = std::mem::replace(stage, Stage::Backoff(ctx.after_backoff()))
-                && let Completion::Object(Ok(ObjectDone::Read(bytes))) = result
-            {
-                if let Stage::ReadingIndexes(_, manifest) = ended {
-                    let decode = |files| {
-                        Indexes::decode(segment, files, ctx.part_bytes() as u32 / 2, ctx.now())
-                    };
-                    if let Some(indexes) = manifest.split(&bytes).and_then(decode) {
-                        evict(&mut self.loaded, bytes_max(ctx.logs.config));
-                        self.loaded.insert(*id, indexes);
-                        return false;
-                    }
-                    ctx.report_damage(format_args!("{} is damaged", names.indexes()));
-                } else {
-                    match Manifest::decode(&bytes) {
-                        Ok(manifest) => {
-                            *stage = Stage::ReadingIndexes(
-                                ctx.request(
-                                    names.indexes(),
-                                    ObjectOp::Get(0..manifest.indexes_bytes() as u64),
-                                ),
-                                manifest,
-                            )
-                        }
-                        Err(problem) => {
-                            ctx.report_damage(format_args!("{} {problem}", names.manifest()))
-                        }
-                    }
-                }
+        self.loading.retain(|id, load| {
+            if let Some(indexes) = load.poll(ctx) {
+                evict(&mut self.loaded, bytes_max(ctx.logs.config));
+                self.loaded.insert(*id, indexes);
+                return false;
             }
-            !matches!(*stage, Stage::Backoff(until) if ctx.has_reached(until))
+            !matches!(load.stage, Stage::Backoff(until) if ctx.has_reached(until))
         });
     }
 }

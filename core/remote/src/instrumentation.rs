@@ -13,6 +13,12 @@ trialog_base::mutants! {
     KeepStartOfDeletedObjects = 494,
     IgnoreRemoteEpochs = 495,
     FinishDeletedSegment = 496,
+    TrustAnyStore = 520,
+    DeleteWithoutFindingCopy = 521,
+    IgnoreObjectSizes = 522,
+    RepairOnLeaderOnly = 523,
+    BindFirstStoreAlone = 524,
+    FinishUploadsInAnyOrder = 525,
 }
 
 trialog_base::marks! {

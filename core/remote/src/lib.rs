@@ -1,11 +1,19 @@
 //! Tiered storage (KIP-405): copies closed segments to an object store, reads them back, and deletes them.
 //!
-//! `__remote_log_metadata` is the only authority on what the store holds; nothing lists the store. This package never responds to a client
-//! and never deletes a local segment. It fills the log store's cache of remote records, and reports how far each log is copied.
+//! `__remote_log_metadata` lists what the store should hold; nothing lists the store. Before any
+//! records are deleted in favour of a copy, `search` finds that copy in the store, and `binding`
+//! ensures that the store is the cluster's. This package never responds to a client and never
+//! deletes a local segment. It fills the log store's cache of remote records, and reports how far
+//! each log is copied.
 
 #![forbid(unsafe_code)]
 
+mod abandoned;
+mod audits;
+mod backoff;
+mod binding;
 mod catalog;
+mod checks;
 mod consumer;
 mod context;
 mod deletions;
@@ -18,10 +26,13 @@ mod load;
 mod lookup;
 mod offline;
 mod probes;
+mod queue;
 mod reads;
 mod records;
+mod report;
 mod restores;
 mod retention;
+mod search;
 mod segment;
 mod snapshot;
 mod storage;
@@ -32,6 +43,7 @@ mod verification;
 pub use health::StoreGauges;
 pub use instrumentation::{Mark, Mutant};
 pub use offline::{RemoteHistory, RemoteListing};
+pub use report::{StoreProblem, StoreReport};
 pub use storage::{Actions, RemoteStorage};
 
 #[cfg(test)]

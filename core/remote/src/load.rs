@@ -1,9 +1,9 @@
-//! Loads one chunk of a remote segment: reads it, checks its batches, and collects its aborted transactions.
+//! Loads one block of a remote segment: reads it, checks its batches, and collects its aborted transactions.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use trialog_base::object::ObjectDone;
+use trialog_base::object::{ObjectDone, ObjectError};
 use trialog_base::time::Instant;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned};
 use trialog_log::RemoteBlock;
@@ -11,9 +11,9 @@ use trialog_wire::ids::{LogId, Offset};
 
 use crate::catalog::Catalog;
 use crate::context::{Completion, Context, Ticket};
-use crate::indexes::{Chunk, IndexCache};
+use crate::indexes::{IndexCache, Span};
 use crate::instrumentation::{Mark, Mutant};
-use crate::layout::ObjectNames;
+use crate::layout::{Batches, ObjectNames};
 use crate::segment::Segment;
 
 #[derive(Clone, Debug)]
@@ -30,8 +30,8 @@ enum Stage {
 pub struct BlockLoad {
     pub log: LogId,
     segment: Segment,
-    number: usize,
-    chunk: Chunk,
+    batches: Batches,
+    pub span: Span,
     stage: Stage,
     /// A search that cannot end must not hold its slot for ever.
     deadline: Instant,
@@ -42,10 +42,10 @@ impl BlockLoad {
         ctx: &mut Context,
         log: LogId,
         segment: &Segment,
-        number: usize,
-        chunk: Chunk,
+        batches: Batches,
+        span: Span,
     ) -> Option<BlockLoad> {
-        let stage = match chunk.bytes.is_empty() {
+        let stage = match span.bytes.is_empty() {
             // Compaction has emptied the segment, before the topic was tiered.
             true => Stage::Scanning(
                 ctx.work(Job::Scan {
@@ -55,14 +55,14 @@ impl BlockLoad {
             ),
             false => Stage::Reading(ctx.download(
                 ObjectNames::of(&ctx.view(log)?, segment).log(),
-                chunk.bytes.clone(),
+                span.bytes.clone(),
             )),
         };
         Some(BlockLoad {
             log,
             segment: segment.clone(),
-            number,
-            chunk,
+            batches,
+            span,
             stage,
             deadline: Instant(0),
         })
@@ -117,6 +117,10 @@ impl BlockLoad {
                     }
                     Stage::Searching(block, from)
                 }
+                (Completion::Object(Err(error)), _) if error != ObjectError::TimedOut => {
+                    ctx.note_unreadable(self.log, self.segment.id);
+                    return None;
+                }
                 _ => return None,
             };
         }
@@ -152,13 +156,28 @@ impl BlockLoad {
             .first()
             .map(|first| first.header.base_offset);
         are_valid
+            && (self.batches == Batches::Unknown || self.is_regular(scanned))
             && next <= self.segment.end
             && scanned.rest == ScanRest::Nothing
-            && bytes.len() as u64 == self.chunk.bytes.end - self.chunk.bytes.start
-            && (self.chunk.indexed.is_none() || first <= self.chunk.indexed)
+            && bytes.len() as u64 == self.span.size()
+            && (self.span.indexed.is_none() || first <= self.span.indexed)
     }
 
-    /// The part of the chunk that belongs to the remote part of this replica's log.
+    /// See [`Batches::Regular`].
+    fn is_regular(&self, scanned: &Scanned) -> bool {
+        let mut next = None;
+        scanned.batches.iter().all(|batch| {
+            let header = &batch.header;
+            let has_offsets = match (next.replace(header.next_offset()), self.span.indexed) {
+                (Some(next), _) => header.base_offset == next,
+                (None, Some(indexed)) => header.last_offset() == indexed,
+                (None, None) => header.base_offset == self.segment.start,
+            };
+            has_offsets && header.leader_epoch.0 >= 0
+        })
+    }
+
+    /// The part of the span that belongs to the remote part of this replica's log.
     fn block(
         &self,
         ctx: &mut Context,
@@ -169,9 +188,10 @@ impl BlockLoad {
         let view = ctx.view(self.log)?;
         if !self.is_intact(bytes, scanned) {
             let name = ObjectNames::of(&view, &self.segment).log();
+            ctx.note_unreadable(self.log, self.segment.id);
             ctx.report_damage(format_args!(
                 "{name} is damaged in the bytes {:?}",
-                self.chunk.bytes
+                self.span.bytes
             ));
             return None;
         }
@@ -182,25 +202,21 @@ impl BlockLoad {
             )
         });
         let mut batches = Vec::from_iter(batches);
-        let end = match self.chunk.bytes.end == u64::from(self.segment.size) {
+        let end = match self.span.bytes.end == u64::from(self.segment.size) {
             true => self.segment.end,
             false => batches.last()?.0.end,
         };
-        if let Some(next) = indexes
-            .loaded
-            .get_mut(&self.segment.id)
-            .and_then(|indexes| indexes.chunks.get_mut(self.number + 1))
-        {
-            next.from = next.from.min(end);
+        if let Some(indexes) = indexes.loaded.get_mut(&self.segment.id) {
+            indexes.chunks.note_start(self.span.chunks.end, end);
         }
         let start = batches
             .first()
-            .map_or(self.chunk.from, |first| first.0.start.min(self.chunk.from))
+            .map_or(self.span.from, |first| first.0.start.min(self.span.from))
             .max(view.log_start);
         let agreed = self
             .segment
             .agrees_until(ctx.logs.store.epochs(self.log)?, start);
-        // Otherwise the same chunk would be read again at once.
+        // Otherwise the same span would be read again at once.
         (agreed > start).then_some(())?;
         let end = end.min(agreed).min(view.start);
         batches.retain(|batch| batch.0.end <= end);

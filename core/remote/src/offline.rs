@@ -12,7 +12,7 @@ use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
 
 use crate::catalog::Catalog;
 use crate::records::shard_of;
-use crate::retention::surviving_start;
+use crate::retention::{retained, surviving_start};
 
 /// The replay of one partition of `__remote_log_metadata`.
 #[derive(Default)]
@@ -55,8 +55,8 @@ impl RemoteListing {
             return history;
         };
         let end = Offset(i64::MAX - 1);
-        let start = surviving_start(remote, epochs, log_start..end);
-        for (segment, offsets) in remote.chain(epochs, start..end) {
+        let start = surviving_start(remote, epochs, None, log_start..end);
+        for (segment, offsets) in retained(remote, epochs, start..end) {
             let changes = segment.epochs.iter().map(|(_, offset)| *offset);
             let changes = changes.filter(|offset| offsets.contains(offset));
             for offset in [offsets.start].into_iter().chain(changes) {

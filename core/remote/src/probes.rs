@@ -1,52 +1,117 @@
-//! A follower looks for the newest copy in the object store before it deletes local segments.
+//! Permits local retention to delete a segment, after this replica has itself found its copies.
 //!
-//! The leader may have written to another place, such as a wrong bucket or a directory that is not shared.
+//! The search runs when the segment has expired, and not after its upload: a lifecycle rule may
+//! have removed the objects in between. A replica that finds no intact copy uploads its segment
+//! again, also as a follower. The periodic check repeats a search that has failed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
 
-use trialog_base::object::ObjectOp;
 use trialog_wire::ids::{LogId, Offset};
 
-use crate::context::{Completion, Context, Ticket};
-use crate::layout::ObjectNames;
+use crate::consumer::Consumer;
+use crate::context::Context;
+use crate::instrumentation::Mutant;
+use crate::queue::LogQueue;
+use crate::search::{Candidate, Search, Verdict};
+use crate::segment::State;
 
 const IN_FLIGHT_MAX: usize = 16;
 
-/// Each probe has the end offset of its copy. One that fails is requested again by the periodic check.
 #[derive(Clone, Debug, Default)]
 pub struct Probes {
-    queued: BTreeMap<LogId, (Offset, ObjectNames)>,
-    in_flight: BTreeMap<LogId, (Offset, Ticket)>,
+    queued: LogQueue,
+    running: BTreeMap<LogId, Search>,
 }
 
 impl Probes {
-    pub fn request(&mut self, log: LogId, end: Offset, names: ObjectNames) {
-        if !self.in_flight.contains_key(&log) {
-            self.queued.insert(log, (end, names));
-        }
+    pub fn consider(&mut self, log: LogId) {
+        self.queued.push(log);
     }
 
-    pub fn start(&mut self, ctx: &mut Context) {
-        while self.in_flight.len() < IN_FLIGHT_MAX
-            && let Some((log, (end, names))) = self.queued.pop_first()
-        {
-            self.in_flight.insert(
-                log,
-                (end, ctx.request(names.manifest(), ObjectOp::Get(0..1))),
-            );
-        }
-    }
-
-    /// Returns the copies that were found.
-    pub fn poll(&mut self, ctx: &mut Context) -> Vec<(LogId, Offset)> {
-        let mut found = Vec::new();
-        self.in_flight.retain(|log, (end, ticket)| {
-            let result = ctx.take(*ticket);
-            if let Some(Completion::Object(Ok(_))) = result {
-                found.push((*log, *end));
+    /// Returns the logs whose first segment has to be uploaded again.
+    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> Vec<LogId> {
+        let mut repairs = Vec::new();
+        self.running.retain(|&log, search| {
+            let Some(verdict) = search.poll(ctx) else {
+                return true;
+            };
+            // The log and the catalog may have changed during the search.
+            let Some((range, copies)) = awaited(ctx, consumer, log) else {
+                return false;
+            };
+            let is_listed = |found: &Candidate| copies.iter().any(|copy| copy.id == found.id);
+            match verdict {
+                _ if range != search.range => self.queued.push(log),
+                Verdict::Covered(found) if found.iter().all(is_listed) => {
+                    ctx.logs.store.note_found(ctx.cx, log, range.end)
+                }
+                _ if ctx.cx.mutants.has(Mutant::DeleteWithoutFindingCopy) => {
+                    ctx.logs.store.note_found(ctx.cx, log, range.end)
+                }
+                Verdict::Missing(offset) => repairs.extend(on_missing(ctx, consumer, log, offset)),
+                Verdict::Covered(_) | Verdict::Unknown => {}
             }
-            result.is_none()
+            false
         });
-        found
+        while self.running.len() < IN_FLIGHT_MAX
+            && ctx.may_write()
+            && let Some(log) = self.queued.pop()
+        {
+            if !self.running.contains_key(&log)
+                && let Some((range, copies)) = awaited(ctx, consumer, log)
+                && let Some(search) = Search::start(ctx, range, copies)
+            {
+                self.running.insert(log, search);
+            }
+        }
+        repairs
     }
+}
+
+/// The offsets that local retention waits to delete, and their copies in the log's own history.
+fn awaited(
+    ctx: &mut Context,
+    consumer: &Consumer,
+    log: LogId,
+) -> Option<(Range<Offset>, Vec<Candidate>)> {
+    ctx.view(log)?;
+    let store = &*ctx.logs.store;
+    let (range, view) = (store.awaiting_copy(log)?, store.view(log)?);
+    consumer.current_shard(ctx, (view.topic_id, view.partition))?;
+    let remote = consumer.catalog.of(&view)?;
+    let copies = remote.copies(store.epochs(log)?, range.clone(), view.end, ctx.cx.mutants);
+    Some((
+        range,
+        copies.map(|copy| Candidate::of(&view, copy)).collect(),
+    ))
+}
+
+/// Reports the loss. Returns the log if its upload is due.
+fn on_missing(ctx: &mut Context, consumer: &Consumer, log: LogId, offset: Offset) -> Option<LogId> {
+    let view = ctx.view(log)?;
+    let remote = consumer.catalog.of(&view)?;
+    let name = format!("{}-{}", view.topic, view.partition);
+    let ages = |state: State| {
+        let segments = remote.covering(offset);
+        let segments = segments.filter(|segment| segment.state == state);
+        Vec::from_iter(segments.map(|segment| ctx.now().since(segment.since)))
+    };
+    let (lost, started) = (ages(State::CopyFinished), ages(State::CopyStarted));
+    // A store that drops every object must not fill the metadata topic.
+    let interval_ms = ctx.logs.config.remote_log_manager_task_interval_ms();
+    let delay = Duration::from_millis(interval_ms.unsigned_abs())
+        .saturating_mul((1 << lost.len().min(9)) / 4);
+    let is_due = lost.iter().all(|age| *age >= delay);
+    let is_under_way = started.iter().any(|age| *age < 2 * ctx.timeout());
+    let problem = format_args!(
+        "the object store has lost or damaged the copy of offset {offset} of {name}, which this broker uploads again"
+    );
+    if lost.len() > 2 {
+        ctx.report_damage(problem);
+    } else {
+        ctx.io.warn(ctx.cx, problem);
+    }
+    (is_due && !is_under_way).then_some(log)
 }

@@ -1,6 +1,9 @@
-//! Fills the cache of remote records: the block at each reader's position, and the following ones while the cache has space.
+//! Fills the cache of remote records: the block at each reader's position, and the following ones.
+//!
+//! The readers divide half of the cache among them. The more there are, the less they read ahead
+//! and the smaller their blocks get, so that no block is evicted before it is read. The other half
+//! absorbs the rounding to whole chunks, and the blocks that were sized for fewer readers.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -10,7 +13,7 @@ use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::catalog::Catalog;
 use crate::context::Context;
-use crate::indexes::IndexCache;
+use crate::indexes::{IndexCache, Indexes, Span};
 use crate::instrumentation::Mark;
 use crate::load::BlockLoad;
 
@@ -24,8 +27,17 @@ const POSITIONS_MAX: usize = 256;
 pub struct Reads {
     /// In order of arrival, each with its expiry.
     positions: Vec<(LogId, Offset, Instant)>,
-    /// By segment and chunk.
+    /// By segment and first chunk. They do not overlap.
     loads: BTreeMap<(Uuid, usize), BlockLoad>,
+}
+
+/// A block that is cached or being loaded.
+#[derive(Clone, Copy)]
+struct Block {
+    /// An offset of the next block.
+    next: Offset,
+    /// Its size, or 0 if it was read to its end.
+    unread_bytes: u64,
 }
 
 impl Reads {
@@ -70,17 +82,9 @@ impl Reads {
 
     pub fn start_loads(&mut self, ctx: &mut Context, catalog: &Catalog, indexes: &mut IndexCache) {
         let mut positions = std::mem::take(&mut self.positions);
-        // Readers that wait go before any read-ahead.
-        let loaded = Vec::from_iter(positions.iter().filter_map(|&(log, offset, _)| {
-            Some((log, self.load(ctx, catalog, indexes, log, offset)?))
-        }));
-        for (log, next) in loaded {
-            (0..READ_AHEAD).try_fold(next, |offset, _| {
-                let reserved = ((self.loads.len() + 1) * ctx.part_bytes() / 2) as u64
-                    + ctx.logs.store.remote().unread_bytes();
-                (reserved <= ctx.cache_bytes() / 2)
-                    .then(|| self.load(ctx, catalog, indexes, log, offset))?
-            });
+        if !positions.is_empty() {
+            let readers = Vec::from_iter(positions.iter().map(|&(log, offset, _)| (log, offset)));
+            self.serve(ctx, catalog, indexes, &readers);
         }
         positions.retain(|&(log, offset, expiry)| {
             ctx.now() < expiry
@@ -100,6 +104,45 @@ impl Reads {
         self.positions = positions;
     }
 
+    fn serve(
+        &mut self,
+        ctx: &mut Context,
+        catalog: &Catalog,
+        indexes: &mut IndexCache,
+        positions: &[(LogId, Offset)],
+    ) {
+        let budget = ctx.cache_bytes() / 2;
+        let reader_bytes = budget / ctx.logs.store.remote().readers(positions) as u64;
+        let block_bytes = reader_bytes.min(ctx.part_bytes() as u64 / 2);
+        // Readers that wait go before any read-ahead.
+        let current = Vec::from_iter(positions.iter().filter_map(|&position| {
+            Some((
+                position.0,
+                self.load(ctx, catalog, indexes, position, block_bytes)?,
+            ))
+        }));
+        let cached_bytes = ctx.logs.store.remote().unread_bytes();
+        for (log, mut block) in current {
+            let mut ahead_bytes = block_bytes;
+            for _ in 0..READ_AHEAD {
+                ahead_bytes += block.unread_bytes;
+                if ahead_bytes > reader_bytes
+                    || cached_bytes + self.loading_bytes() + block_bytes > budget
+                {
+                    break;
+                }
+                match self.load(ctx, catalog, indexes, (log, block.next), block_bytes) {
+                    Some(next) => block = next,
+                    None => break,
+                }
+            }
+        }
+    }
+
+    fn loading_bytes(&self) -> u64 {
+        self.loads.values().map(|load| load.span.size()).sum()
+    }
+
     /// False during the backoff of a failed load, and `None` without metadata for the offset.
     fn is_pending(
         &self,
@@ -115,17 +158,21 @@ impl Reads {
         Some(!indexes.has_failed(segment.id) && !loads.any(|(_, load)| load.has_failed()))
     }
 
-    /// If the block of `offset` is cached or can be loaded now, returns an offset of the next block.
+    /// The block at a position, if it is cached or can be loaded now. A new one has about `bytes`.
     fn load(
         &mut self,
         ctx: &mut Context,
         catalog: &Catalog,
         indexes: &mut IndexCache,
-        log: LogId,
-        offset: Offset,
-    ) -> Option<Offset> {
-        if let Some(block) = ctx.logs.store.remote().block(log, offset) {
-            return Some(block.offsets.end);
+        (log, offset): (LogId, Offset),
+        bytes: u64,
+    ) -> Option<Block> {
+        let cache = ctx.logs.store.remote();
+        if let Some(block) = cache.block(log, offset) {
+            return Some(Block {
+                next: block.offsets.end,
+                unread_bytes: cache.unread_bytes_of(log, block),
+            });
         }
         let view = ctx
             .view(log)
@@ -133,31 +180,42 @@ impl Reads {
         let (segment, until) = catalog
             .of(&view)?
             .find(ctx.logs.store.epochs(log)?, offset)?;
-        let chunks = &indexes.get(ctx, log, segment)?.chunks;
-        let number = chunks
-            .partition_point(|chunk| chunk.from <= offset)
-            .checked_sub(1)?;
+        let end = until.min(view.start);
+        let Indexes {
+            chunks, batches, ..
+        } = indexes.get(ctx, log, segment)?;
+        let first = chunks.find(offset)?;
+        let block_of = |span: &Span| Block {
+            next: chunks
+                .start_of(span.chunks.end)
+                .map_or(until, |next| next.min(until)),
+            unread_bytes: span.size(),
+        };
+        let mut earlier = self.loads.range((segment.id, 0)..=(segment.id, first));
+        if let Some((_, load)) = earlier.next_back()
+            && load.span.chunks.contains(&first)
+        {
+            return Some(block_of(&load.span));
+        }
         let has_slot = self
             .loads
             .values()
             .filter(|load| !load.has_failed())
             .count()
             < ctx.logs.config.remote_log_reader_threads() as usize;
-        if let Entry::Vacant(entry) = self.loads.entry((segment.id, number)) {
-            (has_slot && ctx.may_download()).then_some(())?;
-            entry.insert(BlockLoad::start(
-                ctx,
-                log,
-                segment,
-                number,
-                chunks[number].clone(),
-            )?);
-        }
-        Some(
-            chunks
-                .get(number + 1)
-                .map_or(until, |next| next.from.min(until)),
-        )
+        (has_slot && ctx.may_download()).then_some(())?;
+        let cache = ctx.logs.store.remote();
+        let span = chunks.span(first, bytes, |chunk, from| {
+            from < end
+                && cache.block(log, from).is_none()
+                && !self.loads.contains_key(&(segment.id, chunk))
+        });
+        let block = block_of(&span);
+        self.loads.insert(
+            (segment.id, first),
+            BlockLoad::start(ctx, log, segment, *batches, span)?,
+        );
+        Some(block)
     }
 }
 

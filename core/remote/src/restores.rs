@@ -93,13 +93,14 @@ fn candidate<'a>(
             && segment.last_epoch() <= current
             && (epoch.0 < 0 || segment.end == start || segment.last_epoch() >= epoch)
     };
-    let mut candidates = Vec::from_iter(
-        catalog
-            .of(&view)?
-            .above(last)
-            .filter(fits)
-            .take(CANDIDATES_MAX),
-    );
-    candidates.sort_by_key(|segment| (segment.end, std::cmp::Reverse(segment.last_epoch())));
+    let remote = catalog.of(&view)?;
+    let mut candidates = Vec::from_iter(remote.above(last).filter(fits).take(CANDIDATES_MAX));
+    candidates.sort_by_key(|segment| {
+        (
+            segment.end,
+            std::cmp::Reverse(segment.last_epoch()),
+            remote.failed_read_at(segment),
+        )
+    });
     Some(candidates[restore.attempts.checked_rem(candidates.len())?])
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -10,51 +11,76 @@ use crate::context::Context;
 use crate::instrumentation::Mutant;
 use crate::segment::Segment;
 
-/// The start after the offsets in `range` that no segment has any more: a former leader has deleted them, and its start was not replicated.
+/// The start after the offsets in `range` that are known to be deleted. A start is too low if a
+/// former leader's was not replicated, or if its checkpoint is outdated or damaged.
 ///
-/// The catalog may be outdated, so a missing segment alone proves nothing. It takes a recorded deletion, or a later segment: leaders upload
-/// in order, from their log start on.
-pub fn surviving_start(log: &RemoteLog, epochs: &Epochs, range: Range<Offset>) -> Offset {
-    let (mut start, mut covered) = (range.start, range.start);
-    while covered < range.end {
-        if let Some(segment) = log
-            .covering(covered)
+/// An offset without a copy proves nothing, because the catalog may be outdated or may have lost
+/// records. It takes a recorded deletion, or leader epochs that were trimmed.
+pub fn surviving_start(
+    log: &RemoteLog,
+    epochs: &Epochs,
+    lost_start: Option<Offset>,
+    range: Range<Offset>,
+) -> Offset {
+    let mut start = range.start;
+    while let Some(hole) = first_hole(log, start..range.end) {
+        let has_later_copy = log.above(hole.end).any(Segment::is_finished);
+        // Epochs that begin at the log start may never have been trimmed.
+        let is_trimmed =
+            |first: Offset| first > range.start || (lost_start == Some(first) && has_later_copy);
+        // Trimmed epochs begin with the last deleted record. Those that recovery has rebuilt begin
+        // with a record that it has read, and say nothing about earlier ones.
+        let first = epochs.entries().first().map(|entry| entry.1);
+        let is_deleted = first.is_some_and(|first| first.next() == hole.end && is_trimmed(first))
+            || lost_start.is_some_and(|lost| lost >= hole.end);
+        if hole.start < log.deleted_end {
+            start = hole.end.min(log.deleted_end);
+        } else if hole.start == start && is_deleted {
+            start = hole.end;
+        } else {
+            break;
+        }
+    }
+    start
+}
+
+/// The first offsets in `range` that no finished segment has, in any history.
+fn first_hole(log: &RemoteLog, range: Range<Offset>) -> Option<Range<Offset>> {
+    let mut start = range.start;
+    while start < range.end {
+        match log
+            .covering(start)
             .filter(|segment| segment.is_finished())
             .last()
         {
-            covered = segment.end;
-            continue;
-        }
-        let later = log
-            .above(covered)
-            .filter(|segment| segment.is_finished())
-            .map(|segment| segment.start)
-            .min();
-        match later.unwrap_or(log.deleted_end) {
-            // A hole behind intact segments is damage, unless a deletion explains it.
-            next if next > covered && (covered == start || covered < log.deleted_end) => {
-                (start, covered) = (next, next)
-            }
-            _ => break,
+            Some(segment) => start = segment.end,
+            None => return Some(start..next_copy(log, start..range.end)),
         }
     }
-    match log.above(start).any(Segment::is_finished) {
-        true => start.min(range.end),
-        false => start_without_copies(epochs, start..range.end),
-    }
+    None
 }
 
-/// Retention may delete records that were never uploaded. If the start's checkpoint is outdated or damaged, the trimmed leader epochs show that.
-fn start_without_copies(epochs: &Epochs, range: Range<Offset>) -> Offset {
-    let first = epochs
-        .entries()
-        .first()
-        .map_or(range.start, |entry| entry.1);
-    // The epoch file begins with the last deleted record, and only the true start trims that entry.
-    if first > Offset(0) && epochs.before_start(first).is_none() && first.next() == range.end {
-        return range.end;
-    }
-    first.max(range.start).min(range.end)
+/// The start of the first finished segment that begins inside `range`, or else the range's end.
+fn next_copy(log: &RemoteLog, range: Range<Offset>) -> Offset {
+    log.above(range.start)
+        .filter(|segment| segment.is_finished() && segment.start > range.start)
+        .map(|segment| segment.start)
+        .fold(range.end, Offset::min)
+}
+
+/// The segments that retention decides about. A hole at the start expires with the segment after
+/// it: otherwise nothing would ever expire.
+pub fn retained<'a>(
+    log: &'a RemoteLog,
+    epochs: &Epochs,
+    range: Range<Offset>,
+) -> Vec<(&'a Segment, Range<Offset>)> {
+    let start = if log.covering(range.start).any(Segment::is_finished) {
+        range.start
+    } else {
+        next_copy(log, range.clone())
+    };
+    log.chain(epochs, start..range.end).collect()
 }
 
 /// The end of the leading segments that have no record from `oldest_ms` on.
@@ -89,52 +115,136 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         store.view(log).filter(|view| view.log_start < view.start)?,
         store.epochs(log)?,
     );
-    let start = match catalog.of(&view) {
-        None => start_without_copies(epochs, view.log_start..view.start),
-        Some(remote) => {
-            let start = surviving_start(remote, epochs, view.log_start..view.start);
-            let start =
-                mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
-            let chain = Vec::from_iter(
-                remote
-                    .chain(epochs, start..view.start)
-                    .filter(|_| view.config.delete),
-            );
-            let copies = || {
-                remote
-                    .above(view.start)
-                    .map(|segment| u64::from(segment.size))
-                    .sum()
-            };
-            let local = (
-                view.start,
-                view.size_bytes() + mutants.instead(Mutant::CountBothTiersTwice, 0, copies),
-            );
-            let by_size = u64::try_from(view.config.retention_bytes)
-                .ok()
-                .and_then(|limit| expired_by_size(&chain, local, limit));
-            let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
-            let by_time =
-                ms.and_then(|ms| expired_by_time(&chain, ctx.cx.now.wall.0.saturating_sub(ms)));
-            by_size.max(by_time).map_or(start, |end| end.max(start))
-        }
+    let unknown = RemoteLog::default();
+    let remote = catalog.of(&view).unwrap_or(&unknown);
+    let start = surviving_start(remote, epochs, view.lost_start, view.log_start..view.start);
+    let start = mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
+    let chain = if view.config.delete {
+        retained(remote, epochs, start..view.start)
+    } else {
+        Vec::new()
     };
+    let copies = || {
+        remote
+            .above(view.start)
+            .map(|segment| u64::from(segment.size))
+            .sum()
+    };
+    let local = (
+        view.start,
+        view.size_bytes() + mutants.instead(Mutant::CountBothTiersTwice, 0, copies),
+    );
+    let by_size = u64::try_from(view.config.retention_bytes)
+        .ok()
+        .and_then(|limit| expired_by_size(&chain, local, limit));
+    let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
+    let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.now.wall.0.saturating_sub(ms)));
+    let start = by_size.max(by_time).map_or(start, |end| end.max(start));
     if start > view.log_start {
         ctx.logs.store.delete_records(ctx.cx, log, start).ok()?;
     }
     Some(())
 }
 
-/// Reports offsets between two remote segments that the leader has in neither tier.
+/// Reports offsets that the leader has in neither tier, and that no deletion explains.
 pub fn report_hole(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
     let view = ctx.view(log)?;
-    let remote = catalog.of(&view)?;
-    let (_, last) = remote
-        .chain(ctx.logs.store.epochs(log)?, view.log_start..view.start)
-        .last()?;
-    if last.end < view.start && remote.above(last.end).any(Segment::is_finished) {
-        let name = format!("{}-{}", view.topic, view.partition);
-        ctx.report_damage(format_args!("offset {} of {name} is neither on this broker nor in the object store. Let another replica lead, so that it uploads its records", last.end));
-    }
+    let unknown = RemoteLog::default();
+    let remote = catalog.of(&view).unwrap_or(&unknown);
+    let Range { start, end } = unreadable(
+        remote,
+        ctx.logs.store.epochs(log)?,
+        view.log_start..view.start,
+    )?;
+    let (topic, partition) = (view.topic.to_owned(), view.partition);
+    ctx.report_damage(format_args!(
+        "the offsets {start} to {} of {topic}-{partition} are neither on this broker nor listed in {METADATA_TOPIC}. Let another replica lead, so that it uploads its records. If none has them, `trialog topic delete-records {topic} --partition {partition} --before {end}` skips them, and deletes all earlier records",
+        end.0 - 1
+    ));
     Some(())
+}
+
+/// The first offsets in `range` at which a reader stops.
+fn unreadable(log: &RemoteLog, epochs: &Epochs, range: Range<Offset>) -> Option<Range<Offset>> {
+    let last = log.chain(epochs, range.clone()).last();
+    let start = last.map_or(range.start, |(_, offsets)| offsets.end);
+    (start < range.end).then(|| start..next_copy(log, start..range.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment::State;
+    use crate::tests::{change, epochs, log_of};
+
+    /// The start of a log whose leader epochs begin at `first`, and its local records at 30.
+    fn start(log: &RemoteLog, first: i64, checkpoint: Option<i64>) -> i64 {
+        let from = Offset(checkpoint.unwrap_or(0));
+        let mut epochs = epochs(&[(0, first)]);
+        epochs.truncate_start(from);
+        let lost_start = checkpoint.is_none().then_some(Offset(first));
+        surviving_start(log, &epochs, lost_start, from..Offset(30)).0
+    }
+
+    #[test]
+    fn the_start_passes_deleted_segments_but_not_unknown_ones() {
+        let mut log = log_of(&[(0, 10, 0), (10, 20, 0), (25, 30, 0)]);
+        assert_eq!(start(&log, 0, Some(0)), 0);
+        for (id, expected) in [(0, 10), (1, 20)] {
+            change(&mut log, id, State::DeleteStarted);
+            assert_eq!(start(&log, 0, Some(0)), expected);
+        }
+    }
+
+    #[test]
+    fn an_incomplete_catalog_is_reported_and_moves_no_start() {
+        for (log, hole) in [
+            (log_of(&[]), 0..30),
+            (log_of(&[(20, 30, 0)]), 0..20),
+            (log_of(&[(0, 10, 0)]), 10..30),
+            (log_of(&[(0, 10, 0), (20, 30, 0)]), 10..20),
+        ] {
+            assert_eq!(start(&log, 0, None), 0);
+            // The epochs are intact, or were rebuilt from the records that were local at some time.
+            for first in [0, 10, 20, 30, 35] {
+                assert_eq!(start(&log, first, Some(0)), 0, "{hole:?}, {first}");
+                let reported = unreadable(&log, &epochs(&[(0, first)]), Offset(0)..Offset(30));
+                assert_eq!(reported, Some(Offset(hole.start)..Offset(hole.end)));
+            }
+        }
+    }
+
+    #[test]
+    fn trimmed_epochs_move_the_start_past_records_that_were_never_uploaded() {
+        for checkpoint in [None, Some(5)] {
+            assert_eq!(start(&log_of(&[]), 29, checkpoint), 30);
+            assert_eq!(start(&log_of(&[(20, 30, 0)]), 19, checkpoint), 20);
+        }
+        assert_eq!(start(&log_of(&[]), 33, None), 30);
+        assert_eq!(start(&log_of(&[(20, 30, 0)]), 23, None), 20);
+        assert_eq!(start(&log_of(&[(1, 30, 0)]), 0, None), 1);
+        for first in [28, 29] {
+            assert_eq!(
+                start(&log_of(&[]), first, Some(29)),
+                29,
+                "its copy may be unknown"
+            );
+        }
+    }
+
+    #[test]
+    fn trimmed_epochs_move_the_start_past_no_copy() {
+        let mut log = log_of(&[(0, 10, 0)]);
+        assert_eq!(start(&log, 29, None), 0);
+        change(&mut log, 0, State::DeleteStarted);
+        assert_eq!(start(&log, 29, None), 30);
+    }
+
+    #[test]
+    fn a_hole_at_the_start_expires_with_the_next_segment() {
+        let log = log_of(&[(10, 20, 0), (20, 30, 0)]);
+        let chain = retained(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(30));
+        assert_eq!(expired_by_time(&chain, 20), None);
+        assert_eq!(expired_by_time(&chain, 21), Some(Offset(20)));
+    }
 }

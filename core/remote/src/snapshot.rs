@@ -7,21 +7,30 @@ use trialog_base::time::Instant;
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
+use crate::binding::{STAMP_SHARD, Stamps};
 use crate::catalog::Catalog;
 use crate::segment::{Segment, State};
 
-const VERSION: u16 = 1;
+/// Version 2 adds the stamps. Release 0.4.0 skips them, so their partition is replayed in place of
+/// its snapshot.
+fn version(shard: usize) -> u16 {
+    if shard == STAMP_SHARD { 2 } else { 1 }
+}
 
 pub fn name(shard: usize) -> Name {
     trialog_log::format::names::name(format!("trialog-remote-{shard}"))
 }
 
-/// Format: version, id of the metadata topic, next offset, the partitions with their segments, CRC.
+/// Format: version, id of the metadata topic, next offset, the stamps, the partitions with
+/// their segments, CRC.
 pub fn encode(catalog: &Catalog, topic: Uuid, shard: usize, next: Offset) -> Bytes {
     let mut file = Vec::new();
-    file.put_u16(VERSION);
+    file.put_u16(version(shard));
     file.put_slice(&topic.0);
     file.put_i64(next.0);
+    if shard == STAMP_SHARD {
+        catalog.stamps.encode(&mut file);
+    }
     for ((id, index), log) in catalog.logs.iter().filter(|(_, log)| log.shard == shard) {
         file.put_slice(&id.0);
         file.put_i32(index.0);
@@ -53,12 +62,15 @@ pub fn decode(file: &[u8], topic: Uuid, shard: usize, now: Instant) -> Option<(C
     let (mut body, crc) = file.split_last_chunk()?;
     let body = &mut body;
     if crc32c(body) != u32::from_be_bytes(*crc)
-        || body.try_get_u16().ok()? != VERSION
+        || body.try_get_u16().ok()? != version(shard)
         || uuid(body)? != topic
     {
         return None;
     }
     let (mut catalog, next) = (Catalog::default(), offset(body)?);
+    if shard == STAMP_SHARD {
+        catalog.stamps = Stamps::decode(body)?;
+    }
     while !body.is_empty() {
         let log = catalog
             .logs

@@ -16,16 +16,19 @@ use trialog_partition::LocalLogs;
 use trialog_producer::InternalProducer;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
+use crate::abandoned::AbandonedCopies;
+use crate::audits::Audits;
+use crate::binding::Binding;
 use crate::catalog::PartitionKey;
 use crate::consumer::Consumer;
 use crate::context::{Completion, Context, Io, Ticket};
 use crate::deletions::Deletions;
 use crate::health::StoreGauges;
 use crate::indexes::IndexCache;
-use crate::layout::ObjectNames;
 use crate::lookup::TimeLookup;
 use crate::probes::Probes;
 use crate::reads::Reads;
+use crate::report::StoreReport;
 use crate::restores::Restores;
 use crate::uploads::Uploads;
 
@@ -59,6 +62,7 @@ enum Check {
 pub struct RemoteStorage {
     io: Io,
     work: Work,
+    report: StoreReport,
     /// Something has changed since the last run.
     is_dirty: bool,
 }
@@ -67,8 +71,11 @@ pub struct RemoteStorage {
 struct Work {
     consumer: Consumer,
     check: Check,
+    binding: Binding,
     uploads: Uploads,
     probes: Probes,
+    audits: Audits,
+    abandoned: AbandonedCopies,
     deletions: Deletions,
     indexes: IndexCache,
     reads: Reads,
@@ -84,8 +91,11 @@ impl RemoteStorage {
             let work = Work {
                 consumer: Consumer::new(config),
                 check: Check::DueAt(Instant(0)),
+                binding: Binding::default(),
                 uploads: Uploads::default(),
                 probes: Probes::default(),
+                audits: Audits::default(),
+                abandoned: AbandonedCopies::default(),
                 deletions: Deletions::default(),
                 indexes: IndexCache::default(),
                 reads: Reads::default(),
@@ -95,6 +105,7 @@ impl RemoteStorage {
             Box::new(RemoteStorage {
                 io: Io::new(),
                 work,
+                report: StoreReport::default(),
                 is_dirty: true,
             })
         })
@@ -120,6 +131,12 @@ impl RemoteStorage {
             segments,
             ..self.io.health.gauges
         }
+    }
+
+    /// The state for the operator.
+    #[must_use]
+    pub fn report(&self) -> &StoreReport {
+        &self.report
     }
 
     /// The next offset to replay in each partition of the metadata topic.
@@ -157,7 +174,10 @@ impl RemoteStorage {
     pub fn on_object(&mut self, cx: &mut Cx, token: Token, result: ObjectResult) {
         if let Some(Some(request)) = self.io.pending.complete(token, cx.mutants) {
             self.io.health.note(cx.now.mono, &request, &result);
-            if let Err(error) = result {
+            let is_expected = request.is_check && request.is_miss(&result);
+            if let Err(error) = result
+                && !is_expected
+            {
                 self.io.warn(
                     cx,
                     format_args!("{} of {} failed: {error}", request.operation, request.key),
@@ -269,11 +289,17 @@ impl RemoteStorage {
             producer,
             io: &mut self.io,
             is_connected,
+            access: None,
         };
         let actions = self.work.run(ctx, requests);
         let retry_window = 2 * ctx.timeout() + ctx.after_backoff().since(ctx.now());
-        ctx.logs.store.remote().is_store_failing =
-            ctx.io.health.review(ctx.cx.now.mono, retry_window);
+        ctx.io.health.expire(ctx.cx.now.mono, retry_window);
+        let obstacle = self.work.binding.obstacle(ctx.now());
+        self.report.update(ctx, obstacle, &self.work.audits);
+        let store = self.work.consumer.catalog.stamps.store();
+        self.report.store = store.filter(|_| ctx.may_write());
+        ctx.io.health.gauges.is_failing = !self.report.problems.is_empty();
+        ctx.logs.store.remote().is_store_failing = ctx.io.health.gauges.is_failing;
         ctx.io.health.gauges.lagging_metadata_partitions = self.work.consumer.lagging(ctx);
         self.io.results.clear();
         actions
@@ -291,6 +317,7 @@ impl Work {
                 RemoteRequest::Lookup(id, query) => {
                     self.lookups.push(TimeLookup::start(ctx, id, log, query))
                 }
+                RemoteRequest::FindCopy => self.probes.consider(log),
                 RemoteRequest::Restore(offset, epoch) => {
                     self.restores.request(ctx, log, (offset, epoch))
                 }
@@ -298,21 +325,24 @@ impl Work {
         }
         for (topic, index) in self.consumer.poll(ctx) {
             if let Some(log) = ctx.logs.store.find(topic, index) {
-                self.review_copies(ctx, log, Offset(0));
+                self.review_copies(ctx, log);
             }
         }
+        ctx.access = self.binding.poll(ctx, &self.consumer);
         let needs_topic = self.resume_check(ctx) && self.consumer.topic == Uuid::ZERO;
         if needs_topic || self.consumer.topic != Uuid::ZERO {
             ctx.io
                 .health
                 .set("metadata-topic", ctx.cx.now.mono, needs_topic);
         }
-        for (log, visible) in self.probes.poll(ctx) {
-            self.review_copies(ctx, log, visible);
+        for log in self.probes.poll(ctx, &self.consumer) {
+            self.uploads.repair(log);
         }
         let (catalog, indexes) = (&self.consumer.catalog, &mut self.indexes);
-        self.uploads.poll(ctx, &self.consumer);
-        self.probes.start(ctx);
+        if self.uploads.poll(ctx, &self.consumer) > 0 {
+            self.binding.on_upload(&catalog.stamps);
+        }
+        self.abandoned.poll(ctx, catalog);
         self.deletions.poll(ctx, catalog);
         indexes.poll(ctx);
         let restores = self.restores.poll(ctx, catalog, indexes);
@@ -324,6 +354,10 @@ impl Work {
                 .is_none()
         });
         self.reads.start_loads(ctx, catalog, indexes);
+        for (log, segment) in std::mem::take(&mut ctx.io.unreadable) {
+            self.on_unreadable(ctx, log, segment);
+        }
+        self.audits.poll(ctx, &self.consumer.catalog);
         Actions {
             loaded,
             restores,
@@ -331,9 +365,17 @@ impl Work {
         }
     }
 
-    /// Lets the log delete the segments that have a copy, and the leader upload the next one. `None` unless the catalog is current.
-    /// A probe has just found the copy that ends at `visible`.
-    fn review_copies(&mut self, ctx: &mut Context, log: LogId, visible: Offset) -> Option<()> {
+    fn on_unreadable(&mut self, ctx: &Context, log: LogId, segment: Uuid) -> Option<()> {
+        let key = ctx.view(log).map(|view| (view.topic_id, view.partition))?;
+        let remote = self.consumer.catalog.logs.get_mut(&key)?;
+        let offsets = remote.note_failed_read(segment, ctx.now())?;
+        self.audits.suspect(ctx, log, offsets);
+        Some(())
+    }
+
+    /// Reports to the log how far it is copied, and lets the leader upload the next segment. `None`
+    /// unless the catalog is current.
+    fn review_copies(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
         let view = ctx
             .logs
             .store
@@ -349,21 +391,12 @@ impl Work {
             let has_copy =
                 |offset| remote.is_some_and(|remote| remote.find(epochs, offset).is_some());
             let is_copied = |end: &Offset| *end > view.start || has_copy(Offset(end.0 - 1));
-            let mut end = end
+            let end = end
                 .filter(|end| *end > view.log_start && is_copied(end))
                 .unwrap_or_default();
-            let visible = visible.max(view.copied_end);
-            if end > visible.max(view.start)
-                && ctx.leader_epoch(log).is_none()
-                && let Some((segment, _)) =
-                    remote.and_then(|remote| remote.find(epochs, Offset(end.0 - 1)))
-            {
-                self.probes
-                    .request(log, end, ObjectNames::of(&view, segment));
-                end = visible;
-            }
             ctx.logs.store.note_copied(log, end);
             self.uploads.consider(log);
+            self.probes.consider(log);
         }
         Some(())
     }
@@ -385,13 +418,13 @@ impl Work {
                     has_tiered |= ctx
                         .view(log)
                         .is_some_and(|view| view.config.tiering.is_some());
-                    if self.review_copies(ctx, log, Offset(0)).is_some()
-                        && ctx.leader_epoch(log).is_some()
-                    {
+                    if self.review_copies(ctx, log).is_some() && ctx.leader_epoch(log).is_some() {
                         crate::retention::apply(ctx, &self.consumer.catalog, log);
                         crate::retention::report_hole(ctx, &self.consumer.catalog, log);
                         self.deletions.review_led(ctx, &self.consumer.catalog, log);
+                        self.abandoned.review(ctx, &self.consumer.catalog, log);
                     }
+                    self.audits.review(ctx, log);
                     Check::Local(LogId(log.0 + 1))
                 }
                 Check::Unknown(last) => match self

@@ -1,18 +1,16 @@
 //! The rules that simulated runs rarely reach, and the formats.
 
-use bytes::Bytes;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
 use trialog_log::Epochs;
 use trialog_wire::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 
 use crate::catalog::{Catalog, RemoteLog};
-use crate::layout::Manifest;
-use crate::retention::{expired_by_size, surviving_start};
+use crate::retention::expired_by_size;
 use crate::segment::{Segment, State};
 use crate::snapshot;
 
-fn epochs(entries: &[(i32, i64)]) -> Epochs {
+pub fn epochs(entries: &[(i32, i64)]) -> Epochs {
     Epochs::from_entries(
         entries
             .iter()
@@ -21,7 +19,7 @@ fn epochs(entries: &[(i32, i64)]) -> Epochs {
 }
 
 /// Finished segments of 100 bytes, as (start, end, epoch). Their ids count from 0.
-fn log_of(segments: &[(i64, i64, i32)]) -> RemoteLog {
+pub fn log_of(segments: &[(i64, i64, i32)]) -> RemoteLog {
     let mut log = RemoteLog::default();
     for (&(start, end, epoch), id) in segments.iter().zip(0..) {
         log.insert(Segment {
@@ -38,7 +36,7 @@ fn log_of(segments: &[(i64, i64, i32)]) -> RemoteLog {
     log
 }
 
-fn change(log: &mut RemoteLog, id: u8, state: State) {
+pub fn change(log: &mut RemoteLog, id: u8, state: State) {
     log.update(Uuid([id; 16]), state, Instant(0), &mut Mutants::default());
 }
 
@@ -60,6 +58,17 @@ fn a_segment_of_another_history_is_read_only_up_to_the_divergence_and_is_no_copy
 }
 
 #[test]
+fn a_reader_tries_the_copies_of_an_offset_in_rotation() {
+    let (mut log, local) = (log_of(&[(0, 8, 0), (0, 10, 0)]), epochs(&[(0, 0)]));
+    let tried = [1, 2, 3].map(|now| {
+        let id = log.find(&local, Offset(5)).expect("a copy").0.id;
+        log.note_failed_read(id, Instant(now));
+        id.0[0]
+    });
+    assert_eq!(tried, [1, 0, 1]);
+}
+
+#[test]
 fn a_late_finish_does_not_revive_a_segment() {
     let mut log = log_of(&[(0, 10, 0)]);
     change(&mut log, 0, State::DeleteStarted);
@@ -68,62 +77,13 @@ fn a_late_finish_does_not_revive_a_segment() {
 }
 
 #[test]
-fn the_start_passes_deleted_segments_but_not_unknown_ones() {
-    let mut log = log_of(&[(0, 10, 0), (10, 20, 0)]);
-    assert_eq!(
-        surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(50)),
-        Offset(0)
-    );
-    for (id, start) in [(0, 10), (1, 20)] {
-        change(&mut log, id, State::DeleteStarted);
-        assert_eq!(
-            surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(50)),
-            Offset(start)
-        );
-    }
-}
-
-#[test]
-fn trimmed_epochs_move_the_start_only_if_no_copy_remains() {
-    let (mut log, trimmed) = (log_of(&[(0, 10, 0)]), epochs(&[(0, 15)]));
-    let start = |log: &RemoteLog| surviving_start(log, &trimmed, Offset(0)..Offset(15));
-    assert_eq!(start(&log), Offset(0));
-    change(&mut log, 0, State::DeleteStarted);
-    assert_eq!(start(&log), Offset(15));
-}
-
-#[test]
-fn the_epoch_of_the_last_deleted_record_does_not_hold_the_start() {
-    let start = |last_deleted, checkpoint| {
-        let mut stored = epochs(&[(0, last_deleted)]);
-        stored.truncate_start(Offset(checkpoint));
-        surviving_start(&log_of(&[]), &stored, Offset(checkpoint)..Offset(15))
-    };
-    assert_eq!([start(14, 0), start(14, 14)], [Offset(15); 2]);
-    assert_eq!(start(13, 14), Offset(14), "its copy may be unknown");
-}
-
-#[test]
 fn a_duplicate_has_the_same_offsets_and_epochs() {
     let log = log_of(&[(0, 10, 0)]);
     let others = log_of(&[(0, 10, 0), (0, 10, 1), (0, 11, 0)]);
     let found = others
         .segments()
-        .map(|other| log.has_finished_duplicate(other));
+        .map(|other| log.finished_duplicates(other).next().is_some());
     assert_eq!(Vec::from_iter(found), [true, false, false]);
-}
-
-#[test]
-fn a_hole_does_not_cost_the_segments_before_it() {
-    let log = log_of(&[(0, 10, 0), (20, 30, 0)]);
-    assert_eq!(
-        surviving_start(&log, &epochs(&[(0, 0)]), Offset(0)..Offset(30)),
-        Offset(0)
-    );
-    assert_eq!(
-        surviving_start(&log, &epochs(&[(0, 0)]), Offset(10)..Offset(30)),
-        Offset(20)
-    );
 }
 
 #[test]
@@ -148,6 +108,7 @@ fn a_snapshot_is_used_only_if_it_is_intact_and_of_the_same_topic() {
             log_of(&[(0, 10, 0), (10, 20, 4)]),
         )]
         .into(),
+        ..Catalog::default()
     };
     let mut file = snapshot::encode(&catalog, Uuid::ZERO, 0, Offset(9)).to_vec();
     assert_eq!(
@@ -157,25 +118,6 @@ fn a_snapshot_is_used_only_if_it_is_intact_and_of_the_same_topic() {
     assert_eq!(snapshot::decode(&file, Uuid([1; 16]), 0, Instant(0)), None);
     file[30] ^= 1;
     assert_eq!(snapshot::decode(&file, Uuid::ZERO, 0, Instant(0)), None);
-}
-
-#[test]
-fn manifests_of_transformed_segments_are_rejected() {
-    let files = ["a", "bb", "ccc", "d", ""].map(Bytes::from);
-    let (indexes, manifest) = Manifest::encode(5, files.clone());
-    let text = String::from_utf8_lossy(&manifest.to_bytes()).into_owned();
-    assert_eq!(
-        Manifest::decode(text.as_bytes())
-            .expect("a manifest")
-            .split(&indexes.to_bytes()),
-        Some(files)
-    );
-    for transformed in ["true", r#"false,"encryption":{}"#] {
-        assert!(
-            Manifest::decode(text.replace("false", transformed).as_bytes())
-                .is_err_and(|why| why.contains("compressed or encrypted"))
-        );
-    }
 }
 
 #[test]

@@ -3,12 +3,15 @@
 //! A failed request is repeated with the same name and bytes, so an outage adds no metadata. Each write needs a current catalog in which the
 //! copy is still started. That bounds how long after DELETE_SEGMENT_STARTED a write can land.
 
-use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
 use trialog_wire::{Parts, Str};
 
+use crate::backoff::Backoff;
+use crate::binding::Marker;
 use crate::catalog::PartitionKey;
+use crate::checks::is_conclusive;
 use crate::consumer::Consumer;
 use crate::context::{Completion, Context, Ticket};
 use crate::instrumentation::{Mark, Mutant};
@@ -19,14 +22,21 @@ use crate::verification::Verified;
 /// The time for a record to come back through the consumer.
 const READ_BACK_MS: i64 = 10_000;
 
+/// After so many failed completions in a store that responds, the parts are sent again.
+const COMPLETIONS_MAX: u32 = 8;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Announcing(Instant),
     CreatingUpload,
     WritingLog,
     CompletingUpload,
+    /// A completion has failed, and may have taken effect.
+    FindingLog,
     WritingIndexes,
     WritingManifest,
+    /// The objects count only if the store is still the cluster's.
+    ReadingMarker,
     Finishing,
 }
 
@@ -39,6 +49,8 @@ pub struct Transfer {
     stage: Stage,
     waiting: Option<Ticket>,
     retry_at: Instant,
+    backoff: Backoff,
+    failed_completions: u32,
     /// The id of the multipart upload, and those of its parts.
     upload: Option<(String, Vec<String>)>,
     /// The bytes of the segment that are written, those that follow them, and the offset after these.
@@ -74,6 +86,8 @@ impl Transfer {
             stage,
             waiting,
             retry_at: Instant(0),
+            backoff: Backoff::default(),
+            failed_completions: 0,
             upload: None,
             written: 0,
             buffer: Parts::new(),
@@ -82,12 +96,7 @@ impl Transfer {
 
     /// `None` once the transfer has ended, with or without success.
     pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> Option<()> {
-        let segment = consumer
-            .catalog
-            .logs
-            .get(&self.key)
-            .and_then(|log| log.segment(self.verified.segment.id));
-        match (segment.map(|segment| segment.state), self.stage) {
+        match (self.state(consumer), self.stage) {
             (Some(State::CopyStarted), Stage::Announcing(_)) => self.rewind(ctx),
             (Some(State::CopyStarted), _) => {}
             (None, Stage::Announcing(_)) if ctx.cx.mutants.has(Mutant::PutBeforeIntent) => {
@@ -108,7 +117,7 @@ impl Transfer {
             if self.waiting.is_none() && ctx.has_reached(self.retry_at) {
                 match consumer
                     .current_shard(ctx, self.key)
-                    .filter(|_| ctx.is_connected)
+                    .filter(|_| ctx.is_connected && ctx.may_write())
                 {
                     Some(shard) => self.waiting = self.issue(ctx, shard),
                     None => ctx.wake_at(ctx.after_backoff()),
@@ -128,6 +137,15 @@ impl Transfer {
         }
     }
 
+    pub fn is_finished(&self, consumer: &Consumer) -> bool {
+        self.state(consumer) == Some(State::CopyFinished)
+    }
+
+    fn state(&self, consumer: &Consumer) -> Option<State> {
+        let log = consumer.catalog.logs.get(&self.key)?;
+        Some(log.segment(self.verified.segment.id)?.state)
+    }
+
     fn names(&self) -> ObjectNames {
         ObjectNames::new(&self.topic, self.key, &self.verified.segment)
     }
@@ -138,6 +156,7 @@ impl Transfer {
 
     fn rewind(&mut self, ctx: &mut Context) {
         self.abort(ctx);
+        self.failed_completions = 0;
         (self.written, self.buffer, self.next, self.waiting) =
             (0, Parts::new(), self.verified.from, None);
         self.stage = if self.unwritten() > ctx.part_bytes() {
@@ -185,6 +204,9 @@ impl Transfer {
                 names.manifest(),
                 ObjectOp::Put(self.verified.manifest.clone()),
             ),
+            Stage::FindingLog => return Some(ctx.check(names.log(), ObjectOp::Head)),
+            Stage::ReadingMarker => return Some(ctx.marker()?.read(ctx)),
+            Stage::Finishing if !is_next_to_finish(ctx, self.log, segment.start) => return None,
             Stage::Finishing => {
                 let record = ctx
                     .author(&self.topic, self.key)
@@ -205,28 +227,62 @@ impl Transfer {
                 self.next = records.next;
                 self.buffer.append(records.parts);
             }
+            Completion::Object(result)
+                if matches!(self.stage, Stage::FindingLog | Stage::ReadingMarker) =>
+            {
+                self.on_checked(ctx, &result)
+            }
             Completion::Object(Ok(done)) => self.on_stored(ctx, done)?,
             Completion::Object(Err(ObjectError::TimedOut))
                 if ctx.cx.mutants.has(Mutant::TrustUnknownPut) =>
             {
                 self.on_stored(ctx, ObjectDone::Done)?
             }
-            Completion::Object(Err(error)) => {
-                self.retry_at = ctx.after_backoff();
-                // The store may have consumed or expired the parts.
-                if self.stage == Stage::CompletingUpload
-                    || (self.upload.is_some() && error == ObjectError::NotFound)
-                {
-                    self.rewind(ctx);
-                }
-            }
+            Completion::Object(Err(error)) => self.on_failed(ctx, error),
             Completion::Written(true) => self.retry_at = ctx.after_ms(READ_BACK_MS),
             _ => self.retry_at = ctx.after_backoff(),
         }
         Some(())
     }
 
+    fn on_failed(&mut self, ctx: &mut Context, error: ObjectError) {
+        self.back_off(ctx);
+        // The store has consumed or expired the parts.
+        let is_upload_gone = self.upload.is_some() && error == ObjectError::NotFound;
+        if self.stage == Stage::CompletingUpload {
+            self.stage = Stage::FindingLog;
+            self.failed_completions += if is_upload_gone { COMPLETIONS_MAX } else { 1 };
+        } else if is_upload_gone {
+            self.rewind(ctx);
+        }
+    }
+
+    fn on_checked(&mut self, ctx: &mut Context, result: &ObjectResult) {
+        let size = ObjectDone::Size(self.verified.segment.size.into());
+        match self.stage {
+            _ if !is_conclusive(result) => self.back_off(ctx),
+            Stage::FindingLog if *result == Ok(size) => {
+                self.upload = None;
+                self.stage = Stage::WritingIndexes;
+            }
+            Stage::FindingLog if self.failed_completions < COMPLETIONS_MAX => {
+                self.stage = Stage::CompletingUpload
+            }
+            Stage::ReadingMarker if Marker::is_found(ctx, result) => self.stage = Stage::Finishing,
+            _ => {
+                self.back_off(ctx);
+                self.rewind(ctx);
+            }
+        }
+    }
+
+    fn back_off(&mut self, ctx: &mut Context) {
+        self.retry_at = self.backoff.after_failure(ctx);
+        ctx.io.health.expect_retry(self.retry_at);
+    }
+
     fn on_stored(&mut self, ctx: &Context, done: ObjectDone) -> Option<()> {
+        self.backoff.reset();
         let is_multipart = self.upload.is_some();
         self.stage = match (self.stage, done) {
             (Stage::CreatingUpload, ObjectDone::Id(id)) => {
@@ -250,11 +306,19 @@ impl Transfer {
                 Stage::WritingIndexes
             }
             (Stage::WritingIndexes, ObjectDone::Done) => Stage::WritingManifest,
-            (Stage::WritingManifest, ObjectDone::Done) => Stage::Finishing,
+            (Stage::WritingManifest, ObjectDone::Done) => Stage::ReadingMarker,
             _ => return None,
         };
         Some(())
     }
+}
+
+/// Whether all local records below `start` have a finished copy.
+pub fn is_next_to_finish(ctx: &mut Context, log: LogId, start: Offset) -> bool {
+    let is_next = ctx
+        .view(log)
+        .is_some_and(|view| start <= view.copied_end.max(view.start));
+    is_next || ctx.cx.mutants.has(Mutant::FinishUploadsInAnyOrder)
 }
 
 /// The first `len` bytes, and the others. Some stores need parts of equal size.

@@ -1,16 +1,24 @@
-//! Chooses the segments to upload: for each partition that this broker leads, the oldest one without a copy, one at a time.
+//! Chooses the segments to upload: on a leader the oldest ones without a copy, and on any replica
+//! one whose copy is lost.
+//!
+//! The uploads of a partition overlap, but finish in the order of their offsets. So a gap before a
+//! finished copy never stands for records that are still to come.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
 
 use trialog_base::rng::Purpose;
-use trialog_wire::ids::{LeaderEpoch, LogId, Uuid};
+use trialog_log::ClosedSegment;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
 use crate::consumer::Consumer;
 use crate::context::Context;
 use crate::instrumentation::Mutant;
-use crate::transfer::Transfer;
+use crate::queue::LogQueue;
+use crate::transfer::{Transfer, is_next_to_finish};
 use crate::verification::Verification;
+
+const PER_PARTITION_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
 enum Pass {
@@ -18,97 +26,164 @@ enum Pass {
     Second(Box<Transfer>),
 }
 
+#[derive(Clone, Debug)]
+struct Upload {
+    offsets: Range<Offset>,
+    source: Source,
+    pass: Pass,
+}
+
+/// An upload ends if this changes, because the log may then have other records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Source {
+    leader_epoch: LeaderEpoch,
+    /// The epoch of the segment's last record. A follower truncates within a leader epoch.
+    record_epoch: LeaderEpoch,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Uploads {
-    /// An upload ends with its leader epoch, because the log may then be truncated.
-    running: BTreeMap<LogId, (LeaderEpoch, Pass)>,
-    /// The partitions that may have a segment to upload. They are served round-robin, from `cursor` on.
-    candidates: BTreeSet<LogId>,
-    cursor: LogId,
+    /// By the end of the segment.
+    running: BTreeMap<(LogId, Offset), Upload>,
+    /// The partitions that may have a segment to upload.
+    candidates: LogQueue,
+    /// The partitions whose first segment has lost its copy.
+    repairs: LogQueue,
     attempts: u64,
-    /// The upload that the rate limit serves first.
+    /// The partition that the rate limit serves first.
     next_grant: LogId,
 }
 
 impl Uploads {
     pub fn consider(&mut self, log: LogId) {
-        self.candidates.insert(log);
+        self.candidates.push(log);
     }
 
-    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) {
-        let mut first = self.running.split_off(&self.next_grant);
-        let mut poll = |log: &LogId, (epoch, pass): &mut (LeaderEpoch, Pass)| {
+    pub fn repair(&mut self, log: LogId) {
+        self.repairs.push(log);
+    }
+
+    /// Returns the number of uploads that have finished.
+    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> usize {
+        let mut finished = 0;
+        let mut last = std::mem::take(&mut self.running);
+        let first = last.split_off(&(self.next_grant, Offset(0)));
+        for ((log, end), mut upload) in first.into_iter().chain(last) {
             let pace = ctx.io.upload_pace;
-            let continues = uploading_epoch(ctx, *log) == Some(*epoch)
-                && advance(ctx, consumer, *log, pass).is_some();
-            if let (false, Pass::Second(transfer)) = (continues, pass) {
+            if self.advance(ctx, consumer, log, &mut upload).is_some() {
+                self.running.insert((log, end), upload);
+            } else if let Pass::Second(transfer) = &mut upload.pass {
+                finished += usize::from(transfer.is_finished(consumer));
                 transfer.abort(ctx);
             }
             if ctx.io.upload_pace != pace {
                 self.next_grant = LogId(log.0 + 1);
             }
-            continues
-        };
-        first.retain(&mut poll);
-        self.running.retain(poll);
-        self.running.append(&mut first);
-        while self.running.len()
-            < ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize
-            && let Some(&log) = self
-                .candidates
-                .range(self.cursor..)
-                .next()
-                .or(self.candidates.first())
+        }
+        let running_max = ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize;
+        while self.running.len() < running_max && ctx.may_write() {
+            if let Some(log) = self.repairs.pop() {
+                self.start_repair(ctx, log);
+            } else if let Some(log) = self.candidates.pop() {
+                self.start_next(ctx, log);
+            } else {
+                break;
+            }
+        }
+        finished
+    }
+
+    /// `None` once the upload has ended.
+    fn advance(
+        &mut self,
+        ctx: &mut Context,
+        consumer: &Consumer,
+        log: LogId,
+        upload: &mut Upload,
+    ) -> Option<()> {
+        let Range { start, end } = upload.offsets;
+        // An upload whose predecessor has failed would keep the slot that the next attempt needs.
+        let can_finish =
+            self.running.contains_key(&(log, start)) || is_next_to_finish(ctx, log, start);
+        source(ctx, log, end).filter(|source| *source == upload.source && can_finish)?;
+        if let Pass::First(verification) = &mut upload.pass
+            && let ControlFlow::Break(verified) = verification.poll(ctx)
         {
-            self.candidates.remove(&log);
-            self.cursor = LogId(log.0 + 1);
-            self.start(ctx, log);
+            upload.pass = Pass::Second(Box::new(Transfer::start(ctx, consumer, log, verified?)?));
+            self.candidates.push(log);
+        }
+        match &mut upload.pass {
+            Pass::First(_) => Some(()),
+            Pass::Second(transfer) => transfer.poll(ctx, consumer),
         }
     }
 
-    fn start(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
-        let epoch = uploading_epoch(ctx, log).filter(|_| !self.running.contains_key(&log))?;
+    fn start_next(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
+        ctx.leader_epoch(log)?;
         let view = ctx.view(log)?;
-        let (tiering, start) = (view.config.tiering?, view.start);
-        let segment = ctx
-            .logs
-            .store
-            .closed_segment(log, view.copied_end.max(start))?;
+        let mut next = view.copied_end.max(view.start);
+        let running = self
+            .running
+            .range((log, next.next())..(log, Offset(i64::MAX)));
+        for ((_, upload), count) in running.zip(1..) {
+            // No upload starts behind a segment that may be damaged.
+            (count < PER_PARTITION_MAX && matches!(upload.pass, Pass::Second(_))).then_some(())?;
+            next = upload.offsets.end;
+        }
+        let (tiering, segment) = (
+            view.config.tiering?,
+            ctx.logs.store.closed_segment(log, next)?,
+        );
         let age_ms = ctx.cx.now.wall.0.saturating_sub(segment.newest_ms).max(0);
         let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
             || (0..=segment.bytes_after.cast_signed()).contains(&tiering.copy_lag_bytes);
-        let end = segment.offsets.end;
-        if is_due
-            && (end <= ctx.last_stable_offset(log)
-                || ctx.cx.mutants.has(Mutant::UploadUnstableRecords))
-        {
-            self.attempts += 1;
-            let id = Uuid(ctx.cx.rng.bits(Purpose::RemoteSegmentId, 0, self.attempts));
-            let verification = Verification::start(ctx, log, id, segment, start);
-            self.running
-                .insert(log, (epoch, Pass::First(Box::new(verification))));
+        is_due.then(|| self.start(ctx, log, segment))?
+    }
+
+    fn start_repair(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
+        if ctx.leader_epoch(log).is_none() && ctx.cx.mutants.has(Mutant::RepairOnLeaderOnly) {
+            return None;
         }
+        let offsets = ctx.logs.store.awaiting_copy(log)?;
+        let segment = ctx.logs.store.closed_segment(log, offsets.start)?;
+        self.start(ctx, log, segment)
+    }
+
+    fn start(&mut self, ctx: &mut Context, log: LogId, segment: ClosedSegment) -> Option<()> {
+        let (offsets, local_start) = (segment.offsets.clone(), ctx.view(log)?.start);
+        let key = (log, offsets.end);
+        let source = source(ctx, log, offsets.end).filter(|_| !self.running.contains_key(&key))?;
+        let is_stable = offsets.end <= ctx.last_stable_offset(log);
+        (is_stable || ctx.cx.mutants.has(Mutant::UploadUnstableRecords)).then_some(())?;
+        self.attempts += 1;
+        let id = Uuid(ctx.cx.rng.bits(Purpose::RemoteSegmentId, 0, self.attempts));
+        let pass = Pass::First(Box::new(Verification::start(
+            ctx,
+            log,
+            id,
+            segment,
+            local_start,
+        )));
+        self.running.insert(
+            key,
+            Upload {
+                offsets,
+                source,
+                pass,
+            },
+        );
         Some(())
     }
 }
 
-fn uploading_epoch(ctx: &Context, log: LogId) -> Option<LeaderEpoch> {
-    ctx.view(log)?
-        .config
+/// `None` if the log may not upload the segment that ends at `end`.
+fn source(ctx: &Context, log: LogId, end: Offset) -> Option<Source> {
+    let view = ctx.view(log).filter(|view| end <= view.end)?;
+    view.config
         .tiering
         .filter(|tiering| !tiering.is_copy_disabled)?;
-    ctx.leader_epoch(log)
-}
-
-/// `None` once the upload has ended.
-fn advance(ctx: &mut Context, consumer: &Consumer, log: LogId, pass: &mut Pass) -> Option<()> {
-    if let Pass::First(verification) = pass
-        && let ControlFlow::Break(verified) = verification.poll(ctx)
-    {
-        *pass = Pass::Second(Box::new(Transfer::start(ctx, consumer, log, verified?)?));
-    }
-    match pass {
-        Pass::First(_) => Some(()),
-        Pass::Second(transfer) => transfer.poll(ctx, consumer),
-    }
+    Some(Source {
+        leader_epoch: ctx.logs.partitions.of(log)?.assignment().leader_epoch,
+        record_epoch: ctx.logs.store.epochs(log)?.at(Offset(end.0 - 1)),
+    })
 }

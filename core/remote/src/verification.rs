@@ -12,7 +12,7 @@ use trialog_wire::Parts;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
 use crate::context::{Completion, Context, Ticket};
-use crate::layout::Manifest;
+use crate::layout::{Batches, Manifest};
 use crate::segment::{Segment, State};
 
 pub const READ_BYTES: u32 = 1 << 20;
@@ -37,6 +37,7 @@ pub struct Verification {
     offsets: Range<Offset>,
     /// The offset after the verified batches.
     next: Offset,
+    batches: Batches,
     waiting: Ticket,
     /// The producer snapshots at the segment's end and at its base, in that order; `None` for an unusable one.
     snapshots: Vec<Option<Bytes>>,
@@ -59,6 +60,7 @@ impl Verification {
             closed,
             next: offsets.start,
             offsets,
+            batches: Batches::Regular,
             waiting,
             snapshots: Vec::new(),
             summary: None,
@@ -109,6 +111,9 @@ impl Verification {
                     .filter(|last| last.crc_holds && scanned.rest == ScanRest::Nothing)?;
                 for batch in &scanned.batches {
                     self.check_no_gap(ctx, batch.header.base_offset)?;
+                    if batch.header.leader_epoch.0 < 0 {
+                        self.batches = Batches::Unknown;
+                    }
                     self.next = batch.header.next_offset();
                     self.summary.as_mut()?.add(batch, ctx.cx.mutants);
                 }
@@ -123,7 +128,10 @@ impl Verification {
     }
 
     /// No CRC shows a file that is short or missing. The other replicas would delete their intact records after such an upload.
-    fn check_no_gap(&self, ctx: &mut Context, offset: Offset) -> Option<()> {
+    fn check_no_gap(&mut self, ctx: &mut Context, offset: Offset) -> Option<()> {
+        if offset > self.next {
+            self.batches = Batches::Unknown;
+        }
         if offset <= self.next.max(self.closed.compacted_end) {
             return Some(());
         }
@@ -188,7 +196,9 @@ impl Verification {
             history,
             aborted.unwrap_or_default(),
         ];
-        let (indexes, manifest) = Manifest::encode(segment.size, files);
+        let partition = ctx.logs.partitions.of(self.log)?;
+        let author = ctx.author(&partition.topic, (partition.topic_id, partition.index));
+        let (indexes, manifest) = Manifest::encode(&author, &segment, self.batches, files);
         Some(Verified {
             segment,
             from: self.offsets.start,

@@ -15,7 +15,7 @@ use crate::api::authorization::{
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
-use crate::api::configs::{alter, describe_quotas, list_resources};
+use crate::api::configs::{alter, describe_quotas, list_resources, store_report};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
@@ -194,7 +194,11 @@ api_table! {
         } => respond;
 
         // Configuration
-        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS): node.api.listings.describe_configs(cx, &mut node.conns, ctx, request);
+        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
+            match store_report::handle(&request, node.config.node_id(), node.remote.as_deref()) {
+                Some(response) => node.conns.respond(cx, &ctx, &response),
+                None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),
+            };
         ListConfigResources(Broker, Local, Cluster(DescribeConfigs)): list_resources::handle(&request, ctx.version, &node.image) => respond;
         AlterConfigs(Both, ForwardWrite, admin::ALTER_CONFIGS, alter::check(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;

@@ -34,4 +34,7 @@ mod stalled_disk;
 mod state_limits;
 mod streams;
 mod tiered;
+mod tiered_cache;
+mod tiered_full_disk;
+mod tiered_s3;
 mod transactions;

@@ -1,5 +1,6 @@
 //! Tiered storage on real nodes: with a directory, with an S3 server, and in exchange with Apache Kafka.
 
+mod mistakes;
 mod store;
 
 use std::fs;
@@ -90,11 +91,16 @@ fn await_remote(data: &Path, offset: i64) {
     });
 }
 
-fn single_node(home: &Path, store: &Store) -> Setup {
-    let setup = store.configure(Setup::new(Kind::Trialog, home, &home.join("data")));
-    let setup = PROPERTIES
+fn tiered(setup: Setup, store: &Store) -> Setup {
+    PROPERTIES
         .iter()
-        .fold(setup, |setup, (name, value)| setup.with(name, value));
+        .fold(store.configure(setup), |setup, (name, value)| {
+            setup.with(name, value)
+        })
+}
+
+fn single_node(home: &Path, store: &Store) -> Setup {
+    let setup = tiered(Setup::new(Kind::Trialog, home, &home.join("data")), store);
     setup.format();
     setup
 }
@@ -214,29 +220,6 @@ fn a_segment_that_has_lost_records_is_not_uploaded() {
     });
     assert!(!status(&broker.bootstrap()).0);
     assert_eq!(store.objects(), 0);
-}
-
-#[test]
-fn followers_keep_their_segments_if_they_cannot_see_the_copy() {
-    let home = tempfile::tempdir().expect("a home");
-    let cluster = Cluster::start_on(home.path(), &PROPERTIES, |setup| {
-        let unshared = format!("file://{}-objects", setup.data().display());
-        setup.with("trialog.remote.url", &unshared)
-    });
-    let bootstrap = cluster.bootstraps().join(",");
-    let mut topic = Topic::create(bootstrap, NODES, 1 << 20);
-    for _ in 0..2 {
-        let first = topic.fill_segment();
-        until("the leader has deleted its segment", || {
-            (0..NODES).any(|at| local_start(cluster.data(at)) > Some(first))
-        });
-    }
-    assert_eq!(
-        (0..NODES)
-            .filter(|at| local_start(cluster.data(*at)) == Some(0))
-            .count(),
-        NODES - 1
-    );
 }
 
 #[test]

@@ -624,6 +624,11 @@ impl Config {
                 )
             });
         }
+        require(
+            self.trialog_remote_rebind().is_none() || tiering::requested_rebind(self).is_some(),
+            tiering::REBIND,
+            &|| "trialog.remote.rebind must be NODE:ID; use `trialog cluster rebind-store`".into(),
+        );
         let problem = tiering::url_problem(self);
         require(problem.is_none(), "trialog.remote.url", &|| {
             problem.unwrap_or_default().to_owned()

@@ -289,6 +289,8 @@ pub enum Signal {
     TimestampLoaded,
     /// It could not be read.
     TimestampUnavailable(LogId),
+    /// Local retention waits until the copy of the oldest segment is found in the object store.
+    CopyAwaited(LogId),
     /// The index that this read waited for is rebuilt.
     IndexRebuilt(ReadId),
 }

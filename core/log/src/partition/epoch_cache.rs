@@ -20,6 +20,8 @@ pub struct EpochCache {
     writing: bool,
     /// The log is unchanged since startup, and the file can only be wrong about an epoch without records.
     is_deferred: bool,
+    /// See [`LogView::lost_start`](crate::LogView::lost_start).
+    lost_start: Option<Offset>,
 }
 
 impl Deref for EpochCache {
@@ -34,6 +36,15 @@ impl EpochCache {
     /// A corrupt file counts as empty: recovery learns the epochs that it needs from the batches.
     pub fn load(&mut self, file: &[u8]) {
         self.epochs = Epochs::from_entries(checkpoint::decode_epochs(file).unwrap_or_default());
+    }
+
+    /// Call after [`EpochCache::load`] if the checkpoint has no start offset for the log.
+    pub fn note_start_lost(&mut self) {
+        self.lost_start = self.epochs.entries().first().map(|entry| entry.1);
+    }
+
+    pub fn lost_start(&self) -> Option<Offset> {
+        self.lost_start
     }
 
     /// Starts `epoch` at `start`. Like the other updates, returns whether anything changed.
@@ -53,6 +64,7 @@ impl EpochCache {
     }
 
     pub fn clear(&mut self, log_end: Offset) -> bool {
+        self.lost_start = None;
         self.update(log_end, |epochs| epochs.truncate_end(Offset(0)))
     }
 

@@ -11,6 +11,7 @@ use trialog_wire::ids::Offset;
 use super::contents::Contents;
 use super::durable::{DurableLog, Measurement};
 use super::segment::Segment;
+use super::tier::OldestCopy;
 use crate::config::LogConfig;
 use crate::disk::{Io, LogPlan};
 use crate::format::names::{PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name};
@@ -24,6 +25,8 @@ pub enum Decision {
     /// It exceeds `retention.bytes` only if the newest records survive, so those must be synced.
     Sync,
     Delete,
+    /// It has expired locally, and is deleted once its copy up to this offset is found.
+    FindCopy(Offset),
     /// It has expired before its upload. The start of a tiered log does not follow from its files, so that moves first.
     AdvanceStart(Offset),
     /// It has expired but is active. It is deleted once it is sealed.
@@ -60,17 +63,35 @@ pub fn decide(
     let Some(check) = check.filter(|check| may_expire(config, check, end, mutants)) else {
         return Decision::Keep;
     };
-    let (expired, (bytes_max, retention_ms)) = match log.tier().zip(config.tiering) {
-        None => (Decision::Delete, local_limits(config)),
-        Some((tier, _)) if end <= tier.copied_end && !mutants.has(Mutant::KeepUploadedSegments) => {
-            (Decision::Delete, local_limits(config))
-        }
-        Some(_) if config.delete && !log.starts_remotely() => (
-            Decision::AdvanceStart(end),
-            (config.retention_bytes, config.retention_ms),
-        ),
-        Some(_) => return Decision::Keep,
+    let tier = log.tier().filter(|_| config.tiering.is_some());
+    let is_copied = tier.is_some_and(|tier| end <= tier.copied_end)
+        && !mutants.has(Mutant::KeepUploadedSegments);
+    let mut decide = |limits, expired| expire(log, oldest, check, limits, expired, now_ms, mutants);
+    if tier.is_none_or(|tier| is_copied && tier.oldest_copy == OldestCopy::Found(end)) {
+        return decide(local_limits(config), Decision::Delete);
+    }
+    let total = if config.delete && !log.starts_remotely() {
+        let limits = (config.retention_bytes, config.retention_ms);
+        decide(limits, Decision::AdvanceStart(end))
+    } else {
+        Decision::Keep
     };
+    match total {
+        Decision::Keep if is_copied => decide(local_limits(config), Decision::FindCopy(end)),
+        total => total,
+    }
+}
+
+/// Returns `expired` if the oldest segment exceeds one of the limits.
+fn expire(
+    log: DurableLog<'_>,
+    oldest: &Segment,
+    check: Check,
+    (bytes_max, retention_ms): (i64, i64),
+    expired: Decision,
+    now_ms: i64,
+    mutants: &mut Mutants,
+) -> Decision {
     let mut is_excess = |size: u64| {
         let excess = u64::try_from(bytes_max).map_or(0, |limit| size.saturating_sub(limit));
         let leaves_enough = excess >= u64::from(oldest.size);
@@ -161,6 +182,14 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         data.offsets.high_watermark,
         data.offsets.synced
     );
+    if let Some(tier) = data.tier.filter(|_| data.config.tiering.is_some()) {
+        invariant!(
+            cx.mutants,
+            next <= tier.durable_start || tier.oldest_copy == OldestCopy::Found(next),
+            "{}: deleting the offsets below {next} before their copy is found: {tier:?}",
+            data.identity.name()
+        );
+    }
     data.offsets.start = data.offsets.start.max(next);
     // The result of the segment's last read may still be on its way to a consumer, for which a tiered log keeps these records.
     data.aborted

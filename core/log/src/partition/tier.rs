@@ -17,6 +17,17 @@ pub struct Tier {
     pub durable_start: Offset,
     /// The local records below this offset have a committed copy in the object store. 0 until that is known.
     pub copied_end: Offset,
+    pub oldest_copy: OldestCopy,
+}
+
+/// The search for the copy of the oldest local segment, which ends at the given offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldestCopy {
+    /// The segment has not expired.
+    Unneeded,
+    Awaited(Offset),
+    /// This replica has found it in the object store, so the segment may go.
+    Found(Offset),
 }
 
 impl Tier {
@@ -25,6 +36,7 @@ impl Tier {
             start,
             durable_start: durable_start.min(start),
             copied_end: Offset(0),
+            oldest_copy: OldestCopy::Unneeded,
         }
     }
 }

@@ -20,6 +20,9 @@ pub struct LogView<'a> {
     pub config: &'a LogConfig,
     /// The log start offset. In a tiered log it may be below `start`.
     pub log_start: Offset,
+    /// Where the file of leader epochs began, if the log was opened with that file intact but with
+    /// no checkpointed start. That is the log's former start, or the offset before it.
+    pub lost_start: Option<Offset>,
     /// The first offset on the local disk.
     pub start: Offset,
     /// The end of the records that are known to be in the object store; 0 if there are none.

@@ -27,6 +27,8 @@ pub enum RemoteRequest {
     Lookup(ReadId, TimestampQuery),
     /// A follower is behind its leader's local log, which starts at this offset and epoch.
     Restore(Offset, LeaderEpoch),
+    /// Local retention waits until the copy of the oldest segment is found.
+    FindCopy,
 }
 
 /// Verified batches of a remote segment.
@@ -131,6 +133,32 @@ impl RemoteCache {
             .filter(|cached| cached.is_unread)
             .map(|cached| cached.block.memory())
             .sum()
+    }
+
+    /// The memory of a cached block, or 0 if its reader has reached its end.
+    #[must_use]
+    pub fn unread_bytes_of(&self, log: LogId, block: &RemoteBlock) -> u64 {
+        let cached = self.blocks.get(&(log, block.offsets.end));
+        cached
+            .filter(|cached| cached.is_unread)
+            .map_or(0, |_| block.memory())
+    }
+
+    /// Estimates the number of readers: one for each run of unread blocks, one for each of the
+    /// `positions` that has no block, and at least one for each log with a block.
+    #[must_use]
+    pub fn readers(&self, positions: &[(LogId, Offset)]) -> usize {
+        let mut by_log = BTreeMap::<LogId, usize>::new();
+        let mut run_end = None;
+        for (&(log, end), cached) in &self.blocks {
+            let begins_run = cached.is_unread && run_end != Some((log, cached.block.offsets.start));
+            *by_log.entry(log).or_default() += usize::from(begins_run);
+            run_end = cached.is_unread.then_some((log, end));
+        }
+        for &(log, offset) in positions {
+            *by_log.entry(log).or_default() += usize::from(self.block(log, offset).is_none());
+        }
+        by_log.into_values().map(|readers| readers.max(1)).sum()
     }
 
     /// Drops the blocks that are no longer used.

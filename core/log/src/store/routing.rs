@@ -6,6 +6,7 @@ use trialog_wire::ids::{LogId, Offset};
 
 use super::completeness::reject_if_journal_is_lost;
 use super::opener::{adopt_meta_properties, reject_if_moved_by_hand};
+use super::remote_cache::RemoteRequest;
 use super::state::LogStore;
 use crate::disk::{
     DirectoryOp, DiskResult, FileError, FileResult, FileUse, InFlight, Io, Lane, LogOp, Signal,
@@ -173,6 +174,7 @@ impl LogStore {
                 }
             }
             Signal::IndexRebuilt(read) => self.advance_read(cx, read, ReadInput::IndexRebuilt),
+            Signal::CopyAwaited(id) => self.remote.request(cx, id, RemoteRequest::FindCopy),
             Signal::TimestampLoaded => self.retention.resume(cx, io, logs),
             Signal::TimestampUnavailable(id) => self.retention.skip(io, id),
         }

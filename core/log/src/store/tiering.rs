@@ -1,5 +1,7 @@
 //! The part of the store's public interface that only tiered storage needs.
 
+use std::ops::Range;
+
 use trialog_base::io::{Component, Cx};
 use trialog_wire::ids::{LogId, Offset};
 
@@ -59,11 +61,22 @@ impl LogStore {
         self.logs.get(id)?.closed_segment(offset)
     }
 
-    /// The records below `end` have a committed copy, so local retention may delete them. A truncation voids this.
+    /// The records below `end` have a committed copy. A truncation voids this.
     pub fn note_copied(&mut self, id: LogId, end: Offset) {
         if let Some(log) = self.logs.get_mut(id) {
             log.note_copied(end);
         }
+    }
+
+    /// The offsets of the oldest segment, if local retention waits for [`LogStore::note_found`].
+    #[must_use]
+    pub fn awaiting_copy(&self, id: LogId) -> Option<Range<Offset>> {
+        self.logs.get(id)?.awaiting_copy()
+    }
+
+    /// The object store has intact copies of the oldest segment, which ends at `end`.
+    pub fn note_found(&mut self, cx: &mut Cx<'_>, id: LogId, end: Offset) {
+        self.with_log(cx, id, |log, cx, io| log.note_found(cx, io, end));
     }
 
     /// Like [`LogStore::truncate_fully`] to a `point` beyond the log end, but keeps the log start offset, and installs the point's state.

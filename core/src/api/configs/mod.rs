@@ -5,3 +5,4 @@ pub mod describe;
 pub mod describe_chunks;
 pub mod describe_quotas;
 pub mod list_resources;
+pub mod store_report;

@@ -118,14 +118,15 @@ impl Store {
         }
     }
 
+    /// The number of objects of the topic `t`.
     pub fn objects(&self) -> usize {
         match self.server {
             Some(_) => self
                 .request("GET")
                 .expect("a listing")
-                .matches("<Key>")
+                .matches("<Key>prefix/t-")
                 .count(),
-            None => files(&self.root()).len(),
+            None => segment_files(&self.root()).len(),
         }
     }
 
@@ -164,6 +165,15 @@ impl Drop for Store {
             let _ = child.wait();
         }
     }
+}
+
+/// The objects in a directory store, by name, without those that identify the store.
+pub fn segment_files(root: &Path) -> Vec<PathBuf> {
+    let binding = format!("{}/trialog-", root.display());
+    let mut objects = files(root);
+    objects.retain(|file| !file.to_string_lossy().starts_with(&binding));
+    objects.sort();
+    objects
 }
 
 /// The files in `dir` and below it.

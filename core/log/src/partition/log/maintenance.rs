@@ -238,7 +238,11 @@ impl Log {
             _ => retention::decide(DurableLog::of(&self.data), check, now_ms, cx.mutants),
         };
         match decision {
-            Decision::Keep => self.cleanup = Cleanup::BelowStart,
+            Decision::Keep => {
+                self.cleanup = Cleanup::BelowStart;
+                self.forget_copy();
+            }
+            Decision::FindCopy(end) => self.await_copy(io, end),
             Decision::Wait => {}
             Decision::Sync => {
                 self.fill(cx, io);

@@ -268,6 +268,7 @@ impl Log {
             config,
             start: offsets.start,
             log_start: self.data.log_start(),
+            lost_start: self.data.epochs.lost_start(),
             copied_end: self.data.tier.map_or(Offset(0), |tier| tier.copied_end),
             durable_start: self.data.durable_log_start(),
             end: offsets.end,

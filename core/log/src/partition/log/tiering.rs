@@ -1,11 +1,15 @@
 //! The operations of a tiered log.
 
+use std::ops::Range;
+
+use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
 use super::state::Log;
+use crate::disk::{Io, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::transaction_index::AbortedTransactions;
-use crate::partition::tier::{ClosedSegment, RestorePoint};
+use crate::partition::tier::{ClosedSegment, OldestCopy, RestorePoint};
 
 impl Log {
     pub fn log_start(&self) -> Offset {
@@ -23,6 +27,39 @@ impl Log {
     pub fn note_copied(&mut self, end: Offset) {
         if let Some(tier) = &mut self.data.tier {
             tier.copied_end = end;
+        }
+    }
+
+    pub fn awaiting_copy(&self) -> Option<Range<Offset>> {
+        let (tier, start) = (self.data.tier?, self.data.offsets.start);
+        match tier.oldest_copy {
+            OldestCopy::Awaited(end) if start < end && end <= tier.copied_end => Some(start..end),
+            _ => None,
+        }
+    }
+
+    pub fn note_found(&mut self, cx: &mut Cx<'_>, io: &mut Io, end: Offset) {
+        if let Some(tier) = &mut self.data.tier
+            && tier.oldest_copy == OldestCopy::Awaited(end)
+        {
+            tier.oldest_copy = OldestCopy::Found(end);
+            self.apply_retention(cx, io);
+        }
+    }
+
+    pub(super) fn await_copy(&mut self, io: &mut Io, end: Offset) {
+        if let Some(tier) = &mut self.data.tier
+            && tier.oldest_copy != OldestCopy::Awaited(end)
+        {
+            tier.oldest_copy = OldestCopy::Awaited(end);
+            io.signal(Signal::CopyAwaited(self.data.id()));
+        }
+    }
+
+    /// The copy may be gone by the time that the segment expires again.
+    pub(super) fn forget_copy(&mut self) {
+        if let Some(tier) = &mut self.data.tier {
+            tier.oldest_copy = OldestCopy::Unneeded;
         }
     }
 

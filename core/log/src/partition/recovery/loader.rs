@@ -12,7 +12,9 @@ use super::lengths::Lengths;
 use super::listing::Listing;
 use super::swap::InterruptedSwap;
 use crate::disk::{FileUse, Io, LogOp, LogPlan, Signal};
-use crate::format::checkpoint::{LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata};
+use crate::format::checkpoint::{
+    CheckpointKind, LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata,
+};
 use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::EntryCounts;
 use crate::format::journal_check::REMEDY;
@@ -143,7 +145,16 @@ impl Loader {
             (PARTITION_METADATA, Some(content)) => {
                 self.topic_id = decode_partition_metadata(&content)
             }
-            (LEADER_EPOCHS, Some(content)) => data.epochs.load(&content),
+            (LEADER_EPOCHS, Some(content)) => {
+                data.epochs.load(&content);
+                if data
+                    .checkpointed
+                    .get(CheckpointKind::StartOffsets)
+                    .is_none()
+                {
+                    data.epochs.note_start_lost();
+                }
+            }
             // Without the limit, any gap may come from compaction. That loses no record.
             (gaps::FILE, Some(content)) => {
                 data.gaps.limit = gaps::decode(content).unwrap_or(Offset(i64::MAX))

@@ -1,0 +1,146 @@
+//! The problems of tiered storage in the operator's words, for the log and for `trialog status`.
+
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use trialog_base::event::{Event, Level};
+use trialog_wire::ids::{LogId, Offset, Uuid};
+
+use crate::audits::Audits;
+use crate::binding::Obstacle;
+use crate::context::Context;
+
+/// The encoded report must fit in a string of the protocol.
+const PARTITIONS_MAX: usize = 20;
+
+/// One problem of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreProblem {
+    /// What is wrong.
+    pub what: String,
+    /// The remedy.
+    pub to_do: String,
+}
+
+impl StoreProblem {
+    /// The requests of `node` fail.
+    #[must_use]
+    pub fn failing(node: i32) -> StoreProblem {
+        StoreProblem {
+            what: format!("Node {node} cannot use the object store, or the store is slow."),
+            to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
+        }
+    }
+
+    fn of_obstacle(ctx: &Context, obstacle: Obstacle) -> StoreProblem {
+        let node = ctx.logs.config.node_id();
+        let url = ctx.logs.config.trialog_remote_url().unwrap_or_default();
+        let rebind = format!("`trialog cluster rebind-store --broker {node}`");
+        let (what, to_do) = match obstacle {
+            Obstacle::WrongStore => (
+                format!(
+                    "Node {node} has the wrong object store: {url} lacks the marker of this cluster."
+                ),
+                format!(
+                    "Correct trialog.remote.url, the endpoint or the mount. If the cluster has moved to this store, or the store was emptied, run {rebind}."
+                ),
+            ),
+            Obstacle::Unconfirmed => (
+                format!("No other broker has seen the object store {url} of node {node}."),
+                format!(
+                    "Give all brokers the same store, and start them. If this store is the right one and no other broker can confirm it, run {rebind}."
+                ),
+            ),
+            Obstacle::RestoredCopy => (
+                format!(
+                    "Node {node} seems to belong to a restored copy of a cluster: another history of this cluster has used the object store {url}."
+                ),
+                format!(
+                    "Stop the other cluster for good, or give this one its own copy of the store. Then run {rebind}."
+                ),
+            ),
+        };
+        let to_do = to_do + " Until then the node uploads nothing, and keeps its local segments.";
+        StoreProblem { what, to_do }
+    }
+
+    fn of_missing(ctx: &Context, log: LogId, offsets: Range<Offset>) -> Option<StoreProblem> {
+        let view = ctx.view(log)?;
+        let (topic, index, Range { start, end }) = (view.topic, view.partition, offsets);
+        let last = end.0 - 1;
+        let what = format!(
+            "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are missing or truncated."
+        );
+        let mut to_do = format!(
+            "Remove any lifecycle rule that expires objects, and restore them if you can. A replica that still has the records uploads them when its local retention ends. To skip them, run `trialog topic delete-records {topic} --partition {index} --before {end}`."
+        );
+        if view.log_start < start {
+            to_do += &format!(" That also deletes the offsets from {} on.", view.log_start);
+        }
+        Some(StoreProblem { what, to_do })
+    }
+}
+
+/// The state of tiered storage on one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreReport {
+    /// The id of the cluster's store, if this broker may write to it.
+    pub store: Option<Uuid>,
+    /// Empty if the broker is healthy.
+    pub problems: Vec<StoreProblem>,
+}
+
+impl StoreReport {
+    /// Collects the problems, and logs those that are new and have no warning of their own.
+    pub(crate) fn update(
+        &mut self,
+        ctx: &mut Context,
+        obstacle: Option<Obstacle>,
+        audits: &Audits,
+    ) {
+        let obstacle = obstacle.map(|obstacle| StoreProblem::of_obstacle(ctx, obstacle));
+        let missing = audits.missing(ctx).take(PARTITIONS_MAX);
+        let missing = missing.filter_map(|(log, range)| StoreProblem::of_missing(ctx, log, range));
+        let mut problems = Vec::from_iter(obstacle.into_iter().chain(missing));
+        for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
+            ctx.cx.out.event(Event::Note {
+                level: Level::Warn,
+                message: format!("Tiered storage: {} {}", problem.what, problem.to_do),
+            });
+        }
+        let node = ctx.logs.config.node_id();
+        problems.extend(ctx.io.health.damage().map(|damage| StoreProblem {
+            what: format!("Node {node} has found damage in tiered storage: {damage}."),
+            to_do: "The node's log has any further cases. Readers stop at damaged remote records, and a damaged local segment is not uploaded.".to_owned(),
+        }));
+        if ctx.io.health.has_failures() {
+            problems.push(StoreProblem::failing(node));
+        }
+        self.problems = problems;
+    }
+
+    /// The report as JSON.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let problems = self.problems.iter();
+        let problems = problems.map(|problem| json!([problem.what, problem.to_do]));
+        let store = self.store.map(|store| store.to_string());
+        json!({ "store": store, "problems": Vec::from_iter(problems) }).to_string()
+    }
+
+    /// `None` unless [`StoreReport::encode`] has written `text`.
+    #[must_use]
+    pub fn decode(text: &str) -> Option<StoreReport> {
+        let report: Value = serde_json::from_str(text).ok()?;
+        let problems = report["problems"].as_array()?.iter().map(|problem| {
+            Some(StoreProblem {
+                what: problem[0].as_str()?.to_owned(),
+                to_do: problem[1].as_str()?.to_owned(),
+            })
+        });
+        Some(StoreReport {
+            store: report["store"].as_str().and_then(|id| id.parse().ok()),
+            problems: problems.collect::<Option<_>>()?,
+        })
+    }
+}

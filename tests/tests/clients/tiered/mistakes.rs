@@ -1,0 +1,177 @@
+//! An operator's mistakes with the object store: a wrong one, lost objects, and a restored cluster.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use trialog_tests::broker::{Kind, Setup, run};
+use trialog_tests::cli::Cli;
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
+
+use super::store::{Store, files, segment_files};
+use super::{PROPERTIES, Topic, await_remote, local_start, single_node, status, tiered};
+
+/// As in [`PROPERTIES`].
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Each node reaches its store through a link, which it follows at its start.
+fn link_store(data: &Path, store: &Path) -> PathBuf {
+    let link = data.with_extension("store");
+    fs::create_dir_all(store).expect("a store");
+    let _ = fs::remove_file(&link);
+    symlink(store, &link).expect("a link");
+    link
+}
+
+fn start_cluster(home: &Path, store_of: impl Fn(&Path) -> PathBuf) -> (Cluster, Topic) {
+    let cluster = Cluster::start_on(home, &PROPERTIES, |setup| {
+        let link = link_store(setup.data(), &store_of(setup.data()));
+        setup.with("trialog.remote.url", &format!("file://{}", link.display()))
+    });
+    let topic = Topic::create(cluster.bootstraps().join(","), NODES, 1 << 20);
+    (cluster, topic)
+}
+
+fn switch_store(cluster: &mut Cluster, at: usize, store: &Path) {
+    cluster.stop(at);
+    link_store(cluster.data(at), store);
+    cluster.restart(at);
+}
+
+/// Returns the output of `trialog status` once it has `text`.
+fn await_problem(cli: &Cli, text: &str) -> String {
+    let mut output = String::new();
+    until(&format!("status reports: {text}"), || {
+        let (is_healthy, wrapped) = status(&cli.0);
+        output = Vec::from_iter(wrapped.split_whitespace()).join(" ");
+        !is_healthy && output.contains(text)
+    });
+    output
+}
+
+fn await_health(cli: &Cli) {
+    until("the cluster is healthy", || status(&cli.0).0);
+}
+
+#[test]
+fn a_leader_with_the_wrong_store_loses_nothing() {
+    let home = tempfile::tempdir().expect("a home");
+    let (mut cluster, mut topic) = start_cluster(home.path(), |data| data.with_extension("own"));
+    let first = topic.fill_segment();
+    await_problem(&topic.cli, "No other broker has seen the object store");
+
+    // The followers agree on a store. The leader keeps its own.
+    let leader = cluster.topics(0)["t"][0] as usize - 1;
+    let right = cluster.data((leader + 1) % NODES).with_extension("own");
+    switch_store(&mut cluster, (leader + 2) % NODES, &right);
+    let link = cluster.data(leader).with_extension("store");
+    let problem = format!("has the wrong object store: file://{}", link.display());
+    await_problem(&topic.cli, &problem);
+    topic.fill_segment();
+    assert_eq!(segment_files(&link), [] as [PathBuf; 0]);
+    assert_eq!(local_start(cluster.data(leader)), Some(first));
+
+    switch_store(&mut cluster, leader, &right);
+    let last = topic.fill_segment();
+    (0..NODES).for_each(|at| await_remote(cluster.data(at), last));
+    await_health(&topic.cli);
+    topic.check();
+}
+
+#[test]
+fn a_follower_uploads_the_records_that_only_it_has() {
+    let home = tempfile::tempdir().expect("a home");
+    let store = home.path().join("objects");
+    let (mut cluster, mut topic) = start_cluster(home.path(), |_| store.clone());
+    topic.cli.text("topic alter t -X local.retention.bytes=-2");
+    topic.fill_segment();
+    let last = topic.fill_segment();
+    let leader = cluster.topics(0)["t"][0] as usize - 1;
+    let follower = (leader + 1) % NODES;
+    await_health(&topic.cli);
+    cluster.stop(follower);
+    topic.cli.text("topic alter t -X local.retention.bytes=1");
+    for at in (0..NODES).filter(|at| *at != follower) {
+        await_remote(cluster.data(at), last);
+    }
+
+    // The first copy loses its indexes, and the second the end of its records.
+    let objects = segment_files(&store);
+    fs::remove_file(&objects[0]).expect("the indexes");
+    let records = fs::read(&objects[4]).expect("the records");
+    fs::write(&objects[4], &records[..records.len() - 1]).expect("a shorter object");
+    await_problem(&topic.cli, "of t-0 cannot be read");
+
+    cluster.restart(follower);
+    await_remote(cluster.data(follower), last);
+    topic.check();
+    await_health(&topic.cli);
+}
+
+#[test]
+fn status_names_expired_offsets_and_the_command_that_skips_them() {
+    let (home, store) = (tempfile::tempdir().expect("a home"), Store::directory());
+    let setup = single_node(home.path(), &store);
+    let broker = setup.start();
+    let mut topic = Topic::create(broker.bootstrap(), 1, 1 << 20);
+    topic.fill_segment();
+    await_remote(setup.data(), topic.fill_segment());
+
+    // The marker expires with the first copy.
+    let objects = segment_files(&store.root());
+    for file in files(&store.root()) {
+        if file.extension().is_some_and(|end| end == "marker") || objects[..3].contains(&file) {
+            fs::remove_file(file).expect("an object");
+        }
+    }
+    let name = objects[3].file_name().expect("a name").to_string_lossy();
+    let end: usize = name[..20].parse().expect("an offset");
+    let output = await_problem(&topic.cli, &format!("offsets 0 to {} of t-0", end - 1));
+    let command = format!("topic delete-records t --partition 0 --before {end}");
+    assert!(output.contains(&command), "{output}");
+    topic.cli.text(&command);
+    await_health(&topic.cli);
+    topic.lines = topic.lines.split_inclusive('\n').skip(end).collect();
+    topic.check();
+}
+
+#[test]
+fn a_restored_copy_leaves_the_objects_of_its_original_alone() {
+    let homes = [(); 2].map(|()| tempfile::tempdir().expect("a home"));
+    let store = Store::directory();
+    let setup = single_node(homes[0].path(), &store);
+    let mut original = setup.start();
+    let mut topic = Topic::create(original.bootstrap(), 1, 1 << 20);
+    await_remote(setup.data(), topic.fill_segment());
+    // A backup of an idle cluster has all stamps, so only the copy's claim reveals it.
+    std::thread::sleep(REQUEST_TIMEOUT);
+    let backup = homes[1].path().join("data");
+    let pid = Pid::from_raw(original.pid().cast_signed()).expect("a process");
+    kill_process(pid, Signal::STOP).expect("a pause");
+    run(
+        Command::new("cp").arg("-a").args([setup.data(), &backup]),
+        TIMEOUT,
+    );
+    kill_process(pid, Signal::CONT).expect("a process");
+
+    let copy = tiered(Setup::new(Kind::Trialog, homes[1].path(), &backup), &store).start();
+    let cli = Cli(copy.bootstrap());
+    cli.text("topic delete t");
+    await_problem(&cli, "restored copy of a cluster");
+    // Objects are deleted after four request timeouts.
+    std::thread::sleep(5 * REQUEST_TIMEOUT);
+    await_health(&topic.cli);
+    topic.check();
+
+    original.stop();
+    cli.spawn("cluster rebind-store --broker 1")
+        .fails(64, "--yes");
+    cli.text("cluster rebind-store --broker 1 --yes");
+    until("the copy has deleted the objects", || store.objects() == 0);
+    await_health(&cli);
+    let _original = setup.start();
+    await_problem(&topic.cli, "restored copy of a cluster");
+}
