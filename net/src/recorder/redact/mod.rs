@@ -40,8 +40,8 @@ pub(super) struct Redactor {
     keep_payloads: bool,
     files: Files,
     connections: Connections,
-    /// The requests in flight for manifests and indexes, which have no record contents, and which a replay needs.
-    index_requests: BTreeSet<Token>,
+    /// The requests in flight for objects without record contents.
+    kept_objects: BTreeSet<Token>,
 }
 
 /// Part of a file that can only be redacted once it is complete, because its checksums span the parts.
@@ -129,7 +129,7 @@ impl Redactor {
                 }
             }
             Input::Object { token, result } => {
-                if !self.index_requests.remove(token)
+                if !self.kept_objects.remove(token)
                     && !self.keep_payloads
                     && let Ok(ObjectDone::Read(bytes)) = result
                 {
@@ -163,8 +163,17 @@ impl Redactor {
 
     /// Must see every request to the object store.
     pub(super) fn requested(&mut self, token: Token, key: &str) {
-        if key.ends_with(".indexes") || key.ends_with(".rsm-manifest") {
-            self.index_requests.insert(token);
+        // The core parses these objects itself, so a replay needs their bytes.
+        const WITHOUT_RECORDS: [&str; 6] = [
+            ".indexes",
+            ".rsm-manifest",
+            ".marker",
+            ".proposal",
+            ".owner",
+            ".claim",
+        ];
+        if WITHOUT_RECORDS.iter().any(|suffix| key.ends_with(suffix)) {
+            self.kept_objects.insert(token);
         }
     }
 
