@@ -86,7 +86,7 @@ pub enum ObjectDone {
 /// Why a request failed. It has no text, because a store's error message may quote credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectError {
-    /// The object, the upload or the bucket does not exist.
+    /// The object or the upload does not exist.
     NotFound,
     /// The store rejected the credentials.
     Denied,
@@ -99,7 +99,7 @@ pub enum ObjectError {
 impl fmt::Display for ObjectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            ObjectError::NotFound => "the object or the bucket does not exist",
+            ObjectError::NotFound => "the object does not exist",
             ObjectError::Denied => "access is denied",
             ObjectError::TimedOut => "the request timed out",
             ObjectError::Failed => {
