@@ -29,7 +29,10 @@ pub(in crate::plan) fn with_allowed_workloads(
     }
     let mut plan = draw(&cx)?;
     let config = plan.cluster.config(&plan.properties)?;
-    if cx.has_clients() || cx.root.get("topics").is_written() || permits_loss(&plan, &config) {
+    // These clients always use `acks=all`, and their records would count as a test of the user's.
+    let has_other_acks = cx.acks.is_some_and(|acks| acks != -1);
+    let has_own_workload = cx.has_clients() || cx.root.get("topics").is_written();
+    if has_own_workload || has_other_acks || permits_loss(&plan, &config) {
         return Ok(plan);
     }
     let additions: [fn(&mut Context<'_>); 3] = [
