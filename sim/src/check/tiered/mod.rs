@@ -3,6 +3,7 @@
 //! Consumers check that both tiers return the same records.
 
 mod binding;
+mod disabling;
 mod repairs;
 mod retention;
 mod verification;
@@ -80,6 +81,7 @@ pub struct TieredModel {
     /// The objects of segments as a store without faults would have them.
     written: BTreeMap<String, Bytes>,
     binding: Binding,
+    disabling: disabling::Disabling,
     verifications: verification::Verifications,
     /// The next offset in each partition of the metadata topic.
     next: BTreeMap<i32, i64>,
@@ -180,7 +182,7 @@ impl TieredModel {
             }
         }
         self.check_catalog(machine, at)?;
-        self.note_dropped_tiers(machine, model);
+        self.note_dropped_tiers(machine, at, model);
         let process = (at, machine.incarnation);
         self.verifications.begin_step(process);
         for (node, replica, view) in
@@ -566,26 +568,6 @@ impl TieredModel {
         accepts: impl Fn(&BatchHeader) -> bool,
     ) -> Option<i64> {
         (covered_end(self.finished(key), range.start, accepts)..range.end).next()
-    }
-
-    /// Without tiering, a replica starts at its first local segment. It may apply both changes in
-    /// one step, so its configuration need not show that.
-    fn note_dropped_tiers(&mut self, machine: &Machine, model: &mut Model) {
-        let Some(node) = machine.node().filter(|_| !model.tiers.disabled.is_empty()) else {
-            return;
-        };
-        for view in node.store().logs().filter_map(|log| node.store().view(log)) {
-            if view.log_start == view.start && model.tiers.disabled.contains(view.topic) {
-                let observed = self.partitions.entry(key_of(&view)).or_default();
-                if observed.log_start < view.start.0 {
-                    observed.log_start = view.start.0;
-                    model.remote_records_dropped(
-                        &format!("{}-{}", view.topic, view.partition),
-                        view.start.0,
-                    );
-                }
-            }
-        }
     }
 }
 
