@@ -18,20 +18,7 @@ defaults:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # As root in Debian, tests/run installs its own tools. The power loss tests need FUSE and loop devices.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --volume /dev:/dev
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          # The upgrade test builds the previous release.
-          fetch-depth: 0
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$PWD"
-      - run: tests/run
+    uses: ./.github/workflows/tests.yml
 
   build:
     strategy:
@@ -51,7 +38,7 @@ jobs:
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
           sudo apt-get update
-          sudo apt-get install -y buildah podman
+          sudo apt-get install -y buildah podman bash-static busybox-static
       - run: bin/deploy/release
         env:
           DEBEMAIL: ${{ vars.DEBEMAIL }}
@@ -76,6 +63,19 @@ jobs:
           until podman healthcheck run smoke; do sleep 1; done
           podman exec smoke trialog status
           podman stop smoke
+      - name: Run the Kafka image
+        timeout-minutes: 5
+        run: |
+          podman load -i target/dist/*.kafka.tar
+          podman run -d --name kafka "trialog-kafka:$(target/release/trialog --version | cut -d ' ' -f 2)"
+          podman exec kafka kafka-topics --bootstrap-server localhost:9092 --create --topic smoke
+          podman stop kafka
+      - name: Run the wheel
+        timeout-minutes: 5
+        run: |
+          python3 -m venv "$RUNNER_TEMP/venv"
+          "$RUNNER_TEMP/venv/bin/pip" install target/dist/*.whl
+          "$RUNNER_TEMP/venv/bin/python" -c 'import trialog; trialog.Cluster(3).create_topic("smoke")'
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
@@ -92,6 +92,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: "{amd64,arm64}"
           path: dist
           merge-multiple: true
       - name: Verify the checksums

@@ -587,6 +587,8 @@ const COMMON_PATHS: &[&str] = &[
     // Prometheus's HTTP API.
     "/api/v1/query",
     "/etc/kafka/secrets",
+    "/opt/kafka/bin/",
+    "/usr/share",
     "/tmp/kafka-logs",
     "/data/",
 ];

@@ -5,8 +5,8 @@
 
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use rustix::process::Signal;
 
@@ -29,6 +29,8 @@ enum Event {
     Request(Order, Responder),
     /// The operator has sent a stop signal.
     Stop,
+    /// With `--until-stdin-closes`: the caller has finished with the cluster, or has died.
+    StdinClosed,
 }
 
 struct Cluster<'a> {
@@ -58,6 +60,9 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     })?;
     let stops = events.clone();
     signals::on_stop(move || drop(stops.send(Event::Stop)))?;
+    if args.until_stdin_closes {
+        watch_stdin(events.clone());
+    }
     let mut plan = Plan::of(args, count)?;
     let mut cluster = Cluster {
         nodes: plan.nodes()?,
@@ -99,6 +104,7 @@ impl Cluster<'_> {
                 Event::Serves(process, in_time) => self.serves(process, in_time),
                 Event::Request(order, responder) => self.handle_order(order, responder),
                 Event::Stop => self.stop(),
+                Event::StdinClosed => break,
             }
         }
         self.fault.take().map_or(Ok(()), Err)
@@ -403,6 +409,16 @@ impl Cluster<'_> {
         }
         self.is_stopping = true;
     }
+}
+
+/// Reports the end of stdin. The parent-death signal is no substitute: it fires as soon as the
+/// caller's spawning thread ends.
+fn watch_stdin(events: Sender<Event>) {
+    thread::spawn(move || {
+        // A read error also ends the input.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        drop(events.send(Event::StdinClosed));
+    });
 }
 
 /// Waits until a node serves clients and lists all of `brokers` as live. Returns false after a timeout.

@@ -44,6 +44,9 @@ pub struct Args {
     /// Set a property, overriding the environment (KAFKA_NUM_PARTITIONS is num.partitions).
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
+    /// Kill the nodes and exit when stdin closes. With a pipe as stdin, the cluster cannot outlive its caller.
+    #[arg(long, requires = "nodes")]
+    until_stdin_closes: bool,
     #[command(flatten)]
     options: serve::Options,
 }

@@ -2,7 +2,7 @@
 //!
 //! The result is written to `node1.properties` and so on, beside the directories. `trialog start` can run a node from such a file, too.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -56,6 +56,8 @@ pub struct Plan<'a> {
     controllers: u16,
     /// The client port of node 1. The other controllers' client ports follow, then their controller ports, then the added brokers' ports.
     first_port: u16,
+    /// Held while the cluster exists: see [`reserve_ports`].
+    _reservations: Vec<UdpSocket>,
     /// The lowest client port and metrics port that the next added broker may take.
     next_port: u16,
     next_metrics_port: u16,
@@ -92,7 +94,7 @@ impl<'a> Plan<'a> {
         let cluster_id = cluster_id(&base, count)?;
         let metrics = metrics_endpoints(args, count)?;
         let host = args.host.as_deref().unwrap_or(HOST);
-        let first_port = free_ports(host, args.port.unwrap_or(PORT), count)?;
+        let (first_port, reservations) = free_ports(host, args.port.unwrap_or(PORT), count)?;
         Ok(Plan {
             cluster_id,
             base,
@@ -101,6 +103,7 @@ impl<'a> Plan<'a> {
             common,
             controllers: count,
             first_port,
+            _reservations: reservations,
             next_port: first_port + 2 * count,
             next_metrics_port: metrics.last().map_or(0, |last| last.port.saturating_add(1)),
             metrics,
@@ -262,8 +265,17 @@ fn metrics_endpoints(args: &Args, count: u16) -> Result<Vec<Endpoint>, Failure> 
         .collect())
 }
 
+/// Binds the UDP ports with these numbers, as locks among clusters with `--port 0`. The TCP ports
+/// are free before a node starts and while it is down, so another cluster could pick them.
+fn reserve_ports(ports: std::ops::Range<u16>) -> Option<Vec<UdpSocket>> {
+    ports
+        .map(|port| UdpSocket::bind((HOST, port)).ok())
+        .collect()
+}
+
 /// The first of the consecutive free ports that the nodes need: the client ports, then the controller ports.
-fn free_ports(host: &str, requested: u16, count: u16) -> Result<u16, Failure> {
+/// Ports that it picks at random come with their reservations.
+fn free_ports(host: &str, requested: u16, count: u16) -> Result<(u16, Vec<UdpSocket>), Failure> {
     let taken = |first: u16| {
         (0..2 * count).find_map(|nth| {
             let host = if nth < count { host } else { HOST };
@@ -276,7 +288,10 @@ fn free_ports(host: &str, requested: u16, count: u16) -> Result<u16, Failure> {
         // Below those that the system gives to clients, who would take them while a node is down.
         let mut tries = (0..1000).map(|_| rand::random_range(20_000..32_000));
         return tries
-            .find(|first| taken(*first).is_none())
+            .find_map(|first: u16| {
+                let reservations = reserve_ports(first..first + 2 * count)?;
+                taken(first).is_none().then_some((first, reservations))
+            })
             .ok_or_else(|| Failure::failed("found no free ports. Set the first one with --port."));
     }
     if requested > u16::MAX - 2 * count {
@@ -285,7 +300,7 @@ fn free_ports(host: &str, requested: u16, count: u16) -> Result<u16, Failure> {
         )));
     }
     match taken(requested) {
-        None => Ok(requested),
+        None => Ok((requested, Vec::new())),
         Some(why) => Err(Failure::failed(format_args!(
             "{why}. The cluster needs {} ports starting at {requested}: choose others with --port, or --port 0 for free ones.",
             2 * count

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::messages::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use serde_json::Value;
+use serde_json::{Value, json};
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, text};
@@ -19,6 +19,7 @@ use trialog_tests::tls::fixture;
 
 const DOMAIN: &str = "trialog-nodes.logs.svc.cluster.local";
 const SECURED: &str = "tls.secretName=tls,scram.secretName=admin";
+const EXTERNAL: &str = "external.enabled=true,external.host=kafka-{ordinal}.test";
 const PASSWORD: &str = "a $ecret]=";
 
 /// A template that prints the documents of a YAML file as one line of JSON.
@@ -45,7 +46,7 @@ fn chart() -> PathBuf {
     root().join("bin/deploy/helm/trialog")
 }
 
-/// The chart's objects by kind.
+/// The chart's objects by kind, and its Services by name.
 fn render(values: &str) -> BTreeMap<String, Value> {
     let converter = tempfile::tempdir().unwrap();
     let write = |name, text: &str| fs::write(converter.path().join(name), text).unwrap();
@@ -56,8 +57,14 @@ fn render(values: &str) -> BTreeMap<String, Value> {
     let text = output(helm_template(converter.path(), "unused=1"));
     let line = text.lines().find(|line| line.starts_with('{')).unwrap();
     let list: Value = serde_json::from_str(line).unwrap();
-    let by_kind = |object: &Value| (string(&object["kind"]).to_owned(), object.clone());
-    items(&list["items"]).iter().map(by_kind).collect()
+    let entry = |object: &Value| {
+        let key = match string(&object["kind"]) {
+            "Service" => string(&object["metadata"]["name"]),
+            kind => kind,
+        };
+        (key.to_owned(), object.clone())
+    };
+    items(&list["items"]).iter().map(entry).collect()
 }
 
 fn output(mut process: Process) -> String {
@@ -97,8 +104,8 @@ impl Release {
         fs::write(tls.join("tls.crt"), block("CERTIFICATE")).unwrap();
         fs::write(tls.join("tls-combined.pem"), &pem).unwrap();
         fs::copy(fixture("ca.pem"), tls.join("ca.crt")).unwrap();
-        let ports =
-            (0..4).flat_map(|pod| [9092, 9093, 9094, 9404].map(|port| ((pod, port), free_port())));
+        let ports = (0..4)
+            .flat_map(|pod| [9092, 9093, 9094, 9095, 9404].map(|port| ((pod, port), free_port())));
         Release {
             home,
             objects: render(values),
@@ -130,6 +137,10 @@ impl Release {
                 &format!("trialog-{owner}.{DOMAIN}:{port}"),
                 &format!("localhost:{real}"),
             );
+            text = text.replace(
+                &format!("kafka-{owner}.test:{port}"),
+                &format!("localhost:{real}"),
+            );
             if owner == pod {
                 text = text.replace(&format!("0.0.0.0:{port}"), &format!("127.0.0.1:{real}"));
             }
@@ -141,6 +152,7 @@ impl Release {
             Vec::from_iter((0..usize::try_from(replicas).unwrap()).map(|pod| self.metrics(pod)));
         let home = self.home.path().display();
         text.replace(&format!("{DOMAIN}:9404"), &all.join(","))
+            .replace("/data/store", &format!("{home}/store"))
             .replace("/etc/trialog/tls", &format!("{home}/tls"))
             .replace("/etc/trialog/config", &format!("{home}/config-{pod}"))
             .replace("/var/lib/trialog", &self.volume(pod).display().to_string())
@@ -343,9 +355,108 @@ fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
         ("replicaCount=3", "replicaCount"),
         (r"config.log\.dirs=/data", "the chart manages log.dirs"),
         ("tls.combinedPem=a.pem", "needs tls.secretName"),
+        (EXTERNAL, "without a login"),
+        (
+            "external.enabled=true,external.allowAnonymous=true",
+            "needs external.host",
+        ),
+        ("env[0].name=KAFKA_LOG_DIRS", "manages KAFKA_LOG_DIRS"),
+        ("extraVolumes[0].name=data", "has a volume named data"),
+        (
+            "serviceAccount.annotations.a=b",
+            "needs serviceAccount.create",
+        ),
     ] {
         helm_template(&chart(), values).fails(1, message);
     }
+}
+
+#[test]
+fn each_pod_advertises_its_external_service() {
+    let anonymous =
+        format!("{EXTERNAL},external.allowAnonymous=true,external.annotations.dns=k{{ordinal}}");
+    let mut templates = Vec::new();
+    for (values, host, port, node_port) in [
+        ("external.port=443", "kafka-3.test", 443, None),
+        ("external.host=kafka.test", "kafka.test", 9099, None),
+        (
+            "external.type=NodePort,external.port=30000",
+            "kafka-3.test",
+            30004,
+            Some(30004),
+        ),
+    ] {
+        let objects = render(&format!("{anonymous},replicas=4,{values}"));
+        let properties = string(&objects["ConfigMap"]["data"]["trialog-3.properties"]);
+        assert!(properties.contains(&format!(",EXTERNAL://{host}:{port}\n")));
+        let service = &objects["trialog-ext-3"];
+        assert_eq!(service["metadata"]["annotations"]["dns"], "k3");
+        let spec = &service["spec"];
+        assert_eq!(spec["ports"][0]["port"], port);
+        assert_eq!(spec["ports"][0]["nodePort"].as_u64(), node_port);
+        assert_eq!(spec["publishNotReadyAddresses"], true);
+        assert_eq!(
+            spec["selector"]["statefulset.kubernetes.io/pod-name"],
+            "trialog-3"
+        );
+        assert_eq!(objects["trialog-external"]["spec"]["type"], spec["type"]);
+        let template = objects["StatefulSet"]["spec"]["template"].clone();
+        assert!(
+            !templates.contains(&template),
+            "a new address restarts the pods"
+        );
+        templates.push(template);
+    }
+}
+
+#[test]
+fn a_pod_serves_external_clients_and_uploads_to_an_extra_volume() {
+    let values = [
+        SECURED,
+        EXTERNAL,
+        "replicas=1,serviceAccount.create=true,serviceAccount.annotations.role=uploader",
+        r"config.remote\.log\.storage\.system\.enable=true",
+        r"config.remote\.log\.manager\.task\.interval\.ms=100",
+        r"config.rlmm\.config\.remote\.log\.metadata\.topic\.num\.partitions=1",
+        "env[0].name=KAFKA_TRIALOG_REMOTE_URL,env[0].value=file:///data/store/segments",
+        "envFrom[0].secretRef.name=keys",
+        "extraVolumes[0].name=store,extraVolumes[0].persistentVolumeClaim.claimName=shared",
+        "extraVolumeMounts[0].name=store,extraVolumeMounts[0].mountPath=/data/store",
+    ];
+    let mut release = Release::install(&values.join(","));
+    let account = &release.objects["ServiceAccount"]["metadata"];
+    assert_eq!(account["annotations"]["role"], "uploader");
+    let spec = &release.template()["spec"];
+    assert_eq!(spec["serviceAccountName"], account["name"]);
+    assert_eq!(items(&spec["volumes"]).last().unwrap()["name"], "store");
+    for container in [&spec["initContainers"][0], &spec["containers"][0]] {
+        assert_eq!(
+            container["envFrom"],
+            json!([{"secretRef": {"name": "keys"}}])
+        );
+        let mount = json!({"name": "store", "mountPath": "/data/store"});
+        assert!(items(&container["volumeMounts"]).contains(&mount));
+    }
+
+    let store = release.home.path().join("store");
+    fs::create_dir(&store).unwrap();
+    release.start(0);
+    release.await_probes(0);
+    output(release.exec(
+        0,
+        "topic create t -X remote.storage.enable=true -X segment.bytes=1048576",
+    ));
+    let line = "x".repeat(600_000) + "\n";
+    (0..2).for_each(|_| release.produce(0, &line));
+    let consumed = output(release.exec(0, "consume t -e -b kafka-0.test:9095"));
+    assert!(consumed == line.repeat(2));
+    until("the store has the topic", || {
+        let mut entries = fs::read_dir(store.join("segments"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        entries.any(|entry| entry.file_name().to_string_lossy().starts_with("t-"))
+    });
 }
 
 #[test]

@@ -45,6 +45,8 @@ fn the_package_runs_the_quick_start_and_its_unit() {
          mkdir tarball
          tar -xf trialog-*.tar.gz -C tarball --strip-components 1
          cmp tarball/trialog usr/bin/trialog
+         cmp tarball/THIRD-PARTY-NOTICES.txt usr/share/doc/trialog/THIRD-PARTY-NOTICES.txt
+         grep -q '^object_store .*: NOTICE' tarball/THIRD-PARTY-NOTICES.txt
          test -f tarball/bin/deploy/trialog.service",
     );
     let version = run(home, "dpkg-deb --field trialog_*.deb Version");
@@ -120,7 +122,7 @@ fn run_unit(home: &Path) {
 }
 
 #[test]
-fn the_image_has_only_the_binary_and_certificates() {
+fn the_image_has_only_the_binary_certificates_and_licences() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     assert_eq!(release(home, &binary(), &["image"]).wait(), 0);
@@ -149,7 +151,15 @@ fn the_image_has_only_the_binary_and_certificates() {
         .filter(|name| !name.ends_with('/') && !name.contains(".so."))
         .collect();
     files.sort_unstable();
-    assert_eq!(files, ["etc/ssl/certs/ca-certificates.crt", "trialog"]);
+    assert_eq!(
+        files,
+        [
+            "etc/ssl/certs/ca-certificates.crt",
+            "licenses/LICENSE",
+            "licenses/THIRD-PARTY-NOTICES.txt",
+            "trialog"
+        ]
+    );
 }
 
 #[test]

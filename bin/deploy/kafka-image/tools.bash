@@ -1,0 +1,59 @@
+# What the stand-ins for Kafka's tools share: their flags, and the wait for a broker.
+set -euo pipefail
+declare -A flags=()
+# The arguments of `trialog` that select the cluster.
+connection=()
+# Each --config with its value.
+configs=()
+
+usage_error() {
+  printf '%s\n' "${0##*/}: $*. Trialog's stand-in for this tool takes:" "  $usage" 'For more, see `trialog --help`.' >&2
+  exit 64
+}
+
+# parse SWITCHES OPTIONS ARGUMENT...: fills the variables above. OPTIONS lists the flags that take a value.
+parse() {
+  local switches=" $1 " options=" $2 --bootstrap-server --command-config "
+  shift 2
+  while [ $# -gt 0 ]; do
+    [ "$1" != --help ] || { echo "usage: ${0##*/} $usage"; exit; }
+    if [[ $switches == *" $1 "* ]]; then
+      flags[$1]=true
+      shift
+      continue
+    fi
+    [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
+    [[ $options == *" $1 "* ]] || usage_error "$1 is not supported"
+    [ $# -ge 2 ] || usage_error "$1 needs a value"
+    [[ $1 == --config ]] || ! has "$1" || usage_error "$1 is given twice"
+    flags[$1]=$2
+    case $1 in
+      --bootstrap-server | -b | --command-config) connection+=("$1" "$2") ;;
+      -c) connection+=(--command-config "$2") ;;
+      --config) configs+=("$1" "$2") ;;
+    esac
+    shift 2
+  done
+  has --bootstrap-server || has -b || usage_error "the bootstrap server is missing"
+}
+
+has() { [ -n "${flags[$1]+set}" ]; }
+
+# Kafka's tools retry for a minute, and Compose files rely on that to create topics while the broker starts.
+await_broker() {
+  local code error
+  while true; do
+    error=$(trialog topic list "${connection[@]}" 2>&1 >/dev/null) && return || code=$?
+    [[ $code == 2 && $SECONDS -lt 60 ]] || { echo "$error" >&2; exit 1; }
+    sleep 0.2
+  done
+}
+
+# Prints the JSON of `trialog status`, which exits with 1 if it has found a problem.
+cluster_status() { trialog status --json "${connection[@]}" || [ $? = 1 ]; }
+
+# Prints "HOST:PORT (id: N)" for each unfenced broker. Its advertised address may work only outside the container.
+live_brokers() {
+  cluster_status | tr -d ' \n' | tr '{}' '\n\n' |
+    sed -nE 's/^"id":([0-9]+),"is_broker":true,.*"address":"([^"]*)".*"state":"(up|unreachable)".*/\2 (id: \1)/p'
+}

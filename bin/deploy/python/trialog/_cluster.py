@@ -1,0 +1,202 @@
+"""Runs `trialog dev -n`, which owns the nodes and their data, and sends it commands."""
+
+import contextlib
+import importlib.metadata
+import json
+import os
+import re
+import selectors
+import subprocess
+import tempfile
+import warnings
+import weakref
+from collections.abc import Mapping
+from pathlib import Path
+from typing import IO
+
+Properties = Mapping[str, str | int | float | bool]
+
+_GREETING = "bootstrap.servers="
+# The stdin of each cluster. A cluster ends when the last process closes that pipe.
+_stdins: weakref.WeakSet[IO[bytes]] = weakref.WeakSet()
+
+
+class TrialogError(Exception):
+    """A cluster did not start, or a command failed."""
+
+
+def binary_path() -> Path:
+    """The `trialog` executable of this package, which need not be on the PATH."""
+    for file in importlib.metadata.files("trialog") or []:
+        path = Path(str(file.locate()))
+        if file.name == "trialog" and path.is_file():
+            return path.resolve()
+    raise TrialogError("the trialog executable is missing: reinstall the wheel, or pass binary=")
+
+
+class Cluster:
+    """Running nodes with the ids 1 to `nodes`, on free ports of 127.0.0.1.
+
+    The constructor returns once all nodes serve clients. They run until `close`, or until this
+    process ends in any way. `properties` are broker properties. `timeout` limits the start and
+    each command, in seconds.
+    """
+
+    bootstrap_servers: str
+    """The nodes' addresses in the order of their ids, separated by commas."""
+
+    def __init__(
+        self,
+        nodes: int = 1,
+        properties: Properties | None = None,
+        *,
+        timeout: float = 60,
+        binary: str | os.PathLike[str] | None = None,
+    ) -> None:
+        self._binary = Path(binary).resolve() if binary else binary_path()
+        self._timeout = timeout
+        self._final_log: str | None = None
+        with contextlib.ExitStack() as resources:
+            # Commands find their cluster by the working directory.
+            self._directory = resources.enter_context(
+                tempfile.TemporaryDirectory(prefix="trialog-control-")
+            )
+            # Unlike a pipe, a file needs no reader.
+            self._log = resources.enter_context(tempfile.TemporaryFile())
+            arguments = ["dev", f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
+            self._process = subprocess.Popen(
+                [str(self._binary), *arguments, *_flags("--override", properties)],
+                cwd=self._directory,
+                env=_environment(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._log,
+                # It must survive a kill of the caller's process group, to remove the data.
+                start_new_session=True,
+            )
+            resources.callback(self._stop)
+            assert self._process.stdin
+            _stdins.add(self._process.stdin)
+            self.bootstrap_servers = self._await_greeting()
+            for warning in sorted(set(re.findall("unknown property .*", self.log()))):
+                warnings.warn(warning, stacklevel=2)
+            self._resources = resources.pop_all()
+
+    def __enter__(self) -> "Cluster":
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Kills the nodes and removes their data. A second call does nothing."""
+        self._resources.close()
+
+    def kill(self, node: int) -> None:
+        """Kills a node with SIGKILL. It stays down until `restart`."""
+        self.run("dev", "kill", str(node))
+
+    def restart(self, node: int) -> None:
+        """Starts a node with its data and address, after a clean stop if it runs.
+
+        Waits until it serves clients, but at most 30 s: it cannot while most nodes are down.
+        """
+        self.run("dev", "restart", str(node))
+
+    def pause(self, node: int) -> None:
+        """Freezes a node until `resume`. Its connections stay open."""
+        self.run("dev", "pause", str(node))
+
+    def resume(self, node: int) -> None:
+        """Unfreezes a node."""
+        self.run("dev", "resume", str(node))
+
+    def create_topic(
+        self, topic: str, partitions: int = 1, properties: Properties | None = None
+    ) -> None:
+        """Creates a topic, by default with a replica on each of up to three nodes."""
+        flags = [f"--partitions={partitions}", *_flags("--config", properties)]
+        self.run("topic", "create", *flags, "--", topic)
+
+    def leader(self, topic: str, partition: int = 0) -> int:
+        """The id of a partition's leader. After a fault, it takes seconds to change."""
+        description = json.loads(self.run("topic", "describe", "--json", "--", topic))
+        for state in description["partitions"]:
+            if state["partition"] == partition and state["leader"] is not None:
+                return int(state["leader"])
+        raise TrialogError(f"{topic}-{partition} does not exist, or has no leader")
+
+    def run(self, *arguments: str, stdin: str = "") -> str:
+        """Runs a `trialog` command against this cluster, and returns its stdout."""
+        # Without its cluster, a command would connect to the default port.
+        if self._process.poll() is not None:
+            raise TrialogError("the cluster is closed")
+        command = " ".join(["trialog", *arguments])
+        try:
+            result = subprocess.run(
+                [str(self._binary), *arguments],
+                cwd=self._directory,
+                env=_environment(),
+                input=stdin,
+                capture_output=True,
+                encoding="utf-8",
+                errors="backslashreplace",
+                timeout=self._timeout,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise TrialogError(f"`{command}` did not finish in {self._timeout} s") from error
+        if result.returncode != 0:
+            output = result.stdout + result.stderr
+            raise TrialogError(f"`{command}` exited with {result.returncode}:\n{output}")
+        return result.stdout
+
+    def log(self) -> str:
+        """What all nodes have logged so far."""
+        if self._final_log is not None:
+            return self._final_log
+        # The writer shares the file position, so this must not seek.
+        file = self._log.fileno()
+        return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
+
+    def _await_greeting(self) -> str:
+        assert self._process.stdout
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._process.stdout, selectors.EVENT_READ)
+            if not selector.select(self._timeout):
+                raise TrialogError(f"the cluster did not start in {self._timeout} s:\n{self.log()}")
+        line: str = self._process.stdout.readline().decode()
+        if not line.startswith(_GREETING):
+            raise TrialogError(f"the cluster did not start:\n{self.log()}")
+        return line.removeprefix(_GREETING).strip()
+
+    def _stop(self) -> None:
+        try:
+            # This closes stdin.
+            self._process.communicate(timeout=30)
+        except subprocess.TimeoutExpired:
+            # The nodes die with their parent.
+            self._process.kill()
+            self._process.communicate()
+        self._final_log = self.log()
+
+
+def _flags(flag: str, properties: Properties | None) -> list[str]:
+    return [
+        f"{flag}={name}={str(value).lower() if isinstance(value, bool) else value}"
+        for name, value in (properties or {}).items()
+    ]
+
+
+def _environment() -> dict[str, str]:
+    """Omits the variables that would reconfigure the nodes, or send commands to another cluster."""
+    prefixes = ("KAFKA_", "TRIALOG_", "CLUSTER_ID", "STORAGE_FORMAT_ARGS")
+    return {name: value for name, value in os.environ.items() if not name.startswith(prefixes)}
+
+
+def _close_inherited_stdins() -> None:
+    """A forked worker must not keep its parent's clusters alive."""
+    for stdin in _stdins:
+        stdin.close()
+
+
+os.register_at_fork(after_in_child=_close_inherited_stdins)

@@ -1,0 +1,156 @@
+"""The Kafka image under the commands of Testcontainers modules and of Compose files."""
+
+import os
+import shlex
+from pathlib import Path
+
+import pytest
+import yaml
+from engine import Engine, Image
+from support import TIMEOUT, example
+
+MODULES = yaml.safe_load(Path(__file__).with_name("modules.yaml").read_text())
+TOPICS = "kafka-topics --bootstrap-server localhost:9092"
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
+    [archive] = Path(os.environ["RELEASE_DIR"]).glob("*.kafka.tar")
+    return Image(archive, tmp_path_factory.mktemp("image"))
+
+
+@pytest.fixture
+def engine(image, tmp_path):
+    engine = Engine(image, tmp_path)
+    yield engine
+    engine.close()
+
+
+def round_trip(engine, port):
+    kcat = ["kcat", "-b", f"127.0.0.1:{port}", "-X", "broker.address.family=v4", "-t", "orders"]
+    engine.run(*kcat, "-P", stdin="hello\n")
+    assert engine.run(*kcat, "-C", "-c1", "-X", "fetch.wait.max.ms=10") == "hello\n"
+
+
+@pytest.mark.parametrize("module", MODULES.values(), ids=MODULES)
+def test_the_commands_of_a_testcontainers_module(engine, module):
+    path = module["path"]
+    command = f"while [ ! -f {path} ]; do sleep 0.1; done; {module.get('interpreter', '')} {path}"
+    container = engine.create(module["environment"]).start("sh", "-c", command)
+    container.copy(path, module["script"])
+    if "log" in module:
+        container.await_log(module["log"])
+    for port in module.get("ports", []):
+        container.shell(f"until nc -vz -w 1 localhost {port}; do sleep 0.1; done")
+    round_trip(engine, module["port"])
+    for failure in ["Permission denied", "not found", "No such file", "ERROR"]:
+        assert failure not in container.log()
+
+
+def test_it_runs_the_quick_start_without_variables(engine):
+    container = engine.create().start().await_log()
+    assert "Lag: 990\n" in container.shell(example("README.md", "trialog topic create"))
+
+
+def test_health_checks_follow_the_node(engine, image):
+    checks = [
+        shlex.join(image.config["Healthcheck"]["Test"][1:]),
+        "nc -z localhost 9092",
+        "nc localhost 9092 -zw1",
+        "echo >/dev/tcp/localhost/9092",
+        "cub kafka-ready -b localhost:9092 1 0",
+    ]
+    container = engine.create().start().await_log()
+    for check in checks:
+        container.shell(check)
+    server = "--bootstrap-server=localhost:9092"
+    assert container.shell(f"kafka-broker-api-versions {server}") == "localhost:9092 (id: 1)\n"
+    assert container.shell(f"kafka-cluster.sh cluster-id {server}").startswith("Cluster ID: ")
+    assert "fewer than 2" in container.shell("cub kafka-ready -b localhost:9092 2 0", code=1)
+    container.stop()
+    for check in checks:
+        container.shell(check, code=1)
+
+
+def test_the_compose_file_of_the_manual(engine, image):
+    services = yaml.safe_load(example("docs/test-suites.md", "services:"))["services"]
+    names = {tag.rpartition("/")[2] for tag in image.tags}
+    assert {service["image"] for service in services.values()} == names
+    # It must wait for the broker by itself.
+    topics = engine.create().start(*shlex.split(services["topics"]["command"]))
+    kafka = engine.create(services["kafka"]["environment"]).start()
+    assert topics.process.wait(TIMEOUT) == 0
+    assert kafka.shell(services["kafka"]["healthcheck"]["test"]) == "orders\n"
+    round_trip(engine, 9092)
+
+
+def test_a_controller_and_a_broker_share_the_default_cluster_id(engine):
+    for node, role, listener in [(1, "controller", "CONTROLLER"), (2, "broker", "PLAINTEXT")]:
+        environment = {
+            "KAFKA_NODE_ID": node,
+            "KAFKA_PROCESS_ROLES": role,
+            "KAFKA_LISTENERS": f"{listener}://:909{node}",
+            "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+            "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@kafka:9091",
+            "KAFKA_LOG_DIRS": "/tmp/kafka-logs",
+            "TRIALOG_METRICS": f"127.0.0.1:940{node}",
+        }
+        container = engine.create(environment).start().await_log()
+    assert container.shell(f"{TOPICS} --create --topic t").startswith("Created topic t")
+
+
+def test_a_mounted_file_replaces_the_defaults(engine):
+    container = engine.create()
+    directory = container.root / "mnt/shared/config"
+    directory.mkdir(parents=True)
+    (directory / "server.properties").write_text(
+        "node.id=7\nprocess.roles=broker,controller\ncontroller.listener.names=C\n"
+        "listeners=PLAINTEXT://:7000,C://:7001\ncontroller.quorum.voters=7@localhost:7001\n"
+    )
+    container.start().await_log()
+    assert "(id: 7)" in container.shell("kafka-broker-api-versions --bootstrap-server kafka:7000")
+
+
+def test_kafka_topics(engine):
+    shell = engine.create().start().await_log().shell
+    assert shell(f"{TOPICS} --list; {TOPICS} --describe") == ""
+    create = f"{TOPICS} --create --topic=a --config retention.ms=5000 --config segment.ms=7000"
+    shell(f"{create}; {create} --if-not-exists; {TOPICS} --create --topic b")
+    assert "already exists" in shell(create, code=1)
+    assert "3 partitions" in shell(f"{TOPICS} --alter --topic a --partitions 3")
+    assert "retention.ms=5000\n  segment.ms=7000" in shell(f"{TOPICS} --describe")
+    assert shell(f"{TOPICS} --list") == "a\nb\n"
+    assert shell(f"{TOPICS} --list --topic b") == "b\n"
+    shell(f"{TOPICS} --delete --topic a; {TOPICS} --delete --topic a --if-exists")
+    assert "does not exist" in shell(f"{TOPICS} --describe --topic a", code=1)
+    for command, message in [
+        (f"{TOPICS} --create --topic c --replica-assignment 1", "assignment is not supported"),
+        (f"{TOPICS} --list --partitions 1", "--partitions is not supported"),
+        (f"{TOPICS} --delete --if-exists --topic 'b.*'", "patterns are not supported"),
+        (f"{TOPICS} --create --topic c --topic d", "given twice"),
+        (f"{TOPICS} --create --topic", "needs a value"),
+        ("kafka-topics --list", "bootstrap server is missing"),
+        ("kafka-console-producer.sh", "trialog produce"),
+    ]:
+        assert message in shell(command, code=64)
+
+
+def test_only_an_embedded_zookeeper_without_data_is_replaced(engine):
+    embedded = {"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181"}
+    container = engine.create(embedded).start().await_log()
+    container.shell("echo kept | trialog produce t")
+    container.stop()
+    assert container.start().await_log().shell("trialog consume t -e") == "kept\n"
+
+    with_data = engine.create(embedded)
+    with_data.shell('echo broker.id=1 >"$KAFKA_LOG_DIR/meta.properties"')
+    separate = engine.create({"KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181"})
+    for container, message in [(with_data, "is not empty"), (separate, "is not supported")]:
+        assert container.start().process.wait(TIMEOUT) == 78
+        assert message in container.log()
+
+
+def test_it_has_the_licences_of_its_programs(image):
+    notices = (image.root / "licenses/THIRD-PARTY-NOTICES.txt").read_text()
+    for subject in ["bash-static: common-licenses/GPL", "busybox-static, ", "libc6, ", "zstd-sys "]:
+        assert f"\n{subject}" in notices
