@@ -32,6 +32,9 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub topics: Vec<Topic>,
     pub problems: Vec<Problem>,
+    /// Shown like problems, but the cluster is healthy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Problem>,
     pub blocking_transactions: Vec<Blocking>,
     /// The reachable brokers that run Apache Kafka.
     pub kafka_brokers: Vec<i32>,
@@ -153,6 +156,7 @@ impl Cluster {
             nodes: nodes.into_values().collect(),
             topics,
             problems,
+            notes: Vec::new(),
             blocking_transactions: blocking,
             kafka_brokers: probes
                 .iter()

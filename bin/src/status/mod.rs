@@ -62,9 +62,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let outages = outages::find(&responses, &probes);
     let blocking = transactions::find(&responses, &probes);
     let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
-    cluster
-        .problems
-        .extend(tiered::problems(&responses, &probes));
+    tiered::check(&mut cluster, &responses, &probes);
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,

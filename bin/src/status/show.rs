@@ -46,7 +46,7 @@ pub fn text(cluster: &Cluster) -> String {
     let mut long: Vec<Problem> = long.map(Blocking::describe).collect();
     long.sort_by(|a, b| a.to_do.cmp(&b.to_do));
     long.extend(super::mixed::note(cluster));
-    let lists = [&cluster.problems, &long].into_iter();
+    let lists = [&cluster.problems, &long, &cluster.notes].into_iter();
     for same in lists.flat_map(|list| list.chunk_by(|a, b| a.to_do == b.to_do)) {
         text.push('\n');
         for problem in same {
@@ -103,6 +103,7 @@ mod tests {
                 ..Default::default()
             }],
             topics: Vec::new(),
+            notes: Vec::new(),
             blocking_transactions: Vec::new(),
             kafka_brokers: Vec::new(),
             has_trialog_broker: true,

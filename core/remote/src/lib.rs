@@ -40,6 +40,7 @@ mod transfer;
 mod uploads;
 mod verification;
 
+pub use binding::{BindingReport, ObservedClaim, Obstacle, RebindMode, RebindRequest, Sample};
 pub use health::StoreGauges;
 pub use instrumentation::{Mark, Mutant};
 pub use offline::{RemoteHistory, RemoteListing};

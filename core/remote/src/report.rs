@@ -7,7 +7,7 @@ use trialog_base::event::{Event, Level};
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::audits::Audits;
-use crate::binding::Obstacle;
+use crate::binding::BindingReport;
 use crate::context::Context;
 
 /// The encoded report must fit in a string of the protocol.
@@ -23,45 +23,14 @@ pub struct StoreProblem {
 }
 
 impl StoreProblem {
-    /// The requests of `node` fail.
+    /// The requests of `node` fail. Release 0.4.0 reports no `url`.
     #[must_use]
-    pub fn failing(node: i32) -> StoreProblem {
+    pub fn failing(node: i32, url: Option<&str>) -> StoreProblem {
+        let url = url.map(|url| format!(" {url}")).unwrap_or_default();
         StoreProblem {
-            what: format!("Node {node} cannot use the object store, or the store is slow."),
+            what: format!("Node {node} cannot use the object store{url}, or the store is slow."),
             to_do: "The node's log has the cause: the store, the credentials, a damaged segment or __remote_log_metadata. Meanwhile tiered topics grow on the local disks, and reads of their remote records may fail.".to_owned(),
         }
-    }
-
-    fn of_obstacle(ctx: &Context, obstacle: Obstacle) -> StoreProblem {
-        let node = ctx.logs.config.node_id();
-        let url = ctx.logs.config.trialog_remote_url().unwrap_or_default();
-        let rebind = format!("`trialog cluster rebind-store --broker {node}`");
-        let (what, to_do) = match obstacle {
-            Obstacle::WrongStore => (
-                format!(
-                    "Node {node} has the wrong object store: {url} lacks the marker of this cluster."
-                ),
-                format!(
-                    "Correct trialog.remote.url, the endpoint or the mount. If the cluster has moved to this store, or the store was emptied, run {rebind}."
-                ),
-            ),
-            Obstacle::Unconfirmed => (
-                format!("No other broker has seen the object store {url} of node {node}."),
-                format!(
-                    "Give all brokers the same store, and start them. If this store is the right one and no other broker can confirm it, run {rebind}."
-                ),
-            ),
-            Obstacle::RestoredCopy => (
-                format!(
-                    "Node {node} seems to belong to a restored copy of a cluster: another history of this cluster has used the object store {url}."
-                ),
-                format!(
-                    "Stop the other cluster for good, or give this one its own copy of the store. Then run {rebind}."
-                ),
-            ),
-        };
-        let to_do = to_do + " Until then the node uploads nothing, and keeps its local segments.";
-        StoreProblem { what, to_do }
     }
 
     fn of_missing(ctx: &Context, log: LogId, offsets: Range<Offset>) -> Option<StoreProblem> {
@@ -86,19 +55,16 @@ impl StoreProblem {
 pub struct StoreReport {
     /// The id of the cluster's store, if this broker may write to it.
     pub store: Option<Uuid>,
+    /// The details of the binding.
+    pub binding: BindingReport,
     /// Empty if the broker is healthy.
     pub problems: Vec<StoreProblem>,
 }
 
 impl StoreReport {
     /// Collects the problems, and logs those that are new and have no warning of their own.
-    pub(crate) fn update(
-        &mut self,
-        ctx: &mut Context,
-        obstacle: Option<Obstacle>,
-        audits: &Audits,
-    ) {
-        let obstacle = obstacle.map(|obstacle| StoreProblem::of_obstacle(ctx, obstacle));
+    pub(crate) fn update(&mut self, ctx: &mut Context, binding: BindingReport, audits: &Audits) {
+        let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
         let missing = audits.missing(ctx).take(PARTITIONS_MAX);
         let missing = missing.filter_map(|(log, range)| StoreProblem::of_missing(ctx, log, range));
         let mut problems = Vec::from_iter(obstacle.into_iter().chain(missing));
@@ -114,9 +80,10 @@ impl StoreReport {
             to_do: "The node's log has any further cases. Readers stop at damaged remote records, and a damaged local segment is not uploaded.".to_owned(),
         }));
         if ctx.io.health.has_failures() {
-            problems.push(StoreProblem::failing(node));
+            problems.push(StoreProblem::failing(node, Some(&binding.url)));
         }
         self.problems = problems;
+        self.binding = binding;
     }
 
     /// The report as JSON.
@@ -125,7 +92,9 @@ impl StoreReport {
         let problems = self.problems.iter();
         let problems = problems.map(|problem| json!([problem.what, problem.to_do]));
         let store = self.store.map(|store| store.to_string());
-        json!({ "store": store, "problems": Vec::from_iter(problems) }).to_string()
+        let binding = self.binding.encode();
+        json!({ "store": store, "binding": binding, "problems": Vec::from_iter(problems) })
+            .to_string()
     }
 
     /// `None` unless [`StoreReport::encode`] has written `text`.
@@ -140,6 +109,7 @@ impl StoreReport {
         });
         Some(StoreReport {
             store: report["store"].as_str().and_then(|id| id.parse().ok()),
+            binding: BindingReport::decode(&report["binding"]),
             problems: problems.collect::<Option<_>>()?,
         })
     }

@@ -294,8 +294,9 @@ impl RemoteStorage {
         let actions = self.work.run(ctx, requests);
         let retry_window = 2 * ctx.timeout() + ctx.after_backoff().since(ctx.now());
         ctx.io.health.expire(ctx.cx.now.mono, retry_window);
-        let obstacle = self.work.binding.obstacle(ctx.now());
-        self.report.update(ctx, obstacle, &self.work.audits);
+        let stamps = &self.work.consumer.catalog.stamps;
+        let binding = self.work.binding.report(ctx, stamps);
+        self.report.update(ctx, binding, &self.work.audits);
         let store = self.work.consumer.catalog.stamps.store();
         self.report.store = store.filter(|_| ctx.may_write());
         ctx.io.health.gauges.is_failing = !self.report.problems.is_empty();

@@ -4,11 +4,17 @@
 //! of its cluster: [`identity`] detects that. And a cluster that was restored from a backup can
 //! share the store of its original: [`ownership`] detects that. Both compare small [`objects`] in
 //! the store with the [`stamps`] in the metadata topic. Reads of records depend on neither.
+//!
+//! The operator overrides both with a [`rebind`]. A copy of the store passes both checks: only a
+//! comparison of the brokers' [`report`]s reveals it.
 
 mod identity;
 mod objects;
 mod ownership;
+mod rebind;
+mod report;
 mod stamps;
+mod survey;
 
 use std::time::Duration;
 
@@ -20,9 +26,13 @@ use crate::context::Context;
 use identity::Identity;
 use objects::Names;
 use ownership::Ownership;
+use rebind::Rebind;
 
 pub use objects::Marker;
+pub use rebind::{RebindMode, RebindRequest};
+pub use report::{BindingReport, ObservedClaim};
 pub use stamps::{STAMP_SHARD, Stamp, Stamps};
+pub use survey::Sample;
 
 /// An obstacle is reported after this time at most. Short ones are normal while a store is bound.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
@@ -40,8 +50,10 @@ pub struct Access {
 pub enum Obstacle {
     /// The store is not the cluster's, or has lost the marker and all sampled copies.
     WrongStore,
-    /// No other broker has seen this store.
+    /// The cluster has no store yet, and no other broker has seen this one.
     Unconfirmed,
+    /// The store has objects of the cluster but no marker, and no other broker has seen it.
+    LostMarker,
     /// Another cluster with the same id has used the store.
     RestoredCopy,
 }
@@ -52,6 +64,7 @@ pub struct Binding {
     topic: Uuid,
     identity: Identity,
     ownership: Ownership,
+    rebind: Rebind,
     /// The current obstacle, and when to report it.
     obstacle: Option<(Obstacle, Instant)>,
 }
@@ -65,8 +78,9 @@ impl Binding {
         consumer.replayed_at(STAMP_SHARD)?;
         let names = Names::new(ctx.logs.store.cluster_id()?, self.topic);
         let stamps = &consumer.catalog.stamps;
+        self.rebind.poll(ctx, consumer, &names);
         if let Some(store) = self.identity.poll(ctx, consumer, &names) {
-            let is_binder = self.identity.has_bound(stamps);
+            let is_binder = self.identity.has_bound(stamps) || self.rebind.has_bound(stamps);
             self.ownership.start_check(ctx, &names, store, is_binder);
         }
         self.ownership.poll(ctx, consumer, &names);
@@ -89,9 +103,17 @@ impl Binding {
         self.ownership.request_stamp(stamps);
     }
 
-    pub fn obstacle(&self, now: Instant) -> Option<Obstacle> {
-        let (obstacle, report_at) = self.obstacle?;
-        (report_at <= now).then_some(obstacle)
+    pub fn report(&self, ctx: &Context, stamps: &Stamps) -> BindingReport {
+        let url = ctx.logs.config.trialog_remote_url().unwrap_or_default();
+        let obstacle = self.obstacle.filter(|(_, at)| *at <= ctx.now());
+        let rebind = RebindRequest::pending(ctx, stamps);
+        BindingReport {
+            url: url.to_owned(),
+            obstacle: obstacle.map(|(obstacle, _)| obstacle),
+            claim: self.ownership.observed_claim(ctx),
+            rebind,
+            sample: rebind.and_then(|request| self.rebind.sample(request)),
+        }
     }
 }
 

@@ -11,12 +11,12 @@
 //!
 //! If the original is down, the copy commits its own stamp 8 after the wait, and owns the store.
 
-use trialog_base::object::ObjectResult;
+use trialog_base::object::{ObjectError, ObjectResult};
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
 use super::objects::{GET, Names, stamp_of, write_stamp};
-use super::{Obstacle, STAMP_SHARD, Stamp, Stamps};
+use super::{ObservedClaim, Obstacle, STAMP_SHARD, Stamp, Stamps};
 use crate::checks::{Checks, is_conclusive};
 use crate::consumer::Consumer;
 use crate::context::{Context, Ticket};
@@ -46,6 +46,9 @@ pub struct Ownership {
     /// The last stamp in the owner object, and since when the object has had known stamps, or
     /// unknown ones. It stays if the object expires.
     owner: Option<(Stamp, Instant)>,
+    /// The content of the claim object at the last check, and when it was first read.
+    observed_claim: Option<(Option<Stamp>, Instant)>,
+    /// The last claim that this broker has responded to with a stamp.
     last_claim: Option<Stamp>,
     /// A stamp above this sequence has to be committed.
     outdated: i32,
@@ -71,6 +74,16 @@ impl Ownership {
         let (_, since) = self.owner?;
         (self.is_foreign(&consumer.catalog.stamps) && consumer.replayed_at(STAMP_SHARD)? > since)
             .then_some(Obstacle::RestoredCopy)
+    }
+
+    pub fn observed_claim(&self, ctx: &Context) -> Option<ObservedClaim> {
+        let (claim, since) = self.observed_claim?;
+        let wall_ms = |at: Instant| ctx.cx.now.wall.0 - ctx.now().since(at).as_millis() as i64;
+        Some(ObservedClaim {
+            fingerprint: claim.map(Stamp::fingerprint),
+            from_ms: wall_ms(since),
+            until_ms: wall_ms(self.checked_at?),
+        })
     }
 
     pub fn request_stamp(&mut self, stamps: &Stamps) {
@@ -104,6 +117,7 @@ impl Ownership {
         let stamps = &consumer.catalog.stamps;
         (results.iter().all(is_conclusive) && self.store == stamps.store()).then_some(())?;
         self.checked_at = Some(started_at);
+        self.observe_claim(ctx.now(), &results[1]);
         if let Some(owner) = stamp_of(&results[0]) {
             let earlier = self.owner.filter(|_| self.is_foreign(stamps));
             self.owner = Some((owner, earlier.map_or(ctx.now(), |(_, since)| since)));
@@ -112,6 +126,15 @@ impl Ownership {
             self.assert_claim(ctx, stamps, names, results.first_chunk()?)?;
         }
         Some(())
+    }
+
+    fn observe_claim(&mut self, now: Instant, result: &ObjectResult) {
+        let claim = stamp_of(result);
+        if *result == Err(ObjectError::Denied) {
+            self.observed_claim = None;
+        } else if self.observed_claim.is_none_or(|(last, _)| last != claim) {
+            self.observed_claim = Some((claim, now));
+        }
     }
 
     fn is_foreign(&self, stamps: &Stamps) -> bool {

@@ -54,6 +54,11 @@ impl Stamp {
         })
     }
 
+    /// Differs between any two stamps, except by chance.
+    pub(super) fn fingerprint(self) -> u64 {
+        self.nonce.wrapping_add_signed(self.sequence.into())
+    }
+
     /// Writes the stamp to the metadata topic. It counts only when it is read back.
     pub(super) fn commit(self, ctx: &mut Context) {
         let topic = format!("{TOPIC_PREFIX}{}", self.nonce).into();

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use trialog_core::remote::{RebindMode, RebindRequest};
 use trialog_tests::broker::{Kind, Setup, run};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
@@ -70,6 +71,8 @@ fn a_leader_with_the_wrong_store_loses_nothing() {
     let link = cluster.data(leader).with_extension("store");
     let problem = format!("has the wrong object store: file://{}", link.display());
     await_problem(&topic.cli, &problem);
+    let output = await_problem(&topic.cli, "has the cluster's store");
+    assert!(!output.contains("rebind-store"), "{output}");
     topic.fill_segment();
     assert_eq!(segment_files(&link), [] as [PathBuf; 0]);
     assert_eq!(local_start(cluster.data(leader)), Some(first));
@@ -79,6 +82,15 @@ fn a_leader_with_the_wrong_store_loses_nothing() {
     (0..NODES).for_each(|at| await_remote(cluster.data(at), last));
     await_health(&topic.cli);
     topic.check();
+
+    // A copy of the store has the marker too.
+    let copy = home.path().join("copy");
+    (0..NODES).for_each(|at| cluster.signal(at, Signal::STOP));
+    run(Command::new("cp").arg("-a").args([&right, &copy]), TIMEOUT);
+    (0..NODES).for_each(|at| cluster.signal(at, Signal::CONT));
+    switch_store(&mut cluster, leader, &copy);
+    let problem = format!("(file://{}) uploads to another copy", link.display());
+    await_problem(&topic.cli, &problem);
 }
 
 #[test]
@@ -136,6 +148,36 @@ fn status_names_expired_offsets_and_the_command_that_skips_them() {
     await_health(&topic.cli);
     topic.lines = topic.lines.split_inclusive('\n').skip(end).collect();
     topic.check();
+
+    check_rebind_to_empty_store(&topic.cli, &store);
+}
+
+fn check_rebind_to_empty_store(cli: &Cli, store: &Store) {
+    store.set_available(false);
+    let url = format!("file://{}", store.root().display());
+    await_problem(cli, &format!("cannot use the object store {url}"));
+
+    // An interrupted command leaves such a request behind.
+    let request_until = |deadline_ms| {
+        let request = RebindRequest::new(1, RebindMode::AllowEmpty, deadline_ms, 7).encode();
+        cli.text(&format!(
+            "cluster config -X trialog.remote.rebind={request}"
+        ));
+    };
+    request_until(i64::MAX);
+    await_problem(cli, "is pending");
+    request_until(1);
+    until("the request has expired", || {
+        !status(&cli.0).1.contains("is pending")
+    });
+    fs::create_dir(store.root()).expect("an empty store");
+    await_problem(cli, "rebind-store --broker 1");
+
+    let rebind = "cluster rebind-store --broker 1 --yes";
+    cli.spawn(rebind).fails(1, "the store has 0 of");
+    assert_eq!(files(&store.root()), [] as [PathBuf; 0]);
+    let rebound = cli.json(&format!("{rebind} --allow-empty"));
+    assert_eq!(rebound["url"], url);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //! brokers cannot write again.
 
 use trialog_core::config::tiering::REBIND;
-use trialog_core::ids::Uuid;
 use trialog_core::metadata::Resource;
+use trialog_core::remote::{RebindMode, RebindRequest};
 
 use super::Tiering;
 use crate::choice::Draws;
@@ -27,8 +27,8 @@ pub(super) type Configs = Vec<(String, Option<String>)>;
 pub struct StoreOperator {
     /// When the operator acts next, while the marker is missing.
     rebind_at: Option<u64>,
-    /// The broker and the store id of a rebind that is not committed yet.
-    rebind: Option<(MachineId, Uuid)>,
+    /// The broker and the request of a rebind that is not committed yet.
+    rebind: Option<(MachineId, RebindRequest)>,
     has_rebound: bool,
 }
 
@@ -43,7 +43,8 @@ impl Actor for StoreOperator {
         env.with(|tiering: &mut Tiering, env| tiering.restore_objects(env));
         let tiering = env.actor::<Tiering>();
         let bound = tiering.model.binding().store_id();
-        self.rebind.take_if(|(_, id)| Some(*id) == bound);
+        self.rebind
+            .take_if(|(_, request)| Some(request.id) == bound);
         if self.rebind.is_some() || (bound.is_some() && !tiering.has_marker()) {
             env.checker.store_disturbed(env.now + INTERVAL);
             if *self.rebind_at.get_or_insert(env.now + REBIND_AFTER) <= env.now {
@@ -73,13 +74,17 @@ impl StoreOperator {
             }
             let brokers = (0..env.brokers)
                 .filter(|at| env.machines[*at].serves() && tiering.mount(*at).is_right(env, *at));
-            let id = u128::from(draws.word()) << 64 | u128::from(draws.word());
-            self.rebind = Some((draws.choose(brokers)?, Uuid(id.to_be_bytes())));
+            let random = u128::from(draws.word()) << 64 | u128::from(draws.word());
+            let broker = draws.choose(brokers)?;
+            // This operator waits for as long as the rebind takes.
+            let request =
+                RebindRequest::new(node_id(broker), RebindMode::AllowEmpty, i64::MAX, random);
+            self.rebind = Some((broker, request));
             self.has_rebound = true;
             env.count("store-rebound");
         }
-        let (broker, id) = self.rebind?;
-        let configs = vec![(REBIND.to_owned(), Some(format!("{}:{id}", node_id(broker))))];
+        let (_, request) = self.rebind?;
+        let configs = vec![(REBIND.to_owned(), Some(request.encode()))];
         let defaults = Resource {
             kind: Resource::BROKER,
             name: "".into(),
