@@ -93,7 +93,7 @@ impl ApiProbes {
         {
             return false;
         }
-        let conn = self.open_probe_connection(env, machine, ListenerId(0), false);
+        let conn = self.open_probe_connection(env, machine, ListenerId(0));
         let frame = request_frame(
             R::API.latest_stable_version(),
             1,
@@ -115,7 +115,6 @@ impl ApiProbes {
         env: &mut Env,
         machine: MachineId,
         listener: ListenerId,
-        is_finished: bool,
     ) -> ConnId {
         self.opened += 1;
         let conn = ConnId(TAG | self.opened);
@@ -126,7 +125,7 @@ impl ApiProbes {
                 machine,
                 incarnation,
                 probe: None,
-                is_finished,
+                is_finished: false,
             },
         );
         env.step_for(
@@ -143,29 +142,16 @@ impl ApiProbes {
 
     fn send_probe(&mut self, env: &mut Env) -> Option<()> {
         let (machine, listener, is_controller) = pick_listener(env)?;
-        let conn = self.open_probe_connection(env, machine, listener, true);
-        let incarnation = env.machines[machine].incarnation;
-        let voters = env.checker.voters().in_force(&env.machines[machine]);
-        let mut target = Target {
-            id: i32::try_from(machine + 1).ok()?,
-            node: env.machines[machine]
-                .node()
-                .filter(|_| is_idle(env, machine))?,
-            voters: voters.0.iter().map(|voter| voter.id).collect(),
-            choices: &mut env.choices,
+        // Another actor may react to the opening with `send_unchecked`, which closes finished
+        // connections. So this one is finished only once it is certain to stay unused.
+        let conn = self.open_probe_connection(env, machine, listener);
+        let Some(probe) = draw_probe(env, machine, is_controller) else {
+            self.connections.get_mut(&conn)?.is_finished = true;
+            return None;
         };
-        let probe = Probe::draw(&mut target, is_controller)?;
         env.emit_io(Some(machine), |_| format!("probe: {probe:?}"));
         let frame = probe.frame.clone();
-        self.connections.insert(
-            conn,
-            Connection {
-                machine,
-                incarnation,
-                probe: Some(probe),
-                is_finished: false,
-            },
-        );
+        self.connections.get_mut(&conn)?.probe = Some(probe);
         env.step_for(self, machine, Input::Frame { conn, frame });
         let probe = self.connections.get(&conn)?.probe.as_ref()?;
         if let Err(why) = probe.check_effect(env.machines[machine].node()?) {
@@ -197,6 +183,19 @@ impl ApiProbes {
             }
         }
     }
+}
+
+fn draw_probe(env: &mut Env, machine: MachineId, is_controller: bool) -> Option<Probe> {
+    let voters = env.checker.voters().in_force(&env.machines[machine]);
+    let mut target = Target {
+        id: i32::try_from(machine + 1).ok()?,
+        node: env.machines[machine]
+            .node()
+            .filter(|_| is_idle(env, machine))?,
+        voters: voters.0.iter().map(|voter| voter.id).collect(),
+        choices: &mut env.choices,
+    };
+    Probe::draw(&mut target, is_controller)
 }
 
 /// A listener of an idle node, and whether it is a controller listener. The active controller has the most rules and gets the most probes.
