@@ -660,7 +660,16 @@ impl Producer {
             .contains(&error)
         });
         let later = error.is_some_and(ErrorCode::is_retriable);
-        if fenced {
+        // Kafka's `UnifiedLog.append` runs `LogValidator` before `analyzeAndValidateProducerState`,
+        // and its validation includes this limit (apache/kafka#23429).
+        let has_oversized_record = error == Some(ErrorCode::INVALID_RECORD)
+            && self.settings.codec != Compression::None
+            && match result.and_then(|result| result.error_message.as_ref()) {
+                Some(message) => message.as_str().contains("max.decompressed.message.bytes"),
+                // Responses have a message since version 8.
+                None => self.session.version(ApiKey::Produce) < Some(8),
+            };
+        if fenced || has_oversized_record {
             cx.checker.acknowledged();
         } else if !later && cx.checker.topic(tp.topic) == Some(TopicState::Exists) {
             cx.checker.violate_of(tp, Invariant::Duplicate,
