@@ -3,6 +3,7 @@
 trialog_base::mutants! {
     StopFailsWithoutRoom = 12,
     WaitForSpaceToProduce = 457,
+    WaitForSpaceToListOffsets = 552,
     DropRequestInWork = 67,
     AppendBehindLostAnswer = 68,
     TellLogEnd = 69,

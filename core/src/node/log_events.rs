@@ -13,7 +13,7 @@ use super::{Node, Phase};
 use crate::api::connection::Serving;
 use crate::api::delayed::{Key, Progress};
 
-use crate::api::records::produce;
+use crate::api::records::{produce, sync_wait};
 use crate::instrumentation::Mutant;
 
 impl Node {
@@ -82,7 +82,8 @@ impl Node {
                 });
             }
             LogEvent::WritesBlocked => {
-                produce::on_writes_blocked(cx, &mut handler_env!(self), &mut self.delayed)
+                produce::on_writes_blocked(cx, &mut handler_env!(self), &mut self.delayed);
+                sync_wait::on_writes_blocked(cx, &mut handler_env!(self), &mut self.delayed);
             }
             LogEvent::ReadDone(read, outcome) => match read.component {
                 Component::Share => self.api.share.leaders.on_read(cx, read, outcome),

@@ -72,6 +72,9 @@ bank! {
     /// A Produce whose batch waits for space gets no response until it times out.
     WaitForSpaceToProduce: on 1 [Late],
 
+    /// ListOffsets waits for a batch that a full disk cannot take, and times out.
+    WaitForSpaceToListOffsets: on 1 [Late],
+
     /// A stop does not wait for a truncation. The directory keeps its journal, so Apache Kafka cannot take it over.
     StopDuringTruncation: on storage [Derived],
 

@@ -73,9 +73,7 @@ impl AfterSync for DeleteRecordsRequest {
             let mut partitions = Vec::with_capacity(offsets.len());
             for (index, offset) in offsets {
                 let deletion = match logs.log_of(&topic, index) {
-                    Ok(log) if ready.unsynced.contains_key(&log) => {
-                        Err(ErrorCode::REQUEST_TIMED_OUT)
-                    }
+                    Ok(log) if let Some(error) = ready.errors.get(&log) => Err(*error),
                     Ok(log) => advance_start(cx, logs, &topic, log, offset),
                     Err(error) => Err(error),
                 };

@@ -126,7 +126,7 @@ impl AfterSync for ListOffsetsRequest {
         let Deferred {
             ctx,
             request,
-            unsynced: timed_out,
+            errors,
             ..
         } = ready;
         let (id, version) = (ctx.id, ctx.version);
@@ -156,13 +156,15 @@ impl AfterSync for ListOffsetsRequest {
             for partition in topic.partitions {
                 let index = PartitionIndex(partition.partition_index);
                 let mentioned = mentions.remove(&(topic.name.clone(), index.0));
-                let has_timed_out = !timed_out.is_empty()
-                    && logs
-                        .log_of(&topic.name, index)
-                        .is_ok_and(|log| timed_out.contains_key(&log));
                 let found = match mentioned {
                     None => continue,
-                    Some(1) if has_timed_out => Err(ErrorCode::REQUEST_TIMED_OUT),
+                    Some(1)
+                        if !errors.is_empty()
+                            && let Ok(log) = logs.log_of(&topic.name, index)
+                            && let Some(error) = errors.get(&log) =>
+                    {
+                        Err(*error)
+                    }
                     Some(1) => list_offset(cx, logs, version, reader, &topic.name, &partition),
                     Some(_) => Err(ErrorCode::INVALID_REQUEST),
                 };

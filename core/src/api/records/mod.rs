@@ -7,7 +7,7 @@ pub mod fetch;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
-mod sync_wait;
+pub mod sync_wait;
 
 /// The `isolation_level` that hides aborted and open transactions.
 const READ_COMMITTED: i8 = 1;

@@ -2,6 +2,7 @@
 //!
 //! In Apache Kafka a leader that is alone in the ISR moves its high watermark before it acknowledges an `acks=1` write, so the client's next request
 //! sees the write. Here the high watermark moves after the sync. A request waits only for appends that came before it, so steady writes cannot starve it.
+//! It does not wait for free disk space, which may take an operator.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -9,8 +10,9 @@ use std::time::Duration;
 
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
-use trialog_partition::{Waiter, Watch};
+use trialog_partition::{LocalLogs, Waiter, Watch};
 use trialog_wire::ids::{LogId, Offset};
+use trialog_wire::{DeleteRecordsRequest, ErrorCode, ListOffsetsRequest};
 
 use crate::api::context::RequestContext;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress, millis};
@@ -20,9 +22,15 @@ use crate::instrumentation::Mutant;
 /// A request waits at least this long for the disk. Clients send a timeout of 0, because Kafka needs no time for a single replica.
 const DISK_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
+/// Ends the waits for logs in a full log directory.
+pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    delayed.notify_each::<Deferred<ListOffsetsRequest>>(cx, env, || Progress::WritesBlocked);
+    delayed.notify_each::<Deferred<DeleteRecordsRequest>>(cx, env, || Progress::WritesBlocked);
+}
+
 /// A request whose result depends on high watermarks.
 pub(super) trait AfterSync: Clone + Debug + Send + 'static {
-    /// Serves the request, whose logs are synced or have timed out.
+    /// Serves the request, whose wait has ended.
     fn run(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations, ready: Deferred<Self>);
 }
 
@@ -31,8 +39,10 @@ pub(super) struct Deferred<R> {
     pub ctx: RequestContext,
     pub request: R,
     pub deadline: Instant,
-    /// The logs that it waits for, each with its end offset. Those that remain when it runs have timed out.
-    pub unsynced: BTreeMap<LogId, Offset>,
+    /// The logs that it waits for, each with its end offset.
+    unsynced: BTreeMap<LogId, Offset>,
+    /// The logs for which it has waited in vain, each with the error to return.
+    pub errors: BTreeMap<LogId, ErrorCode>,
 }
 
 impl<R: AfterSync> Deferred<R> {
@@ -42,6 +52,7 @@ impl<R: AfterSync> Deferred<R> {
             request,
             deadline: now + millis(timeout_ms).max(DISK_TIMEOUT_MIN),
             unsynced: BTreeMap::new(),
+            errors: BTreeMap::new(),
         }
     }
 
@@ -58,6 +69,7 @@ impl<R: AfterSync> Deferred<R> {
             if let Some(partition) = env.logs.partitions.of(log)
                 && let Some(view) = env.logs.store.view(log)
                 && partition.commits_at_sync(view.end)
+                && error_without_sync(cx, &env.logs, log).is_some()
                 && !cx.mutants.has(mutant)
             {
                 self.unsynced.insert(log, view.end);
@@ -78,7 +90,7 @@ impl<R: AfterSync> DelayedOperation for Deferred<R> {
         }
     }
 
-    fn try_complete(&mut self, _: &mut Cx, env: &mut Env, progress: Progress) -> bool {
+    fn try_complete(&mut self, cx: &mut Cx, env: &mut Env, progress: Progress) -> bool {
         match progress {
             // The appends before the lost ones still have to be synced.
             Progress::AppendsLost(log, from, _)
@@ -93,12 +105,40 @@ impl<R: AfterSync> DelayedOperation for Deferred<R> {
             Progress::AppendsLost(log, ..) | Progress::Reached(Key::Partition(log, _)) => {
                 self.unsynced.remove(&log);
             }
+            // Each retry of the writes reports this again.
+            Progress::WritesBlocked => {
+                let mut awaited = self.unsynced.keys();
+                return awaited.all(|log| is_on_full_disk(cx, &env.logs, *log));
+            }
             _ => {}
         }
         self.unsynced.is_empty()
     }
 
-    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+        for log in self.unsynced.keys() {
+            let error = error_without_sync(cx, &env.logs, *log);
+            self.errors.extend(error.map(|error| (*log, error)));
+        }
         R::run(cx, env, delayed, *self);
     }
+}
+
+/// The error for a log whose appends are not synced. On a full disk there is none if they are not
+/// written either: no producer has had them acknowledged, so the high watermark is not stale.
+fn error_without_sync(cx: &mut Cx, logs: &LocalLogs, log: LogId) -> Option<ErrorCode> {
+    if is_on_full_disk(cx, logs, log)
+        && let Some(partition) = logs.partitions.of(log)
+        && let Some(view) = logs.store.view(log)
+    {
+        (partition.acknowledged() < view.written).then_some(ErrorCode::KAFKA_STORAGE_ERROR)
+    } else {
+        Some(ErrorCode::REQUEST_TIMED_OUT)
+    }
+}
+
+fn is_on_full_disk(cx: &mut Cx, logs: &LocalLogs, log: LogId) -> bool {
+    let view = logs.store.view(log);
+    let is_full = view.is_some_and(|view| logs.store.is_full(view.dir));
+    is_full && !cx.mutants.has(Mutant::WaitForSpaceToListOffsets)
 }
