@@ -24,10 +24,17 @@ const CHECKS_PER_AUDIT: i64 = 20;
 #[derive(Clone, Debug, Default)]
 pub struct Audits {
     /// The first run of missing offsets of each log.
-    missing: BTreeMap<LogId, Range<Offset>>,
+    missing: BTreeMap<LogId, Finding>,
     schedules: BTreeMap<LogId, Schedule>,
     queued: LogQueue,
     running: BTreeMap<LogId, (Audit, Search)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub offsets: Range<Offset>,
+    /// See [`Search::has_inaccessible`]. The operator must not be advised to skip such records.
+    pub has_inaccessible: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -36,6 +43,8 @@ struct Schedule {
     /// A failed read starts no audit before this time.
     suspect_at: Instant,
     suspect: Range<Offset>,
+    /// A failed request has stopped this audit until the next check.
+    interrupted: Option<Audit>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,17 +53,22 @@ struct Audit {
     suspect: Range<Offset>,
     /// Ends at the next offset to look at.
     missing: Range<Offset>,
+    has_inaccessible: bool,
 }
 
 impl Audits {
     /// The missing offsets that the leaders on this broker still offer.
-    pub fn missing<'a>(
-        &'a self,
-        ctx: &'a Context,
-    ) -> impl Iterator<Item = (LogId, Range<Offset>)> + 'a {
-        self.missing.iter().filter_map(|(&log, missing)| {
-            let start = remote_offsets(ctx, log)?.start.max(missing.start);
-            (start < missing.end).then_some((log, start..missing.end))
+    pub fn missing<'a>(&'a self, ctx: &'a Context) -> impl Iterator<Item = (LogId, Finding)> + 'a {
+        self.missing.iter().filter_map(|(&log, finding)| {
+            let start = remote_offsets(ctx, log)?.start.max(finding.offsets.start);
+            let offsets = start..finding.offsets.end;
+            (!offsets.is_empty()).then_some((
+                log,
+                Finding {
+                    offsets,
+                    ..*finding
+                },
+            ))
         })
     }
 
@@ -84,20 +98,29 @@ impl Audits {
         self.running.retain(|log, (audit, search)| {
             let next = match search.poll(ctx) {
                 None => return true,
-                Some(Verdict::Unknown) => return false,
+                Some(Verdict::Unknown) => {
+                    let schedule = self.schedules.entry(*log).or_default();
+                    (schedule.interrupted, schedule.periodic_at) = (Some(audit.clone()), ctx.now());
+                    return false;
+                }
                 Some(Verdict::Covered(found)) => audit.pass_intact(&found),
-                Some(Verdict::Missing(offset)) => audit.pass_missing(ctx, catalog, offset),
+                Some(Verdict::Missing(offset)) => {
+                    audit.has_inaccessible |= search.has_inaccessible;
+                    audit.pass_missing(ctx, catalog, offset)
+                }
             };
-            if let Some(next) = next.and_then(|()| audit.search(ctx, catalog)) {
-                *search = next;
-                return true;
-            }
-            if audit.missing.is_empty() {
+            let next = next.and_then(|()| audit.search(ctx, catalog));
+            if next.is_none() {
                 self.missing.remove(log);
-            } else {
-                self.missing.insert(*log, audit.missing.clone());
             }
-            false
+            // A long run takes minutes, so its first copy is reported at once.
+            if !audit.missing.is_empty() {
+                self.missing.entry(*log).or_insert(Finding {
+                    offsets: audit.missing.clone(),
+                    has_inaccessible: audit.has_inaccessible,
+                });
+            }
+            next.map(|next| *search = next).is_some()
         });
         while self.running.len() < IN_FLIGHT_MAX
             && ctx.may_write()
@@ -111,11 +134,15 @@ impl Audits {
         let offsets = remote_offsets(ctx, log).filter(|_| !self.running.contains_key(&log))?;
         let schedule = self.schedules.get_mut(&log)?;
         let suspect = std::mem::take(&mut schedule.suspect);
-        let audit = Audit {
+        let known = self.missing.get(&log).map(|known| known.offsets.clone());
+        let interrupted = schedule.interrupted.take();
+        let interrupted = interrupted.filter(|audit| offsets.contains(&audit.missing.end));
+        let audit = interrupted.unwrap_or(Audit {
             log,
-            suspect: self.missing.get(&log).cloned().unwrap_or(suspect),
+            suspect: known.unwrap_or(suspect),
             missing: offsets.start..offsets.start,
-        };
+            has_inaccessible: false,
+        });
         let search = audit.search(ctx, catalog)?;
         let interval_ms = ctx.logs.config.remote_log_manager_task_interval_ms();
         schedule.periodic_at = ctx.after_ms(interval_ms.saturating_mul(CHECKS_PER_AUDIT));

@@ -25,6 +25,10 @@ impl Backoff {
         ctx.after_ms((ms.saturating_mul(per_mille) / 1000).clamp(1, max_ms))
     }
 
+    pub fn failures(self) -> u32 {
+        self.0
+    }
+
     pub fn reset(&mut self) {
         self.0 = 0;
     }

@@ -19,6 +19,7 @@ trialog_base::mutants! {
     RepairOnLeaderOnly = 523,
     BindFirstStoreAlone = 524,
     FinishUploadsInAnyOrder = 525,
+    RestoreWithoutFindingCopies = 529,
 }
 
 trialog_base::marks! {

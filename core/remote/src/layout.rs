@@ -78,6 +78,10 @@ pub struct Manifest {
     pub batches: Batches,
 }
 
+/// The error for a manifest that is intact, but of no use to a reader.
+pub const UNSUPPORTED: &str =
+    "describes a compressed or encrypted segment, which this release cannot read";
+
 impl Manifest {
     /// The `.indexes` object and the manifest of a segment.
     pub fn encode(
@@ -119,9 +123,7 @@ impl Manifest {
             .filter(|json| json["version"] == "1")
             .ok_or(DAMAGED)?;
         if json["compression"] != false || !json["encryption"].is_null() {
-            return Err(
-                "describes a compressed or encrypted segment, which this release cannot read",
-            );
+            return Err(UNSUPPORTED);
         }
         let extension = &json["remoteLogSegmentMetadata"]["trialog"];
         let mut manifest = Manifest {

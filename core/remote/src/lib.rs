@@ -30,6 +30,7 @@ mod queue;
 mod reads;
 mod records;
 mod report;
+mod rescue;
 mod restores;
 mod retention;
 mod search;

@@ -190,8 +190,8 @@ impl BlockLoad {
             let name = ObjectNames::of(&view, &self.segment).log();
             ctx.note_unreadable(self.log, self.segment.id);
             ctx.report_damage(format_args!(
-                "{name} is damaged in the bytes {:?}",
-                self.span.bytes
+                "{name} is damaged in the bytes {:?}. Restore it, or let its readers skip to offset {}",
+                self.span.bytes, self.segment.end
             ));
             return None;
         }

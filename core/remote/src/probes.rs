@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use trialog_wire::ids::{LogId, Offset};
 
+use crate::catalog::Catalog;
 use crate::consumer::Consumer;
 use crate::context::Context;
 use crate::instrumentation::Mutant;
 use crate::queue::LogQueue;
 use crate::search::{Candidate, Search, Verdict};
 use crate::segment::State;
+use crate::uploads::Uploads;
 
 const IN_FLIGHT_MAX: usize = 16;
 
@@ -30,9 +32,7 @@ impl Probes {
         self.queued.push(log);
     }
 
-    /// Returns the logs whose first segment has to be uploaded again.
-    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> Vec<LogId> {
-        let mut repairs = Vec::new();
+    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer, uploads: &mut Uploads) {
         self.running.retain(|&log, search| {
             let Some(verdict) = search.poll(ctx) else {
                 return true;
@@ -50,7 +50,9 @@ impl Probes {
                 _ if ctx.cx.mutants.has(Mutant::DeleteWithoutFindingCopy) => {
                     ctx.logs.store.note_found(ctx.cx, log, range.end)
                 }
-                Verdict::Missing(offset) => repairs.extend(on_missing(ctx, consumer, log, offset)),
+                Verdict::Missing(offset) => {
+                    _ = on_missing(ctx, &consumer.catalog, uploads, log, offset)
+                }
                 Verdict::Covered(_) | Verdict::Unknown => {}
             }
             false
@@ -66,7 +68,6 @@ impl Probes {
                 self.running.insert(log, search);
             }
         }
-        repairs
     }
 }
 
@@ -88,10 +89,16 @@ fn awaited(
     ))
 }
 
-/// Reports the loss. Returns the log if its upload is due.
-fn on_missing(ctx: &mut Context, consumer: &Consumer, log: LogId, offset: Offset) -> Option<LogId> {
+/// Reports the loss, and uploads the segment of `offset` if that is due.
+pub fn on_missing(
+    ctx: &mut Context,
+    catalog: &Catalog,
+    uploads: &mut Uploads,
+    log: LogId,
+    offset: Offset,
+) -> Option<()> {
     let view = ctx.view(log)?;
-    let remote = consumer.catalog.of(&view)?;
+    let remote = catalog.of(&view)?;
     let name = format!("{}-{}", view.topic, view.partition);
     let ages = |state: State| {
         let segments = remote.covering(offset);
@@ -113,5 +120,5 @@ fn on_missing(ctx: &mut Context, consumer: &Consumer, log: LogId, offset: Offset
     } else {
         ctx.io.warn(ctx.cx, problem);
     }
-    (is_due && !is_under_way).then_some(log)
+    (is_due && !is_under_way).then(|| uploads.repair(ctx, log, offset))
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 use trialog_base::event::{Event, Level};
-use trialog_wire::ids::{LogId, Offset, Uuid};
+use trialog_wire::ids::{LogId, Uuid};
 
-use crate::audits::Audits;
+use crate::audits::{Audits, Finding};
 use crate::binding::BindingReport;
 use crate::context::Context;
 
@@ -33,15 +33,23 @@ impl StoreProblem {
         }
     }
 
-    fn of_missing(ctx: &Context, log: LogId, offsets: Range<Offset>) -> Option<StoreProblem> {
+    fn of_missing(ctx: &Context, log: LogId, finding: Finding) -> Option<StoreProblem> {
         let view = ctx.view(log)?;
-        let (topic, index, Range { start, end }) = (view.topic, view.partition, offsets);
+        let (topic, index, Range { start, end }) = (view.topic, view.partition, finding.offsets);
         let last = end.0 - 1;
+        if finding.has_inaccessible {
+            return Some(StoreProblem {
+                what: format!(
+                    "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are denied, compressed or encrypted."
+                ),
+                to_do: "The records may be intact. Check the permissions, storage class and encryption key of the objects; the node's log has the store's error. S3 also denies a missing object without s3:ListBucket.".to_owned(),
+            });
+        }
         let what = format!(
             "The offsets {start} to {last} of {topic}-{index} cannot be read: their objects are missing or truncated."
         );
         let mut to_do = format!(
-            "Remove any lifecycle rule that expires objects, and restore them if you can. A replica that still has the records uploads them when its local retention ends. To skip them, run `trialog topic delete-records {topic} --partition {index} --before {end}`."
+            "Remove any lifecycle rule that expires objects, and restore them if you can. A replica that still has the records uploads them before it deletes them. To skip them, run `trialog topic delete-records {topic} --partition {index} --before {end}`."
         );
         if view.log_start < start {
             to_do += &format!(" That also deletes the offsets from {} on.", view.log_start);
@@ -66,7 +74,7 @@ impl StoreReport {
     pub(crate) fn update(&mut self, ctx: &mut Context, binding: BindingReport, audits: &Audits) {
         let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
         let missing = audits.missing(ctx).take(PARTITIONS_MAX);
-        let missing = missing.filter_map(|(log, range)| StoreProblem::of_missing(ctx, log, range));
+        let missing = missing.filter_map(|(log, found)| StoreProblem::of_missing(ctx, log, found));
         let mut problems = Vec::from_iter(obstacle.into_iter().chain(missing));
         for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
             ctx.cx.out.event(Event::Note {
@@ -75,6 +83,13 @@ impl StoreReport {
             });
         }
         let node = ctx.logs.config.node_id();
+        let more = audits.missing(ctx).skip(PARTITIONS_MAX).count();
+        problems.extend((more > 0).then(|| StoreProblem {
+            what: format!(
+                "Node {node} leads {more} more partitions with unreadable remote offsets."
+            ),
+            to_do: "They are listed as the others are resolved.".to_owned(),
+        }));
         problems.extend(ctx.io.health.damage().map(|damage| StoreProblem {
             what: format!("Node {node} has found damage in tiered storage: {damage}."),
             to_do: "The node's log has any further cases. Readers stop at damaged remote records, and a damaged local segment is not uploaded.".to_owned(),

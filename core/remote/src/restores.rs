@@ -10,7 +10,9 @@ use crate::catalog::Catalog;
 use crate::context::Context;
 use crate::indexes::IndexCache;
 use crate::instrumentation::Mark;
+use crate::rescue::Rescue;
 use crate::segment::Segment;
+use crate::uploads::Uploads;
 
 /// The segments that a follower tries in rotation. One may be damaged or of another history, which only the next fetch shows.
 const CANDIDATES_MAX: usize = 8;
@@ -22,6 +24,7 @@ struct Restore {
     attempts: usize,
     /// The deadline of the attempt in progress.
     deadline: Option<Instant>,
+    rescue: Rescue,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -31,10 +34,7 @@ impl Restores {
     pub fn request(&mut self, ctx: &Context, log: LogId, target: (Offset, LeaderEpoch)) {
         let restore = self.0.entry(log).or_default();
         if restore.target != target {
-            *restore = Restore {
-                target,
-                ..Restore::default()
-            };
+            (restore.target, restore.attempts, restore.deadline) = (target, 0, None);
         }
         restore
             .deadline
@@ -46,6 +46,7 @@ impl Restores {
         ctx: &mut Context,
         catalog: &Catalog,
         indexes: &mut IndexCache,
+        uploads: &mut Uploads,
     ) -> Vec<(LogId, RestorePoint)> {
         let node = NodeId(ctx.logs.config.node_id());
         let mut points = Vec::new();
@@ -58,10 +59,13 @@ impl Restores {
             else {
                 return false;
             };
+            let is_in_sync = partition.assignment().isr.contains(&node);
+            restore.rescue.poll(ctx, catalog, uploads, *log);
             let Some(deadline) = restore.deadline else {
-                return !partition.assignment().isr.contains(&node);
+                return !is_in_sync;
             };
             let point = candidate(ctx, catalog, *log, restore)
+                .filter(|_| restore.rescue.advance(ctx, catalog, *log))
                 .and_then(|segment| Some(indexes.get(ctx, *log, segment)?.restore.clone()));
             if point.is_some() || deadline <= ctx.now() {
                 (restore.deadline, restore.attempts) = (None, restore.attempts + 1);

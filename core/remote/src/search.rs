@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use trialog_base::invariant;
-use trialog_base::object::{ObjectDone, ObjectOp, ObjectResult};
+use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_log::LogView;
 use trialog_wire::ids::{Offset, Uuid};
 
@@ -15,7 +15,7 @@ use crate::binding::Marker;
 use crate::checks::{Checks, bytes_of, is_conclusive};
 use crate::context::{Context, Ticket};
 use crate::instrumentation::Mutant;
-use crate::layout::{Manifest, ObjectNames};
+use crate::layout::{Manifest, ObjectNames, UNSUPPORTED};
 use crate::segment::Segment;
 
 /// A copy that the catalog lists.
@@ -75,6 +75,8 @@ enum Stage {
 #[derive(Clone, Debug)]
 pub struct Search {
     pub range: Range<Offset>,
+    /// A copy that is not found may still be intact: it is denied, compressed or encrypted.
+    pub has_inaccessible: bool,
     untried: Vec<Candidate>,
     found: Vec<Candidate>,
     stage: Stage,
@@ -90,6 +92,7 @@ impl Search {
         Some(Search {
             stage: next_stage(ctx, range.clone(), &mut untried)?,
             range,
+            has_inaccessible: false,
             untried,
             found: Vec::new(),
         })
@@ -104,6 +107,9 @@ impl Search {
                 }
                 if candidate.is_intact(ctx, &results) {
                     self.found.push(candidate.clone());
+                } else {
+                    self.has_inaccessible |= results.contains(&Err(ObjectError::Denied))
+                        || Manifest::decode(bytes_of(&results[0])).err() == Some(UNSUPPORTED);
                 }
                 let Some(stage) = next_stage(ctx, self.uncovered(), &mut self.untried) else {
                     return Some(Verdict::Unknown);

@@ -336,9 +336,7 @@ impl Work {
                 .health
                 .set("metadata-topic", ctx.cx.now.mono, needs_topic);
         }
-        for log in self.probes.poll(ctx, &self.consumer) {
-            self.uploads.repair(log);
-        }
+        self.probes.poll(ctx, &self.consumer, &mut self.uploads);
         let (catalog, indexes) = (&self.consumer.catalog, &mut self.indexes);
         if self.uploads.poll(ctx, &self.consumer) > 0 {
             self.binding.on_upload(&catalog.stamps);
@@ -346,7 +344,7 @@ impl Work {
         self.abandoned.poll(ctx, catalog);
         self.deletions.poll(ctx, catalog);
         indexes.poll(ctx);
-        let restores = self.restores.poll(ctx, catalog, indexes);
+        let restores = self.restores.poll(ctx, catalog, indexes, &mut self.uploads);
         let loaded = self.reads.finish_loads(ctx, catalog, indexes);
         self.lookups.retain_mut(|lookup| {
             let outcome = lookup.poll(ctx, catalog, indexes, &mut self.reads);

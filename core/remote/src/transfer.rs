@@ -25,9 +25,34 @@ const READ_BACK_MS: i64 = 10_000;
 /// After so many failed completions in a store that responds, the parts are sent again.
 const COMPLETIONS_MAX: u32 = 8;
 
+/// After so many failures of one part, a new multipart upload starts. The store may reject the id.
+const PART_FAILURES_MAX: u32 = 16;
+
+/// From so many failures on, a denied transfer is parked.
+const DENIALS_MAX: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    FirstCopy,
+    /// The catalog has a finished copy, but the store has lost it.
+    Repair,
+}
+
+impl Reason {
+    /// A first copy waits until all local records below its `start` have a finished one.
+    pub fn may_finish(self, ctx: &mut Context, log: LogId, start: Offset) -> bool {
+        let is_next = ctx
+            .view(log)
+            .is_some_and(|view| start <= view.copied_end.max(view.start));
+        is_next || self == Reason::Repair || ctx.cx.mutants.has(Mutant::FinishUploadsInAnyOrder)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Announcing(Instant),
+    /// Holds no records and no slot, because a policy may deny only this partition.
+    Parked,
     CreatingUpload,
     WritingLog,
     CompletingUpload,
@@ -46,6 +71,7 @@ pub struct Transfer {
     topic: Str,
     key: PartitionKey,
     verified: Verified,
+    reason: Reason,
     stage: Stage,
     waiting: Option<Ticket>,
     retry_at: Instant,
@@ -65,6 +91,7 @@ impl Transfer {
         consumer: &Consumer,
         log: LogId,
         verified: Verified,
+        reason: Reason,
     ) -> Option<Transfer> {
         let partition = ctx.logs.partitions.of(log)?;
         let (topic, key) = (
@@ -83,6 +110,7 @@ impl Transfer {
             key,
             next: verified.from,
             verified,
+            reason,
             stage,
             waiting,
             retry_at: Instant(0),
@@ -137,6 +165,20 @@ impl Transfer {
         }
     }
 
+    pub fn is_parked(&self) -> bool {
+        self.stage == Stage::Parked
+    }
+
+    /// Returns true if a parked transfer starts over, and needs a slot again.
+    pub fn unpark(&mut self, ctx: &mut Context) -> bool {
+        let is_due = self.is_parked() && ctx.has_reached(self.retry_at);
+        if is_due {
+            self.rewind(ctx);
+            ctx.wake_at(ctx.now());
+        }
+        is_due
+    }
+
     pub fn is_finished(&self, consumer: &Consumer) -> bool {
         self.state(consumer) == Some(State::CopyFinished)
     }
@@ -170,7 +212,7 @@ impl Transfer {
         let (names, segment) = (self.names(), &self.verified.segment);
         let len = self.unwritten().min(ctx.part_bytes());
         let (key, op) = match self.stage {
-            Stage::Announcing(_) => return None,
+            Stage::Announcing(_) | Stage::Parked => return None,
             Stage::CreatingUpload => (names.log(), ObjectOp::CreateUpload),
             Stage::WritingLog if self.buffer.len() < len => {
                 return Some(ctx.read(
@@ -206,7 +248,9 @@ impl Transfer {
             ),
             Stage::FindingLog => return Some(ctx.check(names.log(), ObjectOp::Head)),
             Stage::ReadingMarker => return Some(ctx.marker()?.read(ctx)),
-            Stage::Finishing if !is_next_to_finish(ctx, self.log, segment.start) => return None,
+            Stage::Finishing if !self.reason.may_finish(ctx, self.log, segment.start) => {
+                return None;
+            }
             Stage::Finishing => {
                 let record = ctx
                     .author(&self.topic, self.key)
@@ -247,12 +291,19 @@ impl Transfer {
 
     fn on_failed(&mut self, ctx: &mut Context, error: ObjectError) {
         self.back_off(ctx);
+        let failures = self.backoff.failures();
         // The store has consumed or expired the parts.
         let is_upload_gone = self.upload.is_some() && error == ObjectError::NotFound;
         if self.stage == Stage::CompletingUpload {
             self.stage = Stage::FindingLog;
             self.failed_completions += if is_upload_gone { COMPLETIONS_MAX } else { 1 };
-        } else if is_upload_gone {
+        } else if matches!(self.stage, Stage::CreatingUpload | Stage::WritingLog)
+            && error == ObjectError::Denied
+            && failures >= DENIALS_MAX
+        {
+            self.rewind(ctx);
+            self.stage = Stage::Parked;
+        } else if is_upload_gone || (self.upload.is_some() && failures >= PART_FAILURES_MAX) {
             self.rewind(ctx);
         }
     }
@@ -311,14 +362,6 @@ impl Transfer {
         };
         Some(())
     }
-}
-
-/// Whether all local records below `start` have a finished copy.
-pub fn is_next_to_finish(ctx: &mut Context, log: LogId, start: Offset) -> bool {
-    let is_next = ctx
-        .view(log)
-        .is_some_and(|view| start <= view.copied_end.max(view.start));
-    is_next || ctx.cx.mutants.has(Mutant::FinishUploadsInAnyOrder)
 }
 
 /// The first `len` bytes, and the others. Some stores need parts of equal size.

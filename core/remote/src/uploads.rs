@@ -15,7 +15,7 @@ use crate::consumer::Consumer;
 use crate::context::Context;
 use crate::instrumentation::Mutant;
 use crate::queue::LogQueue;
-use crate::transfer::{Transfer, is_next_to_finish};
+use crate::transfer::{Reason, Transfer};
 use crate::verification::Verification;
 
 const PER_PARTITION_MAX: usize = 4;
@@ -29,8 +29,15 @@ enum Pass {
 #[derive(Clone, Debug)]
 struct Upload {
     offsets: Range<Offset>,
+    reason: Reason,
     source: Source,
     pass: Pass,
+}
+
+impl Upload {
+    fn is_parked(&self) -> bool {
+        matches!(&self.pass, Pass::Second(transfer) if transfer.is_parked())
+    }
 }
 
 /// An upload ends if this changes, because the log may then have other records.
@@ -47,8 +54,10 @@ pub struct Uploads {
     running: BTreeMap<(LogId, Offset), Upload>,
     /// The partitions that may have a segment to upload.
     candidates: LogQueue,
-    /// The partitions whose first segment has lost its copy.
-    repairs: LogQueue,
+    /// The segments that have lost their copies, each by one of its offsets.
+    repairs: BTreeMap<LogId, (Offset, Source)>,
+    /// The ends of the segments that a repair could not read in the last poll.
+    unreadable: Vec<(LogId, Offset)>,
     attempts: u64,
     /// The partition that the rate limit serves first.
     next_grant: LogId,
@@ -59,13 +68,24 @@ impl Uploads {
         self.candidates.push(log);
     }
 
-    pub fn repair(&mut self, log: LogId) {
-        self.repairs.push(log);
+    /// The catalog must list copies up to the end of the segment of `offset`.
+    pub fn repair(&mut self, ctx: &mut Context, log: LogId, offset: Offset) {
+        let segment = ctx.logs.store.closed_segment(log, offset);
+        if let Some(source) = segment.and_then(|segment| source(ctx, log, segment.offsets.end)) {
+            self.repairs.insert(log, (offset, source));
+            ctx.wake_at(ctx.now());
+        }
+    }
+
+    pub fn unreadable_ends(&self, log: LogId) -> impl Iterator<Item = Offset> {
+        let own = self.unreadable.iter().filter(move |entry| entry.0 == log);
+        own.map(|entry| entry.1)
     }
 
     /// Returns the number of uploads that have finished.
     pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer) -> usize {
         let mut finished = 0;
+        self.unreadable.clear();
         let mut last = std::mem::take(&mut self.running);
         let first = last.split_off(&(self.next_grant, Offset(0)));
         for ((log, end), mut upload) in first.into_iter().chain(last) {
@@ -80,17 +100,36 @@ impl Uploads {
                 self.next_grant = LogId(log.0 + 1);
             }
         }
-        let running_max = ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize;
-        while self.running.len() < running_max && ctx.may_write() {
-            if let Some(log) = self.repairs.pop() {
-                self.start_repair(ctx, log);
-            } else if let Some(log) = self.candidates.pop() {
-                self.start_next(ctx, log);
-            } else {
-                break;
-            }
+        if ctx.may_write() {
+            self.fill_slots(ctx);
         }
         finished
+    }
+
+    fn fill_slots(&mut self, ctx: &mut Context) {
+        let slots = ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize;
+        let mut used = self
+            .running
+            .values()
+            .filter(|upload| !upload.is_parked())
+            .count();
+        for upload in self.running.values_mut() {
+            if used < slots
+                && let Pass::Second(transfer) = &mut upload.pass
+            {
+                used += usize::from(transfer.unpark(ctx));
+            }
+        }
+        while used < slots {
+            let started = if let Some((log, (offset, source))) = self.repairs.pop_first() {
+                self.start_repair(ctx, log, offset, source)
+            } else if let Some(log) = self.candidates.pop() {
+                self.start_next(ctx, log)
+            } else {
+                break;
+            };
+            used += usize::from(started.is_some());
+        }
     }
 
     /// `None` once the upload has ended.
@@ -104,12 +143,16 @@ impl Uploads {
         let Range { start, end } = upload.offsets;
         // An upload whose predecessor has failed would keep the slot that the next attempt needs.
         let can_finish =
-            self.running.contains_key(&(log, start)) || is_next_to_finish(ctx, log, start);
+            self.running.contains_key(&(log, start)) || upload.reason.may_finish(ctx, log, start);
         source(ctx, log, end).filter(|source| *source == upload.source && can_finish)?;
         if let Pass::First(verification) = &mut upload.pass
             && let ControlFlow::Break(verified) = verification.poll(ctx)
         {
-            upload.pass = Pass::Second(Box::new(Transfer::start(ctx, consumer, log, verified?)?));
+            if verified.is_none() && upload.reason == Reason::Repair {
+                self.unreadable.push((log, end));
+            }
+            let transfer = Transfer::start(ctx, consumer, log, verified?, upload.reason)?;
+            upload.pass = Pass::Second(Box::new(transfer));
             self.candidates.push(log);
         }
         match &mut upload.pass {
@@ -137,24 +180,37 @@ impl Uploads {
         let age_ms = ctx.cx.now.wall.0.saturating_sub(segment.newest_ms).max(0);
         let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
             || (0..=segment.bytes_after.cast_signed()).contains(&tiering.copy_lag_bytes);
-        is_due.then(|| self.start(ctx, log, segment))?
+        let is_stable = segment.offsets.end <= ctx.last_stable_offset(log);
+        (is_due && (is_stable || ctx.cx.mutants.has(Mutant::UploadUnstableRecords)))
+            .then(|| self.start(ctx, log, segment, Reason::FirstCopy))?
     }
 
-    fn start_repair(&mut self, ctx: &mut Context, log: LogId) -> Option<()> {
+    /// The lost copies were of stable records, even if this replica has not learned that.
+    fn start_repair(
+        &mut self,
+        ctx: &mut Context,
+        log: LogId,
+        offset: Offset,
+        requested: Source,
+    ) -> Option<()> {
         if ctx.leader_epoch(log).is_none() && ctx.cx.mutants.has(Mutant::RepairOnLeaderOnly) {
             return None;
         }
-        let offsets = ctx.logs.store.awaiting_copy(log)?;
-        let segment = ctx.logs.store.closed_segment(log, offsets.start)?;
-        self.start(ctx, log, segment)
+        let segment = ctx.logs.store.closed_segment(log, offset)?;
+        source(ctx, log, segment.offsets.end).filter(|source| *source == requested)?;
+        self.start(ctx, log, segment, Reason::Repair)
     }
 
-    fn start(&mut self, ctx: &mut Context, log: LogId, segment: ClosedSegment) -> Option<()> {
+    fn start(
+        &mut self,
+        ctx: &mut Context,
+        log: LogId,
+        segment: ClosedSegment,
+        reason: Reason,
+    ) -> Option<()> {
         let (offsets, local_start) = (segment.offsets.clone(), ctx.view(log)?.start);
         let key = (log, offsets.end);
         let source = source(ctx, log, offsets.end).filter(|_| !self.running.contains_key(&key))?;
-        let is_stable = offsets.end <= ctx.last_stable_offset(log);
-        (is_stable || ctx.cx.mutants.has(Mutant::UploadUnstableRecords)).then_some(())?;
         self.attempts += 1;
         let id = Uuid(ctx.cx.rng.bits(Purpose::RemoteSegmentId, 0, self.attempts));
         let pass = Pass::First(Box::new(Verification::start(
@@ -168,6 +224,7 @@ impl Uploads {
             key,
             Upload {
                 offsets,
+                reason,
                 source,
                 pass,
             },

@@ -43,6 +43,8 @@ bank! {
     IgnoreObjectSizes: on 1 [Tiered],
     /// A follower does not upload a segment whose copy is lost.
     RepairOnLeaderOnly: on 3 [Retained, Progress],
+    /// A follower that is behind its leader's local log drops its records without looking for their copies.
+    RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.
     BindFirstStoreAlone: on 3 [Tiered],
     /// An upload finishes before that of an earlier segment.

@@ -61,6 +61,11 @@ impl LogStore {
         self.logs.get(id)?.closed_segment(offset)
     }
 
+    /// Rolls the active segment if it holds `offset`. A busy log ignores the call.
+    pub fn close_segment(&mut self, cx: &mut Cx<'_>, id: LogId, offset: Offset) {
+        self.with_log(cx, id, |log, cx, io| log.close_segment(cx, io, offset));
+    }
+
     /// The records below `end` have a committed copy. A truncation voids this.
     pub fn note_copied(&mut self, id: LogId, end: Offset) {
         if let Some(log) = self.logs.get_mut(id) {

@@ -26,6 +26,7 @@ struct LocalLog {
     step: u64,
     dir: usize,
     offsets: Range<Offset>,
+    may_upload: bool,
 }
 
 impl Verifications {
@@ -41,16 +42,23 @@ impl Verifications {
         })
     }
 
-    /// The offsets that retention has deleted in this step. A truncation, a repair or a move between
-    /// directories also changes the start, but closes the log for a step or replaces it.
+    /// The offsets that retention or a restore has just deleted. A truncation, a repair or a move
+    /// between directories also changes the start, but closes the log for a step or replaces it.
     fn deleted(&mut self, process: Process, log: LogId, view: &LogView<'_>) -> Option<Range<i64>> {
         let step = self.steps[&process];
         let now = LocalLog {
             step,
             dir: view.dir,
             offsets: view.start..view.end,
+            may_upload: view
+                .config
+                .tiering
+                .is_some_and(|tiering| !tiering.is_copy_disabled),
         };
         let before = self.logs.insert((process, log), now)?;
+        if before.offsets.end < view.start && before.dir == view.dir && before.may_upload {
+            return Some(before.offsets.start.0..before.offsets.end.0);
+        }
         let is_same_log =
             before.step + 1 == step && before.dir == view.dir && view.start <= before.offsets.end;
         (is_same_log && before.offsets.start < view.start)

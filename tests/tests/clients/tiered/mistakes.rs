@@ -95,6 +95,15 @@ fn a_leader_with_the_wrong_store_loses_nothing() {
 
 #[test]
 fn a_follower_uploads_the_records_that_only_it_has() {
+    lose_copies_while_a_follower_is_down(0);
+}
+
+#[test]
+fn a_follower_uploads_them_before_it_skips_to_the_leaders_local_log() {
+    lose_copies_while_a_follower_is_down(2);
+}
+
+fn lose_copies_while_a_follower_is_down(missed_segments: usize) {
     let home = tempfile::tempdir().expect("a home");
     let store = home.path().join("objects");
     let (mut cluster, mut topic) = start_cluster(home.path(), |_| store.clone());
@@ -105,6 +114,7 @@ fn a_follower_uploads_the_records_that_only_it_has() {
     let follower = (leader + 1) % NODES;
     await_health(&topic.cli);
     cluster.stop(follower);
+    let last = (0..missed_segments).fold(last, |_, _| topic.fill_segment());
     topic.cli.text("topic alter t -X local.retention.bytes=1");
     for at in (0..NODES).filter(|at| *at != follower) {
         await_remote(cluster.data(at), last);

@@ -5,10 +5,11 @@ use std::ops::Range;
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
-use super::state::Log;
+use super::state::{Log, State};
 use crate::disk::{Io, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::transaction_index::AbortedTransactions;
+use crate::partition::rolling;
 use crate::partition::tier::{ClosedSegment, OldestCopy, RestorePoint};
 
 impl Log {
@@ -79,6 +80,21 @@ impl Log {
                 .min(segment.modified.0),
             bytes_after: later.iter().map(|segment| u64::from(segment.size)).sum(),
         })
+    }
+
+    pub fn close_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, offset: Offset) {
+        let is_idle = self.state == State::Online
+            && self.change.is_none()
+            && self.truncations.is_empty()
+            && self.writer.disk_full().is_none();
+        if is_idle
+            && !io.stopping
+            && !io.has_failed(self.dir())
+            && (self.data.active().base..self.data.offsets.end).contains(&offset)
+        {
+            rolling::roll_in_memory(cx, io, &mut self.data);
+            self.request_roll(cx, io);
+        }
     }
 
     pub fn prepare_restore(&mut self, point: RestorePoint) {
