@@ -43,6 +43,8 @@ trialog_base::mutants! {
     RenameCheckpointBeforeSync = 38,
     ClaimRoundUnderWay = 39,
     KeepCleanMarker = 40,
+    RemoveCleanMarkerBeforeJournal = 550,
+    RemoveJournalBeforeCleanMarker = 551,
     TrustNamesAtStop = 41,
     MarkBeforeCheckpoints = 42,
     SyncNewestSegmentAlone = 43,

@@ -194,7 +194,8 @@ impl Directory {
         }
     }
 
-    /// After the replay, durably removes the clean shutdown marker and starts a journal file, so that a later crash is recognized.
+    /// After the replay, starts a journal file and durably removes the clean shutdown marker, so
+    /// that a later crash is recognized.
     pub fn replay_frontier(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let Some(startup) = &mut self.startup else {
             return;
@@ -225,25 +226,29 @@ impl Directory {
         }
 
         // A crash leaves the reserve behind, and a full disk needs its space to start.
-        let mut unlink = vec![
-            self.root.unlink(name(CLEAN_SHUTDOWN)),
-            self.reserve.unlink(),
-        ];
-        if startup.was_clean && cx.mutants.has(Mutant::KeepCleanMarker) {
-            unlink.remove(0);
+        stages.push(vec![self.reserve.unlink()]);
+        let unlink_marker = || vec![self.root.unlink(name(CLEAN_SHUTDOWN))];
+        if startup.was_clean && cx.mutants.has(Mutant::RemoveCleanMarkerBeforeJournal) {
+            stages.push(unlink_marker());
         }
-        stages.push(unlink);
         stages.extend(
             self.journal
                 .files
                 .create_first(cx, io, startup.last_journal_number()),
         );
+        // The marker or a journal file must exist at all times. A directory with neither looks like
+        // one in which Apache Kafka has crashed, and its broker has to leave every ELR.
+        if startup.was_clean && !cx.mutants.has(Mutant::KeepCleanMarker) {
+            stages.extend([unlink_marker(), self.root.sync(cx.mutants)]);
+        }
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::DirectoryReady);
     }
 
     /// Returns the directories of deleted logs, which can be removed now.
     pub fn on_ready(&mut self) -> Vec<Name> {
         self.journal.files.use_first();
+        // A crash may have come between a checkpoint and its manifest.
+        self.reject_older_start_offsets();
         self.markers.journal = self.journal.files.id;
         self.startup
             .as_mut()
@@ -318,6 +323,7 @@ impl Directory {
             log.take_offline(cx, io, message);
         } else {
             self.index_intervals.update(io, &log);
+            self.reject_older_start_offsets();
             // A deleted topic of the same name may still be in the checkpoint files. Recovery would miss records that this log never had,
             // and a replica would adopt the old high watermark.
             stale.extend(CheckpointKind::ALL);

@@ -54,6 +54,49 @@ fn a_power_cut_costs_nothing_that_was_synced() {
 }
 
 #[test]
+fn a_crash_during_a_clean_stop_or_the_next_start_raises_no_doubt() {
+    crashes_in_a_clean_restart(Mutants::NONE);
+    for mutant in [
+        Mutant::RemoveCleanMarkerBeforeJournal,
+        Mutant::RemoveJournalBeforeCleanMarker,
+    ] {
+        assert!(fails_with(mutant, crashes_in_a_clean_restart), "{mutant:?}");
+    }
+}
+
+fn crashes_in_a_clean_restart(mutants: Mutants) {
+    for seed in 0.. {
+        let (mut world, id) = with_log(seed);
+        world.remember(ONE, None);
+        if seed % 3 > 0 {
+            world.put(id, &batch(&values(0, 3), 1000, None));
+            world.settle();
+        }
+        world.mutants = mutants;
+        world.call(|store, cx| store.shutdown(cx, 5));
+        let is_interrupted = (0..seed / 8).all(|_| {
+            if world.reported.contains(&LogEvent::Stopped) {
+                world.crash(false);
+                world.call(LogStore::start);
+            }
+            world.step()
+        });
+        world.crash(seed % 4 > 0);
+        // A power loss interrupts the next start too.
+        world.call(LogStore::start);
+        for _ in 0..world.draws.below(60) {
+            world.step();
+        }
+        world.reboot();
+        assert!(world.has_everything(), "seed {seed}");
+        assert!(world.store.has_incarnation(ONE), "seed {seed}");
+        if !is_interrupted {
+            break;
+        }
+    }
+}
+
+#[test]
 fn a_start_that_may_have_lost_records_resets_the_list() {
     let (mut world, _) = with_log(1);
     world.remember(ONE, None);
