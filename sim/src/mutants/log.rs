@@ -187,6 +187,14 @@ bank! {
     /// partition goes offline.
     KeepCleanMarker: on 1 [Unsynced, Progress],
 
+    /// Startup removes the clean shutdown marker before it has a journal file. After a crash in
+    /// between, an intact broker leaves the ELR.
+    RemoveCleanMarkerBeforeJournal: on 3 [Isr],
+
+    /// A stop removes the journal before the clean shutdown marker is durable. After a power loss
+    /// in between, an intact broker leaves the ELR.
+    RemoveJournalBeforeCleanMarker: on 3 [Isr],
+
     /// A clean shutdown does not sync the directory entries of the files that it writes. After a later power loss a log has no producer
     /// snapshot, which means that it had no producers: a retry is appended twice.
     TrustNamesAtStop: on 1 [Derived],

@@ -247,8 +247,6 @@ impl Directory {
     /// Returns the directories of deleted logs, which can be removed now.
     pub fn on_ready(&mut self) -> Vec<Name> {
         self.journal.files.use_first();
-        // A crash may have come between a checkpoint and its manifest.
-        self.reject_older_start_offsets();
         self.markers.journal = self.journal.files.id;
         self.startup
             .as_mut()
@@ -323,7 +321,6 @@ impl Directory {
             log.take_offline(cx, io, message);
         } else {
             self.index_intervals.update(io, &log);
-            self.reject_older_start_offsets();
             // A deleted topic of the same name may still be in the checkpoint files. Recovery would miss records that this log never had,
             // and a replica would adopt the old high watermark.
             stale.extend(CheckpointKind::ALL);
@@ -741,7 +738,7 @@ impl Directory {
         is_clean
     }
 
-    /// Removes the journal and the reserve. One directory sync covers that and the marker's entry.
+    /// Removes the journal and the reserve, once the marker's directory entry is durable.
     pub fn on_marked_clean(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let [close, mut unlink] = self.journal.files.remove_all();
         unlink.extend(
@@ -752,7 +749,11 @@ impl Directory {
             ),
         );
         unlink.push(self.reserve.unlink());
-        let mut stages = vec![close, unlink, self.root.sync(cx.mutants)];
+        let mut stages = vec![close];
+        if !cx.mutants.has(Mutant::RemoveJournalBeforeCleanMarker) {
+            stages.push(self.root.sync(cx.mutants));
+        }
+        stages.extend([unlink, self.root.sync(cx.mutants)]);
         stages.extend(self.format_lock.release(io, self.root));
         stages.extend(self.manifest.write_last(cx, io));
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Stopped);

@@ -43,8 +43,6 @@ pub struct Startup {
     /// The manifest exists and, once it has been read, is intact.
     pub(super) has_manifest: bool,
     has_reserve: bool,
-    /// The generation of `log-start-offset-checkpoint`.
-    start_generation: Option<i64>,
     /// For each identified log, the incarnation of its marks and entries.
     sources: BTreeMap<LogId, u64>,
     /// The logs that went offline, of this directory or with batches in its journal.
@@ -174,23 +172,6 @@ impl Startup {
         });
     }
 
-    /// Drops the log start offsets if the manifest shows that an older file has replaced them.
-    pub(super) fn check_start_offsets(
-        &self,
-        cx: &mut Cx<'_>,
-        io: &Io,
-        dir: usize,
-        checkpoints: &mut Checkpoints,
-    ) {
-        let required = self.manifest.start_generation;
-        let found = self.start_generation.unwrap_or(required);
-        if found < required && !cx.mutants.has(Mutant::TrustOutdatedStartOffsets) {
-            warn_of_corruption(cx, io, dir, CheckpointKind::StartOffsets);
-            while checkpoints.unload(CheckpointKind::StartOffsets) {}
-        }
-        checkpoints.load_start_generation(found.max(required));
-    }
-
     /// Compares the journal files with the manifest, and reports their damage. Returns the journals
     /// that the next manifest must keep, because they have files or have only now been listed.
     pub(super) fn check_journal(
@@ -309,6 +290,8 @@ impl Startup {
             return Vec::new();
         }
         vec![
+            // The process may have been killed before the marker was durable.
+            root.sync(cx.mutants),
             root.unlink_all(self.journal_numbers.iter().copied().map(file_name)),
             root.sync(cx.mutants),
         ]
