@@ -66,14 +66,16 @@ impl LogDir {
             is_locked: meta.version.has_journal,
             has_reserve: listing.names.contains(RESERVE),
         };
-        let journal = Journal::read(&listing, manifest.unwrap_or_default(), evidence);
+        let manifest = manifest.unwrap_or_default();
+        let generation_min = manifest.start_generation;
+        let journal = Journal::read(&listing, manifest, evidence);
         for name in CheckpointKind::ALL.map(CheckpointKind::file) {
             if !listing.names.contains(name) {
                 continue;
             }
             let content = files::read(&listing.path.join(name));
             let content = content.map_err(|error| (0, format!("the file cannot be read: {error}")));
-            match content.and_then(|content| decode_checkpoint(&content)) {
+            match content.and_then(|content| decode_checkpoint(&content, generation_min)) {
                 Ok(entries) => drop(checkpoints.insert(name, entries)),
                 Err((position, cause)) => defects.push((name, position, cause)),
             }
@@ -141,7 +143,10 @@ pub fn running_node(path: &Path) -> Option<&Path> {
 }
 
 /// The error holds the position of the first bad line, and the cause.
-fn decode_checkpoint(content: &Bytes) -> Result<BTreeMap<Key, Offset>, (u64, String)> {
+fn decode_checkpoint(
+    content: &Bytes,
+    generation_min: i64,
+) -> Result<BTreeMap<Key, Offset>, (u64, String)> {
     let lines = || content.split_inclusive(|byte| *byte == b'\n');
     let defect = |line: usize, cause: &str| {
         let position = lines().take(line).map(|line| line.len() as u64).sum();
@@ -150,6 +155,13 @@ fn decode_checkpoint(content: &Bytes) -> Result<BTreeMap<Key, Offset>, (u64, Str
     let mut reader = OffsetsReader::new(content.clone())
         .ok_or_else(|| defect(0, "the version or the number of entries is invalid"))?;
     let has_wrong_checksum = reader.has_wrong_checksum();
+    if !has_wrong_checksum
+        && reader
+            .generation()
+            .is_some_and(|found| found < generation_min)
+    {
+        return Err(defect(0, "the file was replaced by an older version"));
+    }
     let (mut entries, mut line) = (BTreeMap::new(), 2);
     loop {
         let (entry, has_more) = reader.next_chunk(1).ok_or_else(|| {

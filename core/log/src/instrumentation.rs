@@ -154,6 +154,11 @@ trialog_base::mutants! {
     WriteToDeletedJournal = 456,
     MissDeletedLogByName = 509,
     TrustTransactionIndex = 512,
+    TrustShiftedBatch = 540,
+    SkipShiftedBatch = 541,
+    RecreateLostOnlySegment = 542,
+    TrustOutdatedStartOffsets = 543,
+    KeepEntryOverMovedLog = 544,
     RejectRemoteMetadataOnFullDisk = 530,
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use trialog_core::log::format::journal;
+use trialog_core::log::format::names::parse_file_name;
 use trialog_core::wire::batch::BatchHeader;
 
 use super::{Cell, How, Kind, Outcome};
@@ -172,6 +173,11 @@ impl Snapshot {
                 match within {
                     // No later batch contradicts the gap before it.
                     Some(at) if is_last && BASE_OFFSET.contains(&at) => Outcome::Hole,
+                    // The batch has moved within a gap of compaction, so the segment is one that
+                    // the cleaner could have written. The sparse index need not have the batch.
+                    Some(at) if BASE_OFFSET.contains(&at) && is_ordered(path, left, &starts) => {
+                        Outcome::Hole
+                    }
                     Some(at) if LEADER_EPOCH.contains(&at) => Outcome::WrongEpochs,
                     _ => cell.outcome(),
                 }
@@ -280,6 +286,17 @@ impl Snapshot {
         };
         self.0.range(path.to_owned()..=last)
     }
+}
+
+/// Whether the offsets of the batches at `starts` ascend from the base of the segment at `path`.
+fn is_ordered(path: &str, content: &[u8], starts: &[usize]) -> bool {
+    let end = parse_file_name(&path[folder_of(path).len()..]).and_then(|(base, _)| {
+        starts.iter().try_fold(base, |end, start| {
+            let header = BatchHeader::decode(&content[*start..]).ok()?;
+            (header.base_offset >= end).then(|| header.next_offset())
+        })
+    });
+    end.is_some()
 }
 
 /// The incarnation and round of a journal file's last record.

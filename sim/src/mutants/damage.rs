@@ -21,4 +21,27 @@ bank! {
     /// records, or miss committed ones.
     TrustTransactionIndex: on storage [Derived]
         missed "few seeds damage the index of a transaction that they then read: one in hundreds; a unit test does it",
+
+    /// Recovery believes a corrupt base offset that moves its batch up to the synced offset, and
+    /// truncates the later batches as a torn tail.
+    TrustShiftedBatch: on storage [Altered, Undeleted, Lost]
+        missed "one seed in hundreds flips such a bit; a unit test does it",
+
+    /// A read that starts at an index entry skips a batch whose base offset is too low.
+    SkipShiftedBatch: on storage [Lost, Altered]
+        missed "the read must start in the damaged batch; a unit test does it",
+
+    /// A log that has lost its only segment before any checkpoint named it starts again at offset 0.
+    RecreateLostOnlySegment: on storage [Undeleted]
+        missed "one seed in a thousand loses that segment so early; a unit test does it",
+
+    /// A start believes a `log-start-offset-checkpoint` from before a log was created again or
+    /// truncated fully. That deletes the log's first records.
+    TrustOutdatedStartOffsets: on storage [Lost]
+        missed "one seed in thousands restores such a file; a unit test does it",
+
+    /// The recovery point of a missing log overrides that of a log of the same name which moves
+    /// into its directory. After a crash that log looks corrupt.
+    KeepEntryOverMovedLog: on storage [Damaged]
+        missed "one seed in thousands has that sequence; a unit test does it",
 }

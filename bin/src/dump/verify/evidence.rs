@@ -5,7 +5,7 @@
 use trialog_core::ids::Offset;
 use trialog_core::log::format::checkpoint::CheckpointKind;
 use trialog_core::log::format::journal_summary::JournaledLog;
-use trialog_core::log::format::names::{SWAP, parse_topic_marker};
+use trialog_core::log::format::names::{LOG, SWAP, parse_topic_marker};
 use trialog_core::log::format::truncation::TruncationFile;
 
 use super::report::Kind;
@@ -69,7 +69,13 @@ impl Evidence {
             .min(limit);
         if shutdown == Shutdown::CrashWithFrontier {
             synced = synced.max(truncation.synced);
-        } else if shutdown == Shutdown::Clean {
+        }
+        let is_swapping = log.names.iter().any(|name| name.ends_with(SWAP));
+        let has_lost_segments = shutdown == Shutdown::CrashWithFrontier
+            && pending.is_none()
+            && log.offsets(LOG).is_empty()
+            && !is_swapping;
+        if shutdown == Shutdown::Clean || has_lost_segments {
             synced = synced.max(log.last_producer_snapshot().unwrap_or_default());
         }
         let log_start = checkpoint(CheckpointKind::StartOffsets).unwrap_or_default();
@@ -84,7 +90,7 @@ impl Evidence {
             recovery_point: recovery_point.min(limit),
             log_start,
             is_truncating: pending.is_some(),
-            is_swapping: log.names.iter().any(|name| name.ends_with(SWAP)),
+            is_swapping,
             gap_limit: cleaned.unwrap_or_default().max(log_start),
             is_compacted: cleaned.is_some() || is_coordinator_log,
             records_gaps: log

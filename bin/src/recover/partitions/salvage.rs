@@ -189,7 +189,7 @@ impl Salvage {
 
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);
         let mut durable = recovery_point.unwrap_or_default().max(recorded.synced);
-        if dir.is_clean {
+        if dir.is_clean || sources.is_empty() {
             durable = durable.max(log.last_producer_snapshot().unwrap_or_default());
         }
         if is_current {

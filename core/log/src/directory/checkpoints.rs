@@ -38,6 +38,9 @@ struct Checkpoint {
     activity: Activity,
     started_version: u64,
     durable_version: u64,
+    /// The [generation](crate::format::checkpoint) of the latest write, or 0 if it has none.
+    started_generation: i64,
+    durable_generation: i64,
     /// Logs that wait for the version in progress.
     current_waiters: BTreeSet<LogId>,
     /// Logs that wait for the next version.
@@ -85,6 +88,17 @@ impl Checkpoints {
     /// Drops a chunk of the loaded entries of a corrupt file. Returns whether there may be more.
     pub(super) fn unload(&mut self, kind: CheckpointKind) -> bool {
         (0..Logs::CHUNK).all(|_| self.files[kind as usize].orphans.pop_first().is_some())
+    }
+
+    /// Continues the generations of the log start offsets from the one that startup has found.
+    pub(super) fn load_start_generation(&mut self, generation: i64) {
+        let checkpoint = &mut self.files[CheckpointKind::StartOffsets as usize];
+        checkpoint.started_generation = generation;
+        checkpoint.durable_generation = generation;
+    }
+
+    pub(super) fn durable_start_generation(&self) -> i64 {
+        self.files[CheckpointKind::StartOffsets as usize].durable_generation
     }
 
     /// Hands the loaded entries to a log that is being opened.
@@ -265,13 +279,22 @@ impl Checkpoints {
             Activity::Idle | Activity::Writing => return,
         };
         if draft.next_log.is_none() {
-            draft.add_orphans(checkpoint, keep_orphans);
+            // Readers use the later of two entries, and the pinned one is already in the file.
+            let is_replaced = |key: &Key| {
+                self.pinned.contains_key(key) && !cx.mutants.has(Mutant::KeepEntryOverMovedLog)
+            };
+            draft.add_orphans(checkpoint, keep_orphans, is_replaced);
         }
         if !draft.add_logs(io, logs, dir, kind, cx.mutants) {
             checkpoint.activity = Activity::Building(draft);
             return io.schedule.resume(Task::BuildCheckpoints(dir));
         }
         checkpoint.activity = Activity::Writing;
+        let has_had_entries = checkpoint.started_generation > 0 || !draft.file.is_empty();
+        if kind == CheckpointKind::StartOffsets && has_had_entries {
+            checkpoint.started_generation = checkpoint.started_generation.saturating_add(1);
+            draft.file.add_generation(checkpoint.started_generation);
+        }
         // A wrong recovery point loses no record, so that file needs no checksum: the log is scanned, or goes offline.
         if !has_recovery_points {
             draft.file.add_checksum();
@@ -298,6 +321,7 @@ impl Checkpoints {
         let checkpoint = &mut self.files[kind as usize];
         checkpoint.activity = Activity::Idle;
         checkpoint.durable_version = checkpoint.started_version;
+        checkpoint.durable_generation = checkpoint.started_generation;
         std::mem::take(&mut checkpoint.current_waiters)
     }
 
@@ -314,7 +338,12 @@ impl Checkpoints {
 
 impl Draft {
     /// Visits a chunk of the orphans: copies them into the file, or forgets those that are no longer on disk.
-    fn add_orphans(&mut self, checkpoint: &mut Checkpoint, keep: bool) {
+    fn add_orphans(
+        &mut self,
+        checkpoint: &mut Checkpoint,
+        keep: bool,
+        mut is_replaced: impl FnMut(&Key) -> bool,
+    ) {
         let from = self
             .last_orphan
             .take()
@@ -327,7 +356,9 @@ impl Draft {
         {
             if keep {
                 *version = checkpoint.started_version;
-                self.file.add(&key.0, key.1, *offset);
+                if !is_replaced(key) {
+                    self.file.add(&key.0, key.1, *offset);
+                }
             } else if *version < checkpoint.durable_version {
                 obsolete.push(key.clone());
             }

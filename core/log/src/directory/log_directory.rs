@@ -216,6 +216,7 @@ impl Directory {
                 .next()
                 .is_some();
         let is_foreign = !startup.had_frontier && !startup.unopened.is_empty() && !is_checkpointed;
+        startup.check_start_offsets(cx, io, self.root.dir, &mut self.checkpoints);
         let journals = startup.check_journal(cx, io, self.root.dir, self.format_lock.may_be_set());
         let listed_logs = std::mem::take(&mut startup.check.manifest.logs);
         self.manifest.load(journals, listed_logs);
@@ -247,6 +248,8 @@ impl Directory {
     /// Returns the directories of deleted logs, which can be removed now.
     pub fn on_ready(&mut self) -> Vec<Name> {
         self.journal.files.use_first();
+        // A crash may have come between a checkpoint and its manifest.
+        self.reject_older_start_offsets();
         self.markers.journal = self.journal.files.id;
         self.startup
             .as_mut()
@@ -321,6 +324,7 @@ impl Directory {
             log.take_offline(cx, io, message);
         } else {
             self.index_intervals.update(io, &log);
+            self.reject_older_start_offsets();
             // A deleted topic of the same name may still be in the checkpoint files. Recovery would miss records that this log never had,
             // and a replica would adopt the old high watermark.
             stale.extend(CheckpointKind::ALL);
@@ -336,6 +340,13 @@ impl Directory {
             self.write_checkpoint(cx, io, logs, kind, Some(id));
         }
         id
+    }
+
+    /// Has later starts ignore all versions of `log-start-offset-checkpoint` before the durable one.
+    /// Call when a log begins here, or begins again: they may name an offset above its start.
+    pub fn reject_older_start_offsets(&mut self) {
+        let generation = self.checkpoints.durable_start_generation();
+        self.manifest.require_start_generation(generation);
     }
 
     /// A log without files, with the next id.

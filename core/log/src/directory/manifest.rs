@@ -39,7 +39,14 @@ impl ManifestWriter {
 
     /// Continues the manifest that startup has found.
     pub(super) fn load(&mut self, journals: Vec<ListedJournal>, logs: BTreeMap<LogKey, String>) {
-        self.manifest = Manifest { journals, logs };
+        self.manifest.journals = journals;
+        self.manifest.logs = logs;
+    }
+
+    /// See [`Manifest::start_generation`]. That generation must be durable before the next write.
+    pub(super) fn require_start_generation(&mut self, generation: i64) {
+        self.is_outdated |= self.manifest.start_generation != generation;
+        self.manifest.start_generation = generation;
     }
 
     /// Every log is open or offline: lists those of this directory, and keeps the vanished ones.

@@ -43,6 +43,8 @@ pub struct Startup {
     /// The manifest exists and, once it has been read, is intact.
     pub(super) has_manifest: bool,
     has_reserve: bool,
+    /// The generation of `log-start-offset-checkpoint`.
+    start_generation: Option<i64>,
     /// For each identified log, the incarnation of its marks and entries.
     sources: BTreeMap<LogId, u64>,
     /// The logs that went offline, of this directory or with batches in its journal.
@@ -170,6 +172,23 @@ impl Startup {
             self.has_manifest = false;
             Manifest::default()
         });
+    }
+
+    /// Drops the log start offsets if the manifest shows that an older file has replaced them.
+    pub(super) fn check_start_offsets(
+        &self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        dir: usize,
+        checkpoints: &mut Checkpoints,
+    ) {
+        let required = self.manifest.start_generation;
+        let found = self.start_generation.unwrap_or(required);
+        if found < required && !cx.mutants.has(Mutant::TrustOutdatedStartOffsets) {
+            warn_of_corruption(cx, io, dir, CheckpointKind::StartOffsets);
+            while checkpoints.unload(CheckpointKind::StartOffsets) {}
+        }
+        checkpoints.load_start_generation(found.max(required));
     }
 
     /// Compares the journal files with the manifest, and reports their damage. Returns the journals
@@ -330,6 +349,9 @@ impl Startup {
         });
         if reader.is_none() {
             warn_of_corruption(cx, io, dir, kind);
+        }
+        if kind == CheckpointKind::StartOffsets {
+            self.start_generation = reader.as_ref().and_then(OffsetsReader::generation);
         }
         self.decoding.push_back((kind, reader));
     }

@@ -3,6 +3,10 @@
 //! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So all but the recovery points
 //! end with the line `#crc32c 0 N`, where N covers the other entries. Kafka takes it for a partition that it does not have,
 //! and leaves it out when it writes the file. A file without the line is trusted.
+//!
+//! An older copy of the log start offsets would delete records too, if a log has since begun again
+//! at a lower offset. So once that file has had an entry, the line `#generation 0 N` before its
+//! checksum counts its writes, and the [manifest](super::manifest) has the lowest valid number.
 
 use std::fmt::Write;
 
@@ -53,6 +57,8 @@ pub type Key = (String, PartitionIndex);
 
 /// Stands for the topic in the line with the checksum. No topic can have this name.
 const CHECKSUM: &str = "#crc32c";
+/// The same for the line with the generation.
+const GENERATION: &str = "#generation";
 
 /// Bytes reserved for the version and count, which are written last.
 const HEADER_SPACE: usize = 24;
@@ -78,6 +84,15 @@ impl OffsetsWriter {
     pub fn add(&mut self, topic: &str, partition: PartitionIndex, offset: Offset) {
         let _ = writeln!(self.text, "{topic} {partition} {offset}");
         self.lines += 1;
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.lines == 0
+    }
+
+    /// Adds the line that precedes the checksum.
+    pub fn add_generation(&mut self, generation: i64) {
+        self.add(GENERATION, PartitionIndex(0), Offset(generation));
     }
 
     /// Adds the last line: the checksum of the others, if there are any.
@@ -131,6 +146,13 @@ impl OffsetsReader {
         stored.is_some_and(|stored| stored != format!(" 0 {}", crc32c(entries)))
     }
 
+    /// The generation, if the line before the checksum has one. Call it before reading entries.
+    pub fn generation(&self) -> Option<i64> {
+        let mut lines = self.left.trim_ascii_end().rsplit(|byte| *byte == b'\n');
+        let line = text(lines.nth(1)?)?.strip_prefix(GENERATION)?;
+        line.strip_prefix(" 0 ")?.parse().ok()
+    }
+
     /// The next `limit` entries, and whether there are more; `None` if a line is corrupt or missing.
     pub fn next_chunk(&mut self, limit: usize) -> Option<(Vec<(Key, Offset)>, bool)> {
         let mut offsets = Vec::new();
@@ -144,7 +166,7 @@ impl OffsetsReader {
                 return None;
             }
             self.lines = self.lines.checked_sub(1)?;
-            if topic != CHECKSUM {
+            if topic != CHECKSUM && topic != GENERATION {
                 offsets.push(((topic.to_owned(), partition), offset));
             }
         }

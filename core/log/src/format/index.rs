@@ -170,11 +170,17 @@ impl SegmentIndex {
 
     /// A position at or before the batch that holds `offset`.
     pub fn position(&self, base: Offset, offset: Offset) -> u32 {
+        self.entry(base, offset).map_or(0, |(_, position)| position)
+    }
+
+    /// The last entry of the offset index up to `offset`: offset and position.
+    pub fn entry(&self, base: Offset, offset: Offset) -> Option<(Offset, u32)> {
         let relative = offset.0.saturating_sub(base.0);
         let after = self
             .offsets
             .partition_point(|entry| i64::from(entry.0) <= relative);
-        after.checked_sub(1).map_or(0, |at| self.offsets[at].1)
+        let (relative, position) = self.offsets[after.checked_sub(1)?];
+        Some((Offset(base.0 + i64::from(relative)), position))
     }
 
     /// An offset at or before the first record whose timestamp is at least `timestamp`.

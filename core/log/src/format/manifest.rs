@@ -5,7 +5,7 @@
 //!
 //! | Part | Fields |
 //! |---|---|
-//! | file | version, journals, topics, CRC |
+//! | file | version, journals, topics, generation of the log start offsets, CRC |
 //! | journal | id, first and last file number, files |
 //! | journal file | number, salt, length, end of its records |
 //! | topic | id, length of the name, name, partitions |
@@ -29,6 +29,9 @@ pub struct Manifest {
     pub journals: Vec<ListedJournal>,
     /// Each log with the name of its topic.
     pub logs: BTreeMap<LogKey, String>,
+    /// A `log-start-offset-checkpoint` of a lower generation may have entries that would delete
+    /// records of these logs.
+    pub start_generation: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +82,7 @@ impl Manifest {
                 out.put_i32(partition.0);
             }
         }
+        out.put_i64(self.start_generation);
         out.put_u32(crc32c(&out));
         out.into()
     }
@@ -102,6 +106,7 @@ impl Manifest {
                 manifest.logs.insert((topic_id, partition), name.to_owned());
             }
         }
+        manifest.start_generation = body.try_get_i64().ok()?;
         body.is_empty().then_some(manifest)
     }
 }
@@ -149,6 +154,7 @@ mod tests {
                 }],
             }],
             logs: BTreeMap::from([log(1, 0), log(1, 7), log(2, 0)]),
+            start_generation: 9,
         };
         let file = manifest.encode();
         assert_eq!(Manifest::decode(&file), Some(manifest));

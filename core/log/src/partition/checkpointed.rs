@@ -21,6 +21,11 @@ impl Checkpointed {
         self.0[kind as usize] = offset;
     }
 
+    /// Makes every entry positive, so that it counts as stale once the log is deleted.
+    pub(super) fn mark_stale(&mut self) {
+        self.0 = self.0.map(|entry| entry.max(Some(Offset(1))));
+    }
+
     /// Lowers the entries to fit a truncated log. Returns the files that must be rewritten.
     pub(super) fn limit(&mut self, start: Offset, end: Offset) -> Vec<CheckpointKind> {
         let mut stale = Vec::new();

@@ -9,6 +9,7 @@ use trialog_wire::ids::{LogId, Offset};
 
 use super::state::LogStore;
 use crate::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose, Task};
+use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
 use crate::partition::{CleaningInput, RecoveryInput};
 use crate::types::LogEvent;
@@ -167,7 +168,9 @@ impl LogStore {
         let leaves_stale_files = match plan {
             _ if error != DiskError::Full => false,
             LogPlan::Sealed(_) | LogPlan::IndexRebuilt(_) | LogPlan::EpochsSynced(_) => {
-                is_serving && !cx.mutants.has(Mutant::MarkCleanWithoutEpochs)
+                // A truncation may still end, and its log is then closed like any other.
+                (is_serving || log.is_recovering())
+                    && !cx.mutants.has(Mutant::MarkCleanWithoutEpochs)
             }
             LogPlan::RolledBack => is_serving,
             _ => plan == LogPlan::Closed || plan == LogPlan::MarkerRemoved,
@@ -260,6 +263,11 @@ impl LogStore {
             DirectoryPlan::ManifestWritten => directory.on_manifest_written(cx, io),
             DirectoryPlan::Checkpointed(kind) => {
                 for id in directory.checkpoints.on_written(cx, io, kind) {
+                    // A creation or a truncation has waited for a wrong entry to go.
+                    let is_corrected = self.logs.get(id).is_some_and(|log| !log.is_serving());
+                    if kind == CheckpointKind::StartOffsets && is_corrected {
+                        self.dirs[dir].reject_older_start_offsets();
+                    }
                     self.with_log(cx, id, |log, cx, io| log.on_checkpointed(cx, io, kind));
                     self.advance_maintenance(cx, id);
                 }

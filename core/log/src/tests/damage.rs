@@ -392,3 +392,25 @@ fn a_checkpointed_batch_with_an_unknown_leader_epoch_is_corrupt() {
     scenario(Mutants::NONE);
     assert!(super::fails_with(Mutant::AdoptUnknownEpoch, scenario));
 }
+
+#[test]
+fn a_producer_snapshot_reveals_the_loss_of_the_only_segment() {
+    fn scenario(mutants: Mutants) {
+        let (mut world, id) = super::with_log(1);
+        let snapshot = world.contents(id).producer_snapshot();
+        world.crash(true);
+        // Retention has deleted the offsets below 2, and no checkpoint has the log yet.
+        world
+            .disk
+            .put("t-0/00000000000000000002.snapshot", &snapshot);
+        world.disk.remove("t-0", "00000000000000000000.log");
+        world.mutants = mutants;
+        for _ in 0..2 {
+            let id = world.restart(true);
+            let message = world.store.view(id).expect("there").offline;
+            assert!(message.is_some_and(|message| message.contains("has no segment")));
+        }
+    }
+    scenario(Mutants::NONE);
+    assert!(super::fails_with(Mutant::RecreateLostOnlySegment, scenario));
+}

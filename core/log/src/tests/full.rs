@@ -554,6 +554,46 @@ fn stops_without_space_for_indexes(mutants: Mutants) {
     assert!(met > 5, "{met}");
 }
 
+#[test]
+fn no_clean_marker_without_space_for_the_indexes_of_a_truncation() {
+    fn scenario(mutants: Mutants) {
+        let config = StoreConfig {
+            reserve_bytes: 0,
+            ..small()
+        };
+        let mut world = World::new(1, config);
+        world.start();
+        let id = world.create("t", small_log());
+        for n in 0..2 {
+            world.put(id, &batch(&["x".repeat(1500)], n, None));
+            world.settle();
+        }
+        world.mutants = mutants;
+        world.call(|store, cx| store.truncate(cx, id, Offset(1)));
+        let seals = |world: &World| {
+            let mut plans = world.store.io.plans();
+            plans.any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::Sealed(_))))
+        };
+        while !seals(&world) {
+            assert!(world.step(), "the truncation rebuilds no index");
+        }
+        // The shutdown reaches the log only after its truncation has ended.
+        world.store.io.stopping = true;
+        while seals(&world) {
+            world.disk.free_bytes = Some(0);
+            assert!(world.step(), "the seal does not fail");
+        }
+        world.disk.free_bytes = None;
+        world.settle();
+        assert!(world.reported.contains(&LogEvent::Truncated(id, Offset(1))));
+        world.store.io.stopping = false;
+        world.stop();
+        assert!(!world.disk.tree().contains_key(".kafka_cleanshutdown"));
+    }
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::MarkCleanWithoutEpochs, scenario));
+}
+
 /// The roll waits for space that only the deletion of a segment could free.
 #[test]
 fn a_roll_that_waits_for_space_lets_a_deletion_go_first() {

@@ -1,5 +1,6 @@
 //! The store on a disk that may do whatever the boundary's contract allows.
 
+mod base_offsets;
 mod checkpoints;
 mod cold;
 mod compaction;
@@ -16,6 +17,7 @@ mod journal_loss;
 mod limits;
 mod moved;
 mod old_formats;
+mod outdated_entries;
 mod partial_indexes;
 mod recovery;
 mod rolling;

@@ -387,6 +387,10 @@ impl Log {
         if disposal != Disposal::Remove {
             self.save_journaled(cx, io);
         }
+        if self.is_recovering() {
+            // A truncation lowers the entries before it rewrites their files.
+            self.data.checkpointed.mark_stale();
+        }
         self.abandon_work(io, DELETED);
         self.state = State::Deleting {
             disposal,

@@ -196,7 +196,7 @@ impl Log {
         &self.data.metadata_snapshots
     }
 
-    pub(super) fn is_recovering(&self) -> bool {
+    pub fn is_recovering(&self) -> bool {
         matches!(self.change, Some(Change::Recovery(_)))
     }
 

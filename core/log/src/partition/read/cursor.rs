@@ -72,6 +72,8 @@ pub(super) struct Cursor {
     pub(super) used_omitted_entries: bool,
     /// The offset for which the index returned `position`. The batch there must not start above it.
     indexed_offset: Option<Offset>,
+    /// The offset in that index entry. It is in a batch, and never in a gap between two.
+    entry_offset: Option<Offset>,
     /// No request waits for the records yet: the read only fills the cache.
     pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
@@ -94,6 +96,7 @@ impl Cursor {
             loading: None,
             used_omitted_entries: false,
             indexed_offset: None,
+            entry_offset: None,
             is_ahead: false,
             job: None,
             parked,
@@ -142,6 +145,7 @@ impl Cursor {
     /// Finds the position to read. It is called again whenever an index has been loaded.
     pub(super) fn seek(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         (self.indexed_offset, self.used_omitted_entries) = (None, false);
+        self.entry_offset = None;
         match self.goal {
             Goal::Records(read) => {
                 match io.blocks.position_after(data.id(), self.segment, read.from) {
@@ -172,7 +176,9 @@ impl Cursor {
         self.used_omitted_entries = data
             .partial_index(self.segment)
             .is_some_and(|index| index.omits(key));
-        let position = u64::from(index.position(self.segment, offset));
+        let entry = index.entry(self.segment, offset);
+        self.entry_offset = entry.map(|(offset, _)| offset);
+        let position = entry.map_or(0, |(_, position)| u64::from(position));
         if position > 0 {
             self.indexed_offset = Some(offset);
         }
@@ -556,6 +562,17 @@ impl Cursor {
                 return Err((
                     self.position + u64::from(batch.at),
                     "the batch does not have the expected offset",
+                ));
+            }
+            // No predecessor shows that the offset of the block's first batch is too low.
+            let gap = allowed.start..batch.header.base_offset;
+            if batch.at > 0
+                && self.entry_offset.is_some_and(|entry| gap.contains(&entry))
+                && !cx.mutants.has(Mutant::SkipShiftedBatch)
+            {
+                return Err((
+                    self.position,
+                    "the batch does not have the offset in the index",
                 ));
             }
             allowed.start = batch.header.next_offset();

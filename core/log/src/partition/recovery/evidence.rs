@@ -1,6 +1,7 @@
 //! The evidence that recovery has about a log before it reads any batch. This separates corruption from a torn tail.
 
 use trialog_base::mutant::Mutants;
+use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::Offset;
 
 use crate::format::journal_summary::JournaledLog;
@@ -110,8 +111,11 @@ impl Evidence {
         found > expected && expected >= self.synced && self.has_frontier && !self.clean
     }
 
-    /// Whether the gap spans the synced offset. Only `trialog-gaps` can permit such a gap; otherwise `found`, which no CRC covers, is corrupt.
-    pub(super) fn is_corrupt_gap(&self, expected: Offset, found: Offset) -> bool {
-        expected < self.synced && found >= self.synced && (self.has_frontier || self.clean)
+    /// Whether a gap from `expected`, or the batch after it, spans the synced offset, at which a
+    /// batch must end. Only `trialog-gaps` can permit that; otherwise the base offset, which no CRC
+    /// covers, is corrupt.
+    pub(super) fn is_corrupt_gap(&self, expected: Offset, found: &BatchHeader) -> bool {
+        let spans_synced = expected < self.synced && found.next_offset() > self.synced;
+        found.base_offset > expected && spans_synced && (self.has_frontier || self.clean)
     }
 }

@@ -8,6 +8,7 @@
 
 mod barrier;
 mod evidence;
+mod jump;
 mod lengths;
 mod listing;
 mod loader;

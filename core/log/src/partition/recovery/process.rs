@@ -356,9 +356,9 @@ impl Recovery {
             )
         } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
             ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
-        } else if data.offsets.start > Offset(0)
-            && self.evidence.has_frontier
+        } else if self.evidence.has_frontier
             && self.evidence.truncation.is_none()
+            && had_records(cx, data)
         {
             // Only a truncation removes a log's last segment. Apache Kafka leaves no record of one.
             let path = data.identity.path(io);
@@ -652,6 +652,14 @@ impl Recovery {
             recovered: !self.evidence.clean,
         });
     }
+}
+
+/// Whether a log without segments is more than an interrupted creation. Retention needs no
+/// checkpoint to advance the start, but leaves the producer snapshot at that offset.
+fn had_records(cx: &mut Cx<'_>, data: &Contents) -> bool {
+    let has_snapshot = data.snapshots.last() > Some(&Offset(0));
+    data.offsets.start > Offset(0)
+        || (has_snapshot && !cx.mutants.has(Mutant::RecreateLostOnlySegment))
 }
 
 /// Gives an emptied log its epochs and producers. Returns the stages that write the producer snapshot.

@@ -11,6 +11,7 @@ use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::evidence::Evidence;
+use super::jump::Jump;
 use super::snapshot;
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Step};
@@ -36,6 +37,8 @@ pub(super) struct Scanner {
     snapshot: Option<RecoverySnapshot>,
     tasks: VecDeque<Task>,
     scan: Option<Scan>,
+    /// The last valid batch, if it follows a gap.
+    jump: Option<Jump>,
     /// The scan has stopped at the first batch that a truncation removes.
     reached_truncation: bool,
     /// The scan began without any leader epoch, and learns them all from the batches.
@@ -389,9 +392,27 @@ impl Scanner {
             ..
         } = *self.scan();
         let (mut valid, mut rest, mut unsynced_from) = (0, scanned.rest, None);
-        for batch in &scanned.batches {
+        for (index, batch) in scanned.batches.iter().enumerate() {
             let position = start + u64::from(batch.at);
+            if let Err(message) = self.check_jump(cx, io, data, evidence, batch) {
+                return ScanStatus::Corrupt(message);
+            }
+            let gap_start = self.found.end.filter(|end| *end < batch.header.base_offset);
+            self.jump = gap_start.map(|expected| Jump {
+                segment: task.base,
+                position,
+                expected,
+                header: batch.header,
+            });
             if !self.accepts(cx, data, evidence, task.base, batch) {
+                // A corrupt offset must not move a synced batch into the truncated range.
+                if self.reached_truncation
+                    && gap_start.is_some_and(|start| start < evidence.synced)
+                    && let Some(next) = scanned.batches.get(index + 1)
+                    && let Err(message) = self.check_jump(cx, io, data, evidence, next)
+                {
+                    return ScanStatus::Corrupt(message);
+                }
                 // Trialog never writes the old formats, so such a message is not a torn tail.
                 if is_old_message(batch)
                     && !self.reached_truncation
@@ -437,6 +458,28 @@ impl Scanner {
         }
     }
 
+    /// Fails if `next` shows that the batch before it has a corrupt base offset.
+    fn check_jump(
+        &self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        data: &Contents,
+        evidence: &Evidence,
+        next: &ScannedBatch,
+    ) -> Result<(), String> {
+        if let Some(jump) = &self.jump
+            && jump.is_disproved_by(next, evidence.synced)
+            && !cx.mutants.has(Mutant::TrustShiftedBatch)
+        {
+            let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
+            return Err(format!(
+                "{path}/{file} is damaged at byte {}, offset {}: the batch has the base offset {}, but the next one begins at {}. {REMEDY}",
+                jump.position, jump.expected, jump.header.base_offset, next.header.base_offset
+            ));
+        }
+        Ok(())
+    }
+
     /// Whether the batch is valid and stays in the log.
     fn accepts(
         &mut self,
@@ -476,7 +519,7 @@ impl Scanner {
             return false;
         }
         may_follow_gap
-            || !(evidence.is_torn_gap(expected, base) || evidence.is_corrupt_gap(expected, base))
+            || !(evidence.is_torn_gap(expected, base) || evidence.is_corrupt_gap(expected, header))
     }
 
     /// Adds a batch to the indexes, the epochs and the producer state.

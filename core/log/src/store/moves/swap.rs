@@ -134,6 +134,7 @@ impl LogStore {
         if let Some(log) = logs.get(id) {
             dirs[future.dir].index_intervals.update(io, log);
         }
+        dirs[future.dir].reject_older_start_offsets();
         let root = future.parent();
         let rename = root.rename(current.copier.name.clone(), name(current.log_name()));
         let sync = root.sync_unless(Mutant::TrustNameOfMovedLog, cx.mutants);
