@@ -329,24 +329,28 @@ fn cleans_transactions(mutants: Mutants) {
 
 #[test]
 fn a_crash_after_any_step_of_a_pass_loses_nothing_and_leaves_no_stray_file() {
-    crashes_in_a_merge(Mutants::NONE);
+    crashes_in_a_merge(Mutants::NONE, 0);
+    // Few steps expose a mutant, and only if the power loss undoes the right directory changes.
+    let search = |mutants: Mutants| (0..8).for_each(|seed| crashes_in_a_merge(mutants, seed));
     for mutant in [
         Mutant::RemoveSegmentsBeforeSwap,
         Mutant::KeepSegmentsOfInterruptedSwap,
         Mutant::SwapUnsyncedSegment,
     ] {
-        assert!(fails_with(mutant, crashes_in_a_merge), "{mutant:?}");
+        assert!(fails_with(mutant, search), "{mutant:?}");
     }
 }
 
-fn crashes_in_a_merge(mutants: Mutants) {
+fn crashes_in_a_merge(mutants: Mutants, seed: u64) {
     let mut recovered = 0;
     for steps in 0.. {
         let mut log = Fixture::new(0, mutants);
-        log.write(35);
+        while log.world.store.view(log.id).expect("a log").segments < 3 {
+            log.write(10);
+        }
         log.config.segment_bytes *= 3;
         log.world.store.configure(log.id, log.config.clone());
-        log.world.draws.0 = steps as u64;
+        log.world.draws.0 = (seed << 32) + steps as u64;
         let is_complete = log.clean_for(steps / 2);
         // A second crash interrupts the recovery.
         log.world.crash(steps % 4 > 0);
@@ -360,6 +364,7 @@ fn crashes_in_a_merge(mutants: Mutants) {
         log.check();
         recovered += usize::from(log.world.marked(Mark::SwapRecovered));
         if is_complete {
+            assert!(log.world.marked(Mark::SegmentsMerged));
             break;
         }
     }
