@@ -78,8 +78,8 @@ impl Uploads {
     }
 
     pub fn unreadable_ends(&self, log: LogId) -> impl Iterator<Item = Offset> {
-        let own = self.unreadable.iter().filter(move |entry| entry.0 == log);
-        own.map(|entry| entry.1)
+        let entries = self.unreadable.iter().filter(move |entry| entry.0 == log);
+        entries.map(|entry| entry.1)
     }
 
     /// Returns the number of uploads that have finished.

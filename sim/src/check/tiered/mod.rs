@@ -71,6 +71,15 @@ struct Observed {
     hosts: BTreeSet<(MachineId, u64)>,
 }
 
+/// What the checks of a step read from a tiered replica. Most steps change none of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ReplicaState {
+    log: LogId,
+    dir: usize,
+    offsets: [Offset; 4],
+    is_copy_disabled: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct TieredModel {
     /// By the name of their objects, without the suffix.
@@ -88,6 +97,7 @@ pub struct TieredModel {
     partitions: BTreeMap<Key, Observed>,
     /// The local offsets of each replica after its last step.
     replicas: BTreeMap<(MachineId, u64, LogId), Range<Offset>>,
+    last_states: BTreeMap<Process, Vec<ReplicaState>>,
     /// For each process: how many records the metadata topic had when its remote segments were last compared.
     compared: BTreeMap<(MachineId, u64), i64>,
     deadlines: retention::Deadlines,
@@ -173,9 +183,22 @@ impl TieredModel {
         model: &mut Model,
     ) -> Result<(), String> {
         let (machine, now) = (&machines[at], model.now);
-        for (_, replica, view) in
-            replicas(machine).filter(|(.., view)| view.topic == METADATA_TOPIC)
-        {
+        let mut states = Vec::new();
+        for (_, replica, view) in replicas(machine) {
+            states.extend(view.config.tiering.map(|tiering| ReplicaState {
+                log: replica.log,
+                dir: view.dir,
+                offsets: [
+                    view.log_start,
+                    view.start,
+                    replica.high_watermark(),
+                    view.end,
+                ],
+                is_copy_disabled: tiering.is_copy_disabled,
+            }));
+            if view.topic != METADATA_TOPIC {
+                continue;
+            }
             for record in self.read_committed(machine, &view, replica.high_watermark().0) {
                 self.note_finish(view.partition.0, &record);
                 self.apply(record, machines, model)?;
@@ -184,6 +207,10 @@ impl TieredModel {
         self.check_catalog(machine, at)?;
         self.note_dropped_tiers(machine, at, model);
         let process = (at, machine.incarnation);
+        if self.last_states.get(&process) == Some(&states) {
+            return Ok(());
+        }
+        self.last_states.insert(process, states);
         self.verifications.begin_step(process);
         for (node, replica, view) in
             replicas(machine).filter(|(.., view)| view.config.tiering.is_some())

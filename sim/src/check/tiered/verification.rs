@@ -15,7 +15,7 @@ use super::{Process, Segment, TieredModel, covered_end, has_epoch, key_of, objec
 pub(super) struct Verifications {
     /// For each object: the processes to which the shared store has shown its full size.
     found: BTreeMap<String, BTreeSet<Process>>,
-    /// The number of steps of each process.
+    /// For each process: the number of steps that have changed a tiered replica.
     steps: BTreeMap<Process, u64>,
     logs: BTreeMap<(Process, LogId), LocalLog>,
 }
