@@ -27,7 +27,7 @@ fn console_consumer(
         "--max-messages",
         &messages.to_string(),
         "--timeout-ms",
-        "20000",
+        "120000",
     ]);
     run(&mut command, MINUTES)
         .lines()

@@ -3,6 +3,8 @@
 
 mod site;
 
+use std::sync::Mutex;
+
 use trialog_tests::broker::{Kind, Setup, previous_release};
 use trialog_tests::cli::Cli;
 use trialog_tests::guide;
@@ -19,6 +21,9 @@ const TIERING: [(&str, &str); 6] = [
     ("log.initial.task.delay.ms", "0"),
     ("log.segment.delete.delay.ms", "0"),
 ];
+
+/// Two loaded Kafka clusters on two cores starve each other, and the tests beside them.
+static KAFKA_CLUSTER: Mutex<()> = Mutex::new(());
 
 /// The short form: one node goes both ways.
 #[test]
@@ -48,6 +53,7 @@ fn kafka_cluster(quorum: Quorum) -> Site {
 
 #[test]
 fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
+    let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Static);
     for kind in [Kind::Trialog, Kind::Kafka] {
         for id in NODES {
@@ -60,6 +66,7 @@ fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
 /// Node 1 is replaced in place, and the others by new machines.
 #[test]
 fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
+    let _lock = KAFKA_CLUSTER.lock();
     let mut site = kafka_cluster(Quorum::Dynamic);
     for (old, new) in [(2, 4), (3, 5)] {
         // In the manual, node 4 replaces node 3.

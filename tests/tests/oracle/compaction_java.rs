@@ -27,16 +27,23 @@ const TRANSACTIONS: &str = "transactions";
 /// The offset in a ListOffsets response if no record has so large a timestamp.
 const NOT_FOUND: i64 = -1;
 
+/// The tester has fixed timeouts, so its five JVMs do not share the CPU with these brokers.
+static CPU: std::sync::RwLock<()> = std::sync::RwLock::new(());
+
 #[test]
 fn log_compaction_tester_passes_with_every_codec() {
-    let properties = [&EAGER_CLEANER[..], &[("log.segment.bytes", "1048576")]].concat();
+    let _lock = CPU.write();
+    // The first poll must also cover the creation of the offsets topic.
+    let quick_start = [("offsets.topic.num.partitions", "1")];
+    let segments = [("log.segment.bytes", "1048576")];
+    let properties = [&EAGER_CLEANER[..], &quick_start, &segments].concat();
     let (_home, broker) = Setup::serve_with(broker::target(), &properties);
     let bootstrap = broker.bootstrap();
     let test = |codec: &str| {
         let mut tester = java("org.apache.kafka.tools.LogCompactionTester");
         tester.args(["--bootstrap-server", &bootstrap]);
         tester.args(["--compression-type", codec]);
-        tester.args("--messages 400000 --duplicates 20 --percent-deletes 10 --sleep 10".split(' '));
+        tester.args("--messages 400000 --duplicates 20 --percent-deletes 10 --sleep 20".split(' '));
         let output = run(&mut tester, 3 * TIMEOUT);
         assert!(
             output.contains("Data verification is completed"),
@@ -69,6 +76,7 @@ fn trialog_continues_a_log_that_apache_kafka_cleaned() {
 
 /// `first` cleans the logs twice and stops. `second` opens them, cleans them again and is killed. Then `first` opens them again.
 fn hand_over(first: Kind, second: Kind) {
+    let _lock = CPU.read();
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");
     let setup = |kind| {

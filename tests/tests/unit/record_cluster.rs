@@ -43,7 +43,7 @@ fn simulated_nodes_are_recorded_without_payloads_and_replay() {
     for seed in 0..broker::full_or_smoke(20, 4) {
         let options = trialog_sim::Options {
             nodes: [3, 5, 1][seed as usize % 3],
-            duration_ms: 30_000,
+            duration_ms: broker::full_or_smoke(30_000, 15_000),
             ..Default::default()
         };
         for incarnation in incarnations(seed, &options) {

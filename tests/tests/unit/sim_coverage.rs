@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use trialog_sim::Options;
 use trialog_sim::coverage::Coverage;
 
 /// Collects the names after `ErrorCode::` in the sources under `path`, without their tests.
@@ -50,22 +49,4 @@ fn the_report_knows_every_error_code_of_the_node() {
         codes.remove(known);
     }
     assert!(codes.is_empty(), "add {codes:?} to sim/src/error_codes.txt");
-}
-
-#[test]
-fn cluster_seeds_exercise_every_served_api() {
-    let options = Options {
-        nodes: 3,
-        ..Options::default()
-    };
-    let mut coverage = Coverage::default();
-    let is_complete = (1..=40).any(|seed| {
-        coverage.merge(&trialog_sim::run(seed, &options).coverage);
-        coverage.unexercised_apis().is_empty()
-    });
-    assert!(
-        is_complete,
-        "never exercised: {:?}",
-        coverage.unexercised_apis()
-    );
 }

@@ -520,8 +520,9 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 fn a_move_discards_the_records_that_its_log_truncates() {
     let home = Home::new();
     // The seed draws the destination and the timing. About three seeds in ten expose the mutant.
-    let run = "run --plan sim/examples/truncation-during-move.json --seeds 1..30";
-    home.json(0, run);
+    let last = full_or_smoke(30, 15);
+    let run = format!("run --plan sim/examples/truncation-during-move.json --seeds 1..{last}");
+    home.json(0, &run);
     let broken = home.json(1, &format!("{run} --mutant MoveTruncatedRecords"));
     let is_caught = |seed: &Value| seed["violation"]["invariant"] == "unsynced";
     assert!(broken.iter().any(is_caught));

@@ -54,6 +54,25 @@ fn logged(file: &str, arguments: &[&str]) -> Output {
     output
 }
 
+/// The served APIs that no three-node seed up to 40 exercises. `reports` has the first seeds.
+fn unexercised_apis(reports: &[Value]) -> Vec<&'static str> {
+    let mut apis = trialog_sim::coverage::Coverage::default().unexercised_apis();
+    let later = (reports.len() + 1..=40).flat_map(|seed| {
+        let seed = seed.to_string();
+        objects(&trialog(&[
+            "sim", "run", "--json", "--nodes", "3", "--seed", &seed,
+        ]))
+    });
+    for report in reports.iter().cloned().chain(later) {
+        let missed = report["unexercised_apis"].as_array().expect("a list");
+        apis.retain(|api| missed.iter().any(|name| name == api));
+        if apis.is_empty() {
+            break;
+        }
+    }
+    apis
+}
+
 /// `tests/run sweep` raises the number of seeds through `TRIALOG_SWEEP_SEEDS`.
 #[test]
 fn seeds_violate_no_invariant() {
@@ -81,6 +100,10 @@ fn seeds_violate_no_invariant() {
         if !ran.status.success() {
             let stderr = String::from_utf8_lossy(&ran.stderr);
             failures.push(format!("--nodes {nodes}: {}: {stderr}", ran.status));
+        }
+        if nodes == "3" {
+            let apis = unexercised_apis(&reports);
+            failures.extend(apis.iter().map(|api| format!("never exercised: {api}")));
         }
         objects.extend(reports);
     }
@@ -173,15 +196,18 @@ fn mutants_are_found_and_replayed() {
 
 #[test]
 fn the_store_survives_a_crash_after_every_disk_operation() {
-    let run = trialog(&["sim", "storage", "--seeds", "1..4", "--json"]);
-    let seeds = objects(&run);
-    assert_eq!((run.status.code(), seeds.len()), (Some(0), 4), "{seeds:?}");
-    for mark in ["TornTailCut", "JournalReplayed", "JournalFileRecycled"] {
-        assert!(
-            seeds.iter().any(|seed| seed["marks"][mark].is_u64()),
-            "{mark}"
-        );
+    let mut unreached = vec!["TornTailCut", "JournalReplayed", "JournalFileRecycled"];
+    // A third of the seeds miss one of them.
+    for seed in 1..=12 {
+        let run = trialog(&["sim", "storage", "--seed", &seed.to_string(), "--json"]);
+        let reports = objects(&run);
+        assert_eq!(run.status.code(), Some(0), "{reports:?}");
+        unreached.retain(|mark| !reports[0]["marks"][mark].is_u64());
+        if seed >= 4 && unreached.is_empty() {
+            return;
+        }
     }
+    panic!("no seed reached {unreached:?}");
 }
 
 #[test]

@@ -186,7 +186,7 @@ pub const SYNCS: &[Sync] = syncs! {
     "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
     "log/store/shutdown: the names of indexes and producers, and that the journal marker is gone": Directory "/t-0" 0 + 1, stopped_and_lost => "with error 56";
     "log/store/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
-    "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" [".kafka_cleanshutdown"] 0 + 2, stopped_and_lost => "is left after a clean stop";
+    "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" [".kafka_cleanshutdown"] 0 + 3, stopped_and_lost => "is left after a clean stop";
 
     "quorum: quorum-state before its rename": File "__cluster_metadata-0/quorum-state.tmp" 0 + 1, started => "does not start";
     "quorum: the rename of quorum-state": Directory "/__cluster_metadata-0" 0 + 1, epoch_taken => "was taken twice";
