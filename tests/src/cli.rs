@@ -99,6 +99,13 @@ impl Process {
         self.wait()
     }
 
+    /// Freezes the process while `action` runs.
+    pub fn pause_during(&self, action: impl FnOnce()) {
+        kill_process(Pid::from_child(&self.child), Signal::STOP).expect("a child");
+        action();
+        kill_process(Pid::from_child(&self.child), Signal::CONT).expect("a child");
+    }
+
     /// Sends SIGINT, as Ctrl-C does.
     pub fn interrupt(&self) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("a child");

@@ -276,12 +276,17 @@ fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: 
 }
 
 /// Waits until it `holds`; panics after [`TIMEOUT`].
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
+pub fn until(what: &str, holds: impl FnMut() -> bool) {
+    until_within(TIMEOUT, what, holds);
+}
+
+/// Like [`until`], with another timeout.
+pub fn until_within(timeout: Duration, what: &str, mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + timeout;
     while !holds() {
         assert!(
             Instant::now() < end,
-            "timed out after {TIMEOUT:?} waiting until {what}"
+            "timed out after {timeout:?} waiting until {what}"
         );
         thread::sleep(Duration::from_millis(20));
     }

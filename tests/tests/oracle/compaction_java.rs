@@ -12,9 +12,10 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
-use trialog_tests::broker::{self, Broker, Kind, Setup, java, run};
+use trialog_tests::broker::{self, Broker, Kind, Setup, java};
+use trialog_tests::cli::Process;
 use trialog_tests::client::text;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::cluster::{TIMEOUT, until, until_within};
 use trialog_tests::compaction::{
     self, EAGER_CLEANER, closed_segments, survivors, wait_until_clean,
 };
@@ -27,24 +28,38 @@ const TRANSACTIONS: &str = "transactions";
 /// The offset in a ListOffsets response if no record has so large a timestamp.
 const NOT_FOUND: i64 = -1;
 
-/// The tester has fixed timeouts, so its five JVMs do not share the CPU with these brokers.
-static CPU: std::sync::RwLock<()> = std::sync::RwLock::new(());
-
 #[test]
 fn log_compaction_tester_passes_with_every_codec() {
-    let _lock = CPU.write();
-    // The first poll must also cover the creation of the offsets topic.
-    let quick_start = [("offsets.topic.num.partitions", "1")];
-    let segments = [("log.segment.bytes", "1048576")];
-    let properties = [&EAGER_CLEANER[..], &quick_start, &segments].concat();
+    let small = [
+        ("log.segment.bytes", "1048576"),
+        ("offsets.topic.num.partitions", "1"),
+    ];
+    let properties = [&EAGER_CLEANER[..], &small].concat();
     let (_home, broker) = Setup::serve_with(broker::target(), &properties);
     let bootstrap = broker.bootstrap();
+    let log = broker.log_path();
     let test = |codec: &str| {
         let mut tester = java("org.apache.kafka.tools.LogCompactionTester");
         tester.args(["--bootstrap-server", &bootstrap]);
         tester.args(["--compression-type", codec]);
-        tester.args("--messages 400000 --duplicates 20 --percent-deletes 10 --sleep 20".split(' '));
-        let output = run(&mut tester, 3 * TIMEOUT);
+        tester.args("--messages 300000 --duplicates 20 --percent-deletes 10 --sleep 10".split(' '));
+        let mut tester = Process::spawn(&mut tester);
+        until_within(3 * TIMEOUT, "the tool has produced", || {
+            tester.stdout().contains("Sleeping for")
+        });
+        // The tool sleeps for a fixed time, but the cleaner yields to all other work on the machine.
+        let output = tester.stdout();
+        let topic = output
+            .split_whitespace()
+            .find(|word| word.starts_with("log-cleaner-test-"));
+        let event = format!(r#""log_cleaned" log="{}"#, topic.expect("a topic"));
+        tester.pause_during(|| {
+            until_within(5 * TIMEOUT, "its topic is cleaned", || {
+                std::fs::read_to_string(log).is_ok_and(|text| text.contains(&event))
+            })
+        });
+        assert_eq!(tester.wait(), 0, "{codec}: {}", tester.stdout());
+        let output = tester.stdout();
         assert!(
             output.contains("Data verification is completed"),
             "{codec}: {output}"
@@ -76,7 +91,6 @@ fn trialog_continues_a_log_that_apache_kafka_cleaned() {
 
 /// `first` cleans the logs twice and stops. `second` opens them, cleans them again and is killed. Then `first` opens them again.
 fn hand_over(first: Kind, second: Kind) {
-    let _lock = CPU.read();
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");
     let setup = |kind| {
