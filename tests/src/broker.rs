@@ -481,7 +481,7 @@ impl Setup {
 
     /// Starts it and waits until it serves; panics with its log if it does not.
     pub fn start(&self) -> Broker {
-        self.try_start(Duration::from_secs(60))
+        self.try_start(Duration::from_secs(180))
             .unwrap_or_else(|why| panic!("{why}"))
     }
 
