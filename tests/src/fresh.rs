@@ -1,6 +1,6 @@
 //! Checks that committed text is up to date with the source that it is derived from.
 //!
-//! The checks are pure functions: `tests/tests/unit/tidy.rs` reads the files. The wire types are generated at build time, so they
+//! The checks are pure functions: `tests/tests/repository/tidy.rs` reads the files. The wire types are generated at build time, so they
 //! need no check.
 
 use std::collections::BTreeSet;

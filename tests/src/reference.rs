@@ -1,6 +1,6 @@
 //! Generates the manual's reference pages from the tables that the broker itself uses.
 //!
-//! `tests/tests/unit/docs.rs` compares the result with the committed pages, or updates them.
+//! `tests/tests/repository/docs.rs` compares the result with the committed pages, or updates them.
 
 use trialog_core::config::cache;
 use trialog_core::config::effective::{documentation, is_effective};
@@ -9,7 +9,7 @@ use trialog_core::node::api_table::{self, served_versions};
 use trialog_core::wire::ApiKey;
 
 /// The command that rewrites the generated pages.
-pub const UPDATE_COMMAND: &str = "TRIALOG_UPDATE_DOCS=1 cargo test --workspace --test unit docs::";
+pub const UPDATE_COMMAND: &str = "tests/chore docs";
 
 /// The text of `docs/apis.md`.
 pub fn apis() -> String {

@@ -1,7 +1,7 @@
 //! The tidy rules: conventions of the source tree that the compiler does not check.
 //!
 //! Each rule is a pure function from text to complaints, so a unit test can show that it fails on a small bad sample. No rule
-//! reads a file: `tests/tests/unit/tidy.rs` walks the tree. Rules for code ignore comments and literals.
+//! reads a file: `tests/tests/repository/tidy.rs` walks the tree. Rules for code ignore comments and literals.
 
 mod closed_enums;
 mod code;

@@ -289,7 +289,7 @@ fn samples() -> Vec<String> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// `tests/fuzz` runs the same parsers under libFuzzer.
+    /// `tests/chore fuzz` runs the same parsers under libFuzzer.
     #[test]
     fn damaged_input_never_panics_or_logs_in(
         sample in prop::sample::select(samples()),

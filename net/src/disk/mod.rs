@@ -1,7 +1,7 @@
 //! Carries out [`DiskOp`]s.
 //!
 //! [`files::FileDisk`] is the operating system's; [`memory::MemoryDisk`] holds everything in memory, for tests and for
-//! the shell simulation. The suite of the simulated disk holds both to the words of [`trialog_core::io`]: `tests/tests/unit/sim_disk.rs`.
+//! the shell simulation. The suite of the simulated disk holds both to the words of [`trialog_core::io`]: `tests/tests/storage/conformance.rs`.
 
 use std::task::{Context, Poll};
 

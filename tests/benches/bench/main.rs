@@ -1,4 +1,4 @@
-//! How fast Trialog is, in one table, beside Apache Kafka where both do the same: `tests/bench [PART…]`.
+//! How fast Trialog is, in one table, beside Apache Kafka where both do the same: `tests/chore bench [PART…]`.
 //!
 //! Each part measures and returns its lines. Nothing here passes or fails: a person reads the figures.
 #![cfg(not(madsim))]
@@ -80,9 +80,9 @@ fn selects(argument: &str, name: &str) -> bool {
 }
 
 #[derive(clap::Parser)]
-#[command(bin_name = "tests/bench")]
+#[command(bin_name = "tests/chore bench")]
 struct Arguments {
-    /// The parts to run (default: all). The script tests/bench lists them.
+    /// The parts to run (default: all). The script tests/chore bench lists them.
     parts: Vec<String>,
     /// Cargo passes this flag.
     #[arg(long = "bench", hide = true)]

@@ -12,7 +12,7 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use trialog_tests::broker::{self, Broker, Setup};
 use trialog_tests::crashfs::{CrashFs, Plan};
 
-use super::rdkafka::produce;
+use crate::clients::rdkafka::produce;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 4;

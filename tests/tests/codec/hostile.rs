@@ -1,6 +1,6 @@
 //! Hostile bytes: whatever arrives, decoding gives a message or an error, in memory bounded by the size of the frame.
 //!
-//! The tests marked as fuzz entries run a bounded number of inputs here; `tests/fuzz SECONDS` runs them under libFuzzer.
+//! The tests marked as fuzz entries run a bounded number of inputs here; `tests/chore fuzz SECONDS` runs them under libFuzzer.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -1,5 +1,4 @@
 //! Apache Kafka as the oracle: its classes read our bytes, its tools our files, and its broker responds to the same requests.
-#![cfg(not(madsim))]
 
 mod authorization;
 mod codec_java;

@@ -8,7 +8,7 @@ use trialog_sim::trace::{Rank, html};
 use trialog_sim::{Subject, trace_plan};
 use trialog_tests::broker::{binary, root, run};
 
-use crate::sim_explain::failing;
+use crate::simulation::explain::failing;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const HOSTILE: &str =

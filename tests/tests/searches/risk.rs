@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use trialog_sim::faults::Fault;
 use trialog_sim::{Plan, Template};
 
-use crate::sim_plans::Home;
+use super::plans::Home;
 
 #[test]
 fn a_replaced_disk_loses_the_records_of_its_only_replica() {

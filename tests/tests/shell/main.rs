@@ -2,12 +2,10 @@
 //!
 //! Clients send frames split in odd ways, and check that every response arrives once, in order and byte for byte. Meanwhile links clog,
 //! strangers begin frames that they never finish, and the server is killed, restarted and stopped gracefully. Each seed runs in its own
-//! process: `SHELL_SEED=7 cargo shell one_seed` repeats one.
+//! process: `SHELL_SEED=7 tests/chore shell one_seed` repeats one.
 #![cfg(madsim)]
 
-#[path = "shell/node.rs"]
 mod node;
-#[path = "shell/strangers.rs"]
 mod strangers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -858,7 +856,7 @@ fn every_seed_passes(test: &str) {
         let output = fresh_of(test, seed, None);
         assert!(
             output.status.success(),
-            "SHELL_SEED={seed} cargo shell {test}\n{}",
+            "SHELL_SEED={seed} tests/chore shell {test}\n{}",
             said(&output)
         );
     }

@@ -1,16 +1,16 @@
-//! Every scenario in `tests/scenarios` produces its expected output, and a different one with each mutant that a `# Broken by NAME` line names.
+//! Every scenario in `tests/scenarios` produces its expected output.
 //!
-//! `TRIALOG_REWRITE=1 cargo test -p trialog-tests --test unit sim_scenarios` saves the actual output instead; read the difference.
+//! `TRIALOG_REWRITE=1 tests/chore test scenarios::` saves the actual output instead; read the diff.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use trialog_core::mutant::{self, Mutant};
+use trialog_core::mutant::Mutant;
 use trialog_sim::script;
 use trialog_tests::broker::{binary, finish};
 
-fn scenarios() -> Vec<PathBuf> {
+pub fn scenarios() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let mut scenarios: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the scenarios")
@@ -38,42 +38,11 @@ fn every_scenario_has_its_expected_output() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-fn output_of(path: &Path, written: &str, mutant: Option<Mutant>) -> String {
+pub fn output_of(path: &Path, written: &str, mutant: Option<Mutant>) -> String {
     match script::run(written, mutant) {
         Ok(output) => output.text,
         Err(mistake) => panic!("{}:{}: {}", path.display(), mistake.line, mistake.message),
     }
-}
-
-/// The mutants in a scenario's `# Broken by` lines.
-fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
-    let names = scenario
-        .lines()
-        .filter_map(|line| line.strip_prefix("# Broken by "));
-    names.map(|name| {
-        let known = mutant::ALL.into_iter().find(|known| known.name() == name);
-        known.unwrap_or_else(|| panic!("{name} is no mutant"))
-    })
-}
-
-#[test]
-fn a_scenario_detects_its_mutants() {
-    let mut checked = 0;
-    for path in scenarios() {
-        let written = std::fs::read_to_string(&path).expect("a story");
-        for mutant in mutants(&written) {
-            let actual = output_of(&path, &written, Some(mutant));
-            assert_ne!(
-                actual,
-                written,
-                "{} does not tell of {}",
-                path.display(),
-                mutant.name()
-            );
-            checked += 1;
-        }
-    }
-    assert!(checked > 0, "no story names a mutant");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::links::Links;
 
-use crate::stalled_directory::Stall;
+use super::stalled_directory::Stall;
 
 const TOPIC: &str = "orders";
 

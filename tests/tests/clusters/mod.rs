@@ -1,0 +1,16 @@
+//! Applications and Kafka's tools on clusters that fail, grow and shrink.
+
+mod chaos;
+mod cli;
+mod cluster;
+mod groups;
+#[cfg(feature = "librdkafka")]
+mod groups_faults;
+mod rebalance;
+mod replication;
+#[cfg(feature = "librdkafka")]
+mod scaling;
+mod secure_commands;
+mod security;
+mod share;
+mod streams;

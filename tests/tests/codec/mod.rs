@@ -1,0 +1,4 @@
+//! The wire codec against another implementation, and against hostile bytes.
+
+mod hostile;
+mod public_crate;

@@ -1,0 +1,15 @@
+//! The commands of the binary, as an operator runs them.
+
+mod basics;
+mod dev_cluster;
+mod dump;
+mod escaping;
+mod habits;
+mod incidents;
+mod input;
+mod perf;
+mod record;
+mod recover;
+mod recover_partitions;
+mod security;
+mod stalled_moves;

@@ -1,0 +1,5 @@
+//! Nodes at their limits: the largest requests, hostile peers and many partitions.
+
+mod hostile;
+mod many_partitions;
+mod request_limits;

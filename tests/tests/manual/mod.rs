@@ -1,0 +1,3 @@
+//! The commands that the README and the manual show.
+
+mod readme;

@@ -1,0 +1,4 @@
+//! Rules for the repository's own files: the code's layers and terms, and the manual's pages.
+
+mod docs;
+mod tidy;

@@ -1,0 +1,36 @@
+//! A scenario's output changes with each mutant that a `# Broken by NAME` line names.
+
+use trialog_core::mutant::{self, Mutant};
+
+use crate::simulation::scenarios::{output_of, scenarios};
+
+/// The mutants in a scenario's `# Broken by` lines.
+fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
+    let names = scenario
+        .lines()
+        .filter_map(|line| line.strip_prefix("# Broken by "));
+    names.map(|name| {
+        let known = mutant::ALL.into_iter().find(|known| known.name() == name);
+        known.unwrap_or_else(|| panic!("{name} is no mutant"))
+    })
+}
+
+#[test]
+fn a_scenario_detects_its_mutants() {
+    let mut checked = 0;
+    for path in scenarios() {
+        let written = std::fs::read_to_string(&path).expect("a scenario");
+        for mutant in mutants(&written) {
+            let actual = output_of(&path, &written, Some(mutant));
+            assert_ne!(
+                actual,
+                written,
+                "{} does not detect {}",
+                path.display(),
+                mutant.name()
+            );
+            checked += 1;
+        }
+    }
+    assert!(checked > 0, "no scenario names a mutant");
+}

@@ -1,0 +1,6 @@
+//! Scenarios and short simulations.
+
+mod coverage;
+pub mod explain;
+pub mod scenarios;
+mod transactions;

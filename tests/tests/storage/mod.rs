@@ -1,0 +1,12 @@
+//! Power loss, damaged files, and full or stalled disks. Most of these tests mount a file system.
+
+mod conformance;
+mod crashfs;
+mod damage;
+mod disk_full;
+mod journal_damage;
+mod power;
+mod power_ext4;
+mod stalled_directory;
+mod stalled_disk;
+mod status_disks;

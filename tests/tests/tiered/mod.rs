@@ -1,0 +1,6 @@
+//! Tiered storage on real nodes.
+
+mod cache;
+mod full_disk;
+mod lifecycle;
+mod s3;
