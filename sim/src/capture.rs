@@ -1,7 +1,8 @@
 //! Captures the inputs of simulated nodes, so that the production recorder can be tested on everything that a cluster does.
 
+pub use trialog_sim_base::machine::Incarnation;
+
 use crate::Options;
-pub use crate::machine::Incarnation;
 use crate::world::{RunOptions, World};
 
 /// Runs a seed and returns every incarnation of every node.

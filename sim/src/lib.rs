@@ -1,42 +1,32 @@
 //! The deterministic simulator of Trialog: the real core in a world made of one seed.
 //!
 //! Network, disk, clocks, processes, clients and checkers are data here; nothing owns a file, a thread or a wall clock.
+//! This package draws plans and runs them. It re-exports what the commands need of the other packages.
 #![forbid(unsafe_code)]
 
 pub mod capture;
-pub mod check;
-pub mod choice;
-#[macro_use]
-pub mod client;
-pub mod clock;
-pub mod coverage;
-pub mod damage;
-pub mod disk;
-pub mod faults;
-pub mod hardware;
-pub mod hash;
-mod limits;
-mod machine;
+mod html;
 pub mod mutants;
-pub mod net;
-mod objects;
 pub mod plan;
 pub mod report;
 pub mod script;
 pub mod shrink;
-pub mod storage;
-mod text;
-pub mod trace;
-mod users;
-mod voter_set;
-mod wakeup_check;
 mod world;
 
-pub use check::{Invariant, Subject, Violation};
+pub use trialog_sim_base::text::Nanos;
+pub use trialog_sim_base::{
+    Invariant, Subject, Verdict, Violation, choice, clock, damage, disk, faults, names,
+};
+pub use trialog_sim_hosted as hosted;
+pub use trialog_sim_model::coverage;
+pub use trialog_sim_model::rollback::Cause;
+pub use trialog_sim_storage as storage;
+pub use trialog_sim_trace as trace;
+
+pub use html::html;
 pub use plan::{NODES_MAX, Plan, Template};
-pub use report::{Report, Verdict};
-pub use text::Nanos;
-pub use world::{RunOptions, World, hosted};
+pub use report::Report;
+pub use world::{RunOptions, World};
 
 use trialog_core::mutant::Mutant;
 
@@ -74,7 +64,7 @@ impl Options {
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
         let template = Template {
-            duration: Some(Nanos(self.duration_ms * client::MILLISECOND)),
+            duration: Some(Nanos(self.duration_ms * clock::MILLISECOND)),
             nodes: Some(self.nodes),
             mutant: self.mutant,
             ..Template::default()

@@ -4,33 +4,11 @@ use std::collections::BTreeMap;
 
 use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
+use trialog_sim_base::{Verdict, Violation};
+use trialog_sim_check::Risk;
+use trialog_sim_model::coverage::Coverage;
 
-use crate::check::{Risk, Violation};
-use crate::coverage::Coverage;
 use crate::plan::Minimum;
-
-/// The outcome of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It did enough, and every invariant held.
-    Passed,
-    /// An invariant was violated.
-    Violated,
-    /// It did too little to count.
-    Inconclusive,
-}
-
-impl Verdict {
-    /// Its name in reports.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Verdict::Passed => "passed",
-            Verdict::Violated => "violated",
-            Verdict::Inconclusive => "inconclusive",
-        }
-    }
-}
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::Invariant;
-use crate::client::{MILLISECOND, SECOND};
-use crate::faults::DISASTERS;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::DISASTERS;
+use trialog_sim_base::text::Nanos;
+
 use crate::plan::{Minimum, NodeTarget, Plan, PlannedFault, Template, When};
 use crate::report::Report;
-use crate::text::Nanos;
 use crate::world::{RunOptions, World};
 
 /// A smaller plan may fail this much later than the current one. Disks are audited every five seconds.

@@ -36,8 +36,10 @@ pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
         };
         let roots = ["", "core/src/", "core/base/src/", "core/partition/src/"];
         roots.iter().any(|root| is(&format!("{root}{name}")))
-            || is(&format!("{first}/src/{rest}"))
             || is(&format!("core/{first}/src/{rest}"))
+            || name
+                .match_indices('/')
+                .any(|(at, _)| is(&format!("{}/src{}", &name[..at], &name[at..])))
     };
     let is_name = |text: &str| {
         let is_name_char = |c: char| c.is_ascii_lowercase() || "_/.".contains(c);

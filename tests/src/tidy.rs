@@ -67,26 +67,30 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "sim/src/",
         &[
-            &["script", "shrink", "capture", "mutants", "storage"],
+            &["script", "shrink", "capture", "mutants", "html"],
             &["world"],
-            &["trace"],
             &["report"],
             &["plan"],
-            &["client", "faults"],
-            &["check"],
-            // The environment.
-            &["machine"],
-            &["disk", "hardware"],
+        ],
+    ),
+    (
+        "sim/base/src/",
+        &[
+            &["machine", "faults", "invariant", "names"],
+            &["disk", "hardware", "subject"],
             &["hash", "damage"],
             &["net"],
             &[
                 "choice",
                 "clock",
-                "coverage",
+                "ids",
                 "limits",
+                "members",
                 "objects",
+                "records",
                 "text",
                 "users",
+                "verdict",
                 "voter_set",
                 "wakeup_check",
             ],
@@ -94,7 +98,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     (
         "sim/src/world/",
-        &[&["tests"], &["scenario", "hosted"], &["actors"], &["env"]],
+        &[&["tests"], &["scenario"], &["actors"], &["host"]],
     ),
 ];
 
@@ -213,6 +217,14 @@ const NEED_LOG: &[&str] = &[
     "trialog-txn",
 ];
 
+/// The packages of the simulator that a hosted cluster needs.
+const HOSTING: &[&str] = &[
+    "trialog-sim-base",
+    "trialog-sim-trace",
+    "trialog-sim-env",
+    "trialog-sim-hosted",
+];
+
 /// A package has only the dependencies that its layer allows, and its manifest does not disable the clippy bans.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
@@ -227,7 +239,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
             "rand",
             "tempfile",
         ],
-        "sim/Cargo.toml" => &[
+        _ if path.starts_with("sim/") && !path.starts_with("sim/testkit/") => &[
             "trialog-net",
             "trialog-tests",
             "tokio",
@@ -244,6 +256,10 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let is_beside_log = ["group", "controller", "machine", "metadata", "quota"]
         .iter()
         .any(|package| path == format!("core/{package}/Cargo.toml"));
+    // Applications that use a hosted cluster build without the checkers and the simulated clients.
+    let is_hosting = ["base", "trace", "env", "hosted", "chaos", "testkit"]
+        .iter()
+        .any(|package| path == format!("sim/{package}/Cargo.toml"));
     let mut complaints = Vec::new();
     let mut section = "";
     for (number, line) in manifest.lines().enumerate() {
@@ -252,7 +268,15 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
         }
         let name = line.split(['.', '=', ' ']).next().unwrap_or("");
         let location = || format!("{path}:{}", number + 1);
-        if forbidden.contains(&name) || (is_beside_log && NEED_LOG.contains(&name)) {
+        let family = if name.starts_with("trialog-sim-") {
+            "trialog-sim"
+        } else {
+            name
+        };
+        if forbidden.contains(&family)
+            || (is_beside_log && NEED_LOG.contains(&name))
+            || (is_hosting && family == "trialog-sim" && !HOSTING.contains(&name))
+        {
             complaints.push(complaint(location(), format!("must not depend on {name}")));
         }
         if section.contains("lints")
@@ -337,7 +361,11 @@ pub fn is_core_source(path: &str) -> bool {
 }
 
 fn is_deterministic(path: &str) -> bool {
-    is_core_source(path) || path.starts_with("sim/src/") || path.starts_with("sim/chaos/src/")
+    let is_simulator = path.starts_with("sim/")
+        && path.contains("/src/")
+        && !path.starts_with("sim/testkit/")
+        && !path.starts_with("sim/examples/");
+    is_core_source(path) || is_simulator
 }
 
 fn is_product_source(path: &str) -> bool {
@@ -413,7 +441,7 @@ const RESTRICTED: &[Restricted] = &[
     Restricted {
         word: "with_mutants",
         within: is_product_source,
-        files: &["core/src/node.rs", "sim/src/machine.rs"],
+        files: &["core/src/node.rs", "sim/base/src/machine.rs"],
         reason: "only the simulator enables mutants",
     },
     Restricted {
@@ -431,7 +459,7 @@ const RESTRICTED: &[Restricted] = &[
             "core/base/src/config/table.rs",
             "core/controller/src/quotas.rs",
             "core/quota/src/bucket.rs",
-            "sim/src/client/quota_admin.rs",
+            "sim/client/src/quota_admin.rs",
         ],
         reason: "no float in state",
     },
@@ -442,7 +470,7 @@ const RESTRICTED: &[Restricted] = &[
         files: &[
             "core/base/src/config/table.rs",
             "core/base/src/config/effective.rs",
-            "sim/src/check/message.rs",
+            "sim/check/src/message.rs",
         ],
         reason: "state belongs to the node",
     },
@@ -455,10 +483,10 @@ const RESTRICTED: &[Restricted] = &[
             "core/src/api/authorization/gate.rs",
             "core/src/api/context.rs",
             "core/base/src/keyring.rs",
-            "sim/src/world/env/sasl.rs",
+            "sim/env/src/sasl.rs",
             // Immutable older versions of a disk, which the forks of the storage world share.
-            "sim/src/storage/damage.rs",
-            "sim/src/storage/world.rs",
+            "sim/storage/src/damage.rs",
+            "sim/storage/src/world.rs",
             "core/group/src/consumer/assignors/mod.rs",
             "core/group/src/consumer/expressions.rs",
             "core/group/src/consumer/heartbeat.rs",
@@ -671,9 +699,9 @@ mod tests {
             1
         );
         assert_eq!(count("core/src/attic/mod.rs", ""), 1);
-        assert_eq!(count("sim/src/machine.rs", "use crate::check::x;"), 1);
-        let path = "sim/src/world/env/node.rs";
-        assert_eq!(count(path, "use crate::{check::x, world::RunOptions};"), 0);
+        assert_eq!(count("sim/base/src/net.rs", "use crate::machine::x;"), 1);
+        let path = "sim/src/world/host/view.rs";
+        assert_eq!(count(path, "use crate::{plan::x, world::RunOptions};"), 0);
         assert_eq!(count(path, "use crate::world::actors::x;"), 1);
         assert_eq!(count(path, "use super::super::actors::x;"), 1);
         assert_eq!(count(path, "use crate::script::x;"), 1);
@@ -681,6 +709,9 @@ mod tests {
 
     #[test]
     fn packages_have_only_allowed_dependencies() {
+        let checkers = "[dependencies]\ntrialog-sim-check.workspace = true";
+        assert_eq!(package_direction("sim/chaos/Cargo.toml", checkers).len(), 1);
+        assert_eq!(package_direction("sim/client/Cargo.toml", checkers), []);
         assert_eq!(
             package_direction(
                 "net/Cargo.toml",
@@ -805,7 +836,7 @@ mod tests {
             locations(&restricted_words("bin/src/a.rs", broken)),
             ["bin/src/a.rs:1"]
         );
-        assert_eq!(restricted_words("sim/src/machine.rs", broken), vec![]);
+        assert_eq!(restricted_words("sim/base/src/machine.rs", broken), vec![]);
         let float = "struct S { mean: f64 }";
         assert_eq!(restricted_words("sim/src/a.rs", float).len(), 1);
         assert_eq!(restricted_words("bin/src/a.rs", float), vec![]);

@@ -7,8 +7,8 @@ use trialog_chaos::faults::{Kind, Selection};
 use trialog_chaos::plan::Plan;
 use trialog_chaos::rule::{Feed, Rule, Sink};
 use trialog_sim::clock::SECOND;
+use trialog_sim::hosted::Layout;
 use trialog_sim::hosted::Topic;
-use trialog_sim::plan::hosted::Layout;
 
 use super::args::Args;
 use crate::exit::{self, Failure};

@@ -24,7 +24,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use clap::Subcommand;
-use trialog_sim::client::MILLISECOND;
+use trialog_sim::clock::MILLISECOND;
 use trialog_sim::trace::printable;
 use trialog_sim::{NODES_MAX, Nanos, Verdict};
 

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use trialog_core::escape;
 use trialog_sim::Violation;
-use trialog_sim::client::{MILLISECOND, topic_name};
+use trialog_sim::clock::MILLISECOND;
+use trialog_sim::names::topic_name;
 
 use super::pool::Timed;
 

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use trialog_sim::trace::{self, Rank, Trace};
-use trialog_sim::{Report, trace_plan};
+use trialog_sim::trace::{Rank, Trace};
+use trialog_sim::{Report, html, trace_plan};
 
 use super::source::{Loaded, Source, is_simulation, unwritable};
 use super::{again, pool, print};
@@ -44,7 +44,7 @@ pub fn run(Args { what, out, source }: &Args) -> Result<(), Failure> {
 /// Writes the HTML report of a plan.
 pub fn write(loaded: &Loaded, path: &Path) -> Result<Report, Failure> {
     let (report, trace) = trace_plan(&loaded.plan, Rank::Idle);
-    let page = trace::html(&loaded.plan, &report, &trace, &loaded.replay);
+    let page = html(&loaded.plan, &report, &trace, &loaded.replay);
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     directory
         .and_then(|()| std::fs::write(path, page))

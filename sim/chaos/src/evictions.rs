@@ -8,8 +8,8 @@ use trialog_core::wire::{
     ConsumerGroupHeartbeatRequest, ErrorCode, LeaveGroupRequest, Request,
     ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
 };
-use trialog_sim::clock::SECOND;
-use trialog_sim::hosted::{Call, Hosted};
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_hosted::{Call, Hosted};
 
 use crate::history::{Member, Protocol};
 

@@ -10,8 +10,8 @@ use trialog_core::ids::ProducerId;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch, increment_sequence};
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{ErrorCode, ProduceRequest};
-use trialog_sim::clock::{MILLISECOND, SECOND};
-use trialog_sim::hosted::{Call, Hosted};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_hosted::{Call, Hosted};
 
 use crate::history::{History, Partition};
 use crate::rule::{Feed, IdField};

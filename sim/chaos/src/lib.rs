@@ -1,4 +1,4 @@
-//! The logic of `trialog chaos`: a real application runs against a [hosted](trialog_sim::hosted) cluster, and gets a verdict.
+//! The logic of `trialog chaos`: a real application runs against a [hosted](trialog_sim_hosted) cluster, and gets a verdict.
 //!
 //! A [`Run`] relays the application's bytes, aims faults at its requests, and keeps a history of the wire and the logs. Like the simulator,
 //! it owns no socket, process, file or clock.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trialog_sim::Nanos;
-use trialog_sim::faults::Scope;
-use trialog_sim::hosted::Topic;
-use trialog_sim::plan::{Expect, FORMAT, Properties, parse_object};
+use trialog_sim_base::faults::Scope;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_env::plan::{Expect, FORMAT, Properties, parse_object};
+use trialog_sim_hosted::Topic;
 
 use crate::faults::{Kind, Target, TimedFault};
 
@@ -162,7 +162,7 @@ fn take_rack_names(cluster: &mut Value) -> Vec<String> {
         return Vec::new();
     };
     let Some(list) = racks.as_array() else {
-        let numbers = (0..racks.as_u64().unwrap_or(0)).take(trialog_sim::NODES_MAX);
+        let numbers = (0..racks.as_u64().unwrap_or(0)).take(trialog_sim_env::plan::NODES_MAX);
         return numbers.map(|number| format!("rack-{number}")).collect();
     };
     let names = Vec::from_iter(list.iter().map(text));

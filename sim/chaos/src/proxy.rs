@@ -7,7 +7,7 @@ use trialog_core::ids::NodeId;
 use trialog_core::wire::{
     FrameDecoder, FrameError, Reader, RequestHeader, response_correlation_id,
 };
-use trialog_sim::hosted::View;
+use trialog_sim_hosted::View;
 
 use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};
 

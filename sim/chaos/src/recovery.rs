@@ -1,6 +1,6 @@
 //! Decides when the application has had enough time after the faults.
 
-use trialog_sim::clock::SECOND;
+use trialog_sim_base::clock::SECOND;
 
 use crate::verdict::{Backlog, Ending};
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use trialog_sim::Verdict;
-use trialog_sim::clock::{MILLISECOND, SECOND};
-use trialog_sim::hosted::CALLER_ID;
-use trialog_sim::trace::{self, Event, Kind, Rank};
+use trialog_sim_base::Verdict;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_hosted::CALLER_ID;
+use trialog_sim_trace as trace;
+use trialog_sim_trace::{Event, Kind, Rank};
 
 use crate::faults::Injected;
 use crate::history::{Activity, Clients};

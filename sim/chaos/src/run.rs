@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_sim::capture::Incarnation;
-use trialog_sim::clock::{MILLISECOND, SECOND};
-use trialog_sim::hosted::{Hosted, Received, Setup, Topic};
-use trialog_sim::plan::hosted::Layout;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::machine::Incarnation;
+use trialog_sim_hosted::{Hosted, Layout, Received, Setup, Topic};
 
 use crate::evictions::Evictions;
 use crate::faults::{Disruption, Injected, Injector, Kind, Planned, Schedule, Selection, Trigger};

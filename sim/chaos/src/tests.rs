@@ -5,10 +5,9 @@ use trialog_core::ids::{NodeId, ProducerId};
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{self, ErrorCode, ProduceRequest};
-use trialog_sim::Verdict;
-use trialog_sim::clock::{EPOCH_MS, MILLISECOND, SECOND};
-use trialog_sim::hosted::Topic;
-use trialog_sim::plan::hosted::Layout;
+use trialog_sim_base::Verdict;
+use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
+use trialog_sim_hosted::{Layout, Topic};
 
 use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;

@@ -5,8 +5,7 @@
 //! The default search must find every mutant, unless `missed` gives the reason why it cannot.
 
 use trialog_core::mutant::Mutant;
-
-use crate::check::Invariant;
+use trialog_sim_base::Invariant;
 
 /// Why the default search cannot find the mutant; `None` if it must.
 #[must_use]
@@ -14,7 +13,7 @@ pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
     entry(mutant).missed
 }
 
-/// The number of nodes in the runs that search for the mutant; `None` if the [storage world](crate::storage) does.
+/// The number of nodes in the runs that search for the mutant; `None` if the [storage world](trialog_sim_storage) does.
 #[must_use]
 pub fn nodes(mutant: Mutant) -> Option<usize> {
     entry(mutant).nodes

@@ -2,26 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 use trialog_core::config::Config;
-
-use crate::check::{Checker, GroupNo, GroupRules, TopicNo, TopicPartition};
-use crate::client::admin::{self, Admin, NewTopic};
-use crate::client::consumer::{self, Consumer};
-use crate::client::group::assignor::Strategy;
-use crate::client::group::fuzzer::{self, GroupFuzzer};
-use crate::client::group::{self, GroupConsumer, Protocol};
-use crate::client::misbehaving::MisbehavingClient;
-use crate::client::pipeline::fuzzer::Fuzzer;
-use crate::client::pipeline::reader::Reader;
-use crate::client::pipeline::writer::Writer;
-use crate::client::pipeline::{Pipeline, Role};
-use crate::client::producer::{self, Producer};
-use crate::client::queue::{Queue, QueueClient};
-use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
-use crate::client::replication_admin::{self, ReplicationAdmin};
-use crate::client::streams::{Application, Instance};
-use crate::client::{Client, Profile};
-use crate::net::ClientId;
-use crate::text::Nanos;
+use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
+use trialog_sim_base::net::ClientId;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_check::{Checker, GroupRules};
+use trialog_sim_client::admin::{self, Admin, NewTopic};
+use trialog_sim_client::consumer::{self, Consumer};
+use trialog_sim_client::group::assignor::Strategy;
+use trialog_sim_client::group::fuzzer::{self, GroupFuzzer};
+use trialog_sim_client::group::{self, GroupConsumer, Protocol};
+use trialog_sim_client::misbehaving::MisbehavingClient;
+use trialog_sim_client::pipeline::fuzzer::Fuzzer;
+use trialog_sim_client::pipeline::reader::Reader;
+use trialog_sim_client::pipeline::writer::Writer;
+use trialog_sim_client::pipeline::{Pipeline, Role};
+use trialog_sim_client::producer::{self, Producer};
+use trialog_sim_client::queue::{Queue, QueueClient};
+use trialog_sim_client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
+use trialog_sim_client::replication_admin::{self, ReplicationAdmin};
+use trialog_sim_client::streams::{Application, Instance};
+use trialog_sim_client::{Client, Profile};
 
 /// The clients of a plan have ids below this. The world's own clients follow.
 pub const CLIENT_IDS: ClientId = 100;
@@ -200,7 +200,7 @@ impl Clients {
         config: &Config,
         checker: &mut Checker,
     ) -> Vec<(ClientId, Client)> {
-        crate::client::names::declare_names(topics.iter().map(|topic| topic.id), checker);
+        trialog_sim_client::names::declare_names(topics.iter().map(|topic| topic.id), checker);
         let throttles = !self.replication_admins.is_empty();
         let admin = Admin::new(self.admin.clone(), topics.to_vec(), throttles);
         let mut clients = vec![(ADMIN, Client::Admin(admin))];
@@ -226,7 +226,7 @@ impl Clients {
         for group in &self.groups {
             checker.group_rules(
                 group.id,
-                &crate::client::group_name(group.id),
+                &trialog_sim_base::names::group_name(group.id),
                 group.rules(config),
             );
             clients.extend(

@@ -3,8 +3,9 @@
 //! Brokers reject a timestamp that is too far from their own clock.
 //! An operator who tightens these limits keeps the clocks within them, so drawn clock errors do too.
 
+use trialog_sim_base::hardware::SKEW_MS_MAX;
+
 use super::Plan;
-use crate::hardware::SKEW_MS_MAX;
 
 impl Plan {
     /// The smallest distance between a record's timestamp and a broker's clock that some topic rejects, in milliseconds.

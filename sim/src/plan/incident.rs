@@ -5,11 +5,11 @@
 
 use serde_json::{Value, json};
 use trialog_core::config::{BrokerKey, broker_key};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::text::lookup;
+use trialog_sim_env::plan::validate::REPLICA_COUNTS;
 
-use super::validate::REPLICA_COUNTS;
 use super::{Document, NODES_MAX, Properties};
-use crate::faults::Fault;
-use crate::text::lookup;
 
 const CONTROLLERS: usize = 3;
 const BROKERS_MIN: usize = 4;

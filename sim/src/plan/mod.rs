@@ -3,47 +3,33 @@
 //! A seed draws a plan from a [`Template`], which holds what the user has fixed. A saved plan is a template that leaves nothing to draw.
 //! Topics, clients and faults have ids, which key their random draws, so removing one does not change the others.
 
-pub mod acls;
 mod clients;
 mod clocks;
-mod cluster;
-mod document;
 mod draw;
-mod fault;
-pub mod hosted;
 mod incident;
-mod names;
-pub mod sasl;
 mod template;
 mod validate;
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize, Serializer};
 use trialog_core::mutant::Mutant;
+pub use trialog_sim_base::machine::DynamicQuorum;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::admin::NewTopic;
+use trialog_sim_env::plan::document;
+pub use trialog_sim_env::plan::{
+    Cluster, Document, Expect, FORMAT, NODES_MAX, NodeTarget, PlanError, PlannedFault, Properties,
+    Trigger, When, is_node_specific,
+};
 
-use crate::client::admin::NewTopic;
-pub use crate::machine::DynamicQuorum;
-use crate::text::Nanos;
 pub(crate) use clients::ADMIN;
 pub use clients::{CLIENT_IDS, Clients};
-pub use cluster::{Cluster, is_node_specific};
-pub use document::{Document, PlanError, parse_object};
-pub use fault::{NodeTarget, PlannedFault, Trigger, When};
 pub use incident::Incident;
 pub use template::Template;
 
-/// The version of the plan format.
-pub const FORMAT: u32 = 1;
 /// The release of this simulator.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// The largest cluster.
-pub const NODES_MAX: usize = 7;
 /// The longest transaction timeout of a simulated producer. The liveness deadlines assume it.
 pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 10_000;
-
-/// Kafka properties by name.
-pub type Properties = BTreeMap<String, String>;
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -85,14 +71,6 @@ pub struct Plan {
     pub cluster: Cluster,
     /// A run that does less is inconclusive.
     pub minimum: Minimum,
-}
-
-/// A requirement beyond the invariants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Expect {
-    /// No acknowledged record is lost, even if the configuration permits it.
-    NoLoss,
 }
 
 /// The minimum activity for a run to count as passed.

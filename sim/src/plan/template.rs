@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::{Family, Fault};
+use trialog_sim_base::text::{self, Nanos};
+use trialog_sim_env::plan::document::Field;
 
-use super::document::Field;
 use super::draw::{self, Context};
 use super::{
     Document, Expect, FORMAT, Minimum, NODES_MAX, Plan, PlanError, Properties, RELEASE, validate,
 };
-use crate::client::{MILLISECOND, SECOND};
-use crate::faults::{Family, Fault};
-use crate::text::{self, Nanos};
 
 /// The top-level fields of a plan file.
 const FIELDS: [&str; 15] = [

@@ -3,41 +3,34 @@
 mod queues;
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
-use trialog_core::config::{BrokerKey, Config, broker_key, log, unknown};
+use trialog_core::config::{Config, broker_key, log};
 use trialog_core::wire::batch::Compression;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::faults::{Fault, Scope};
+use trialog_sim_base::ids::{TopicNo, TopicPartition};
+use trialog_sim_base::net::ClientId;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::admin::{EXTRA_TOPICS, NewTopic};
+use trialog_sim_client::group::fuzzer;
+use trialog_sim_client::pipeline::Pipeline;
+use trialog_sim_client::streams::Application;
+use trialog_sim_client::{Profile, consumer, producer};
+use trialog_sim_env::plan::MetadataVersion;
+use trialog_sim_env::plan::document::Field;
+use trialog_sim_env::plan::validate::{PARTITIONS_MAX, millis, top};
+pub(super) use trialog_sim_env::plan::validate::{REPLICA_COUNTS, cluster, properties};
 
 use super::clients::{Group, GroupProtocol, allows_migration, offsets_expire};
-use super::cluster::MetadataVersion;
-use super::document::Field;
-use super::fault::partition_name;
 use super::{
-    CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, Properties,
-    TRANSACTION_TIMEOUT_MS_MAX, When, is_node_specific,
+    CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, TRANSACTION_TIMEOUT_MS_MAX,
+    When,
 };
-use crate::check::{TopicNo, TopicPartition};
-use crate::client::admin::{EXTRA_TOPICS, NewTopic};
-use crate::client::group::fuzzer;
-use crate::client::pipeline::Pipeline;
-use crate::client::streams::Application;
-use crate::client::{MILLISECOND, Profile, consumer, producer};
-use crate::faults::{Fault, Scope};
-use crate::hardware::{DRIFT_PPM_MAX, SKEW_MS_MAX};
-use crate::net::ClientId;
-use crate::text::Nanos;
 
 type Checked = Result<(), PlanError>;
 
-/// Properties that need as many brokers as they say.
-pub(super) const REPLICA_COUNTS: [BrokerKey<i64>; 3] = [
-    broker_key::DEFAULT_REPLICATION_FACTOR,
-    broker_key::OFFSETS_TOPIC_REPLICATION_FACTOR,
-    broker_key::MIN_INSYNC_REPLICAS,
-];
 /// How many API versions a client can be behind.
 pub(super) const AGE_MAX: i16 = 7;
-const PARTITIONS_MAX: i32 = 100;
 /// `message.max.bytes` also limits the records of `__consumer_offsets`. The group model expects them to fit.
 const GROUP_RECORD_BYTES: i64 = 2000;
 /// The digits in the number of a run's last transaction.
@@ -64,106 +57,6 @@ pub(super) fn member_age_max(group: &Group, is_static: bool) -> i16 {
         (false, true) => 1,
         (false, false) => AGE_MAX,
     }
-}
-
-fn top(name: &str) -> Field<'static> {
-    Field::default().get(name)
-}
-
-fn millis(low: u64, high: u64) -> RangeInclusive<Nanos> {
-    Nanos(low * MILLISECOND)..=Nanos(high * MILLISECOND)
-}
-
-pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
-    let field = top("cluster");
-    field.require(
-        "machines",
-        cluster.machines.len() == nodes,
-        format_args!("expected one entry for each of the {nodes} nodes"),
-    )?;
-    field.within("controllers", cluster.controllers, 1..=nodes)?;
-    field.within(
-        "brokers",
-        cluster.brokers,
-        (nodes - cluster.controllers).max(nodes.min(2))..=nodes,
-    )?;
-    field.within(
-        "log_dirs",
-        cluster.log_dirs,
-        1..=if cluster.metadata_version == MetadataVersion::Kafka36 {
-            1
-        } else {
-            2
-        },
-    )?;
-    if let Some(quorum) = cluster.dynamic_quorum {
-        field
-            .get("dynamic_quorum")
-            .within("voters", quorum.voters, 1..=cluster.controllers)?;
-        field.require(
-            "dynamic_quorum",
-            cluster.metadata_version != MetadataVersion::Kafka36,
-            "a dynamic quorum needs a metadata_version of \"3.9\" or \"latest\"",
-        )?;
-    }
-    for (index, machine) in cluster.machines.iter().enumerate() {
-        let (field, pace) = (field.get("machines").at(index), machine.pace);
-        field.within("skew_ms", machine.skew_ms, -SKEW_MS_MAX..=SKEW_MS_MAX)?;
-        field.within(
-            "drift_ppm",
-            machine.drift_ppm,
-            -DRIFT_PPM_MAX..=DRIFT_PPM_MAX,
-        )?;
-        for (name, latency) in [
-            ("disk", pace.disk),
-            ("sync", pace.sync),
-            ("work", pace.work),
-            ("chunk", pace.chunk),
-        ] {
-            field
-                .get("latency")
-                .within(name, Nanos(latency), millis(0, 50))?;
-        }
-    }
-    for (name, size) in serde_json::json!(cluster)["sizes"]
-        .as_object()
-        .into_iter()
-        .flatten()
-    {
-        let min = match name.as_str() {
-            "journal_bypass_bytes" => 0,
-            name if name.ends_with("_bytes") => 1000,
-            _ => 1,
-        };
-        field
-            .get("sizes")
-            .within(name, size.as_u64().unwrap_or(0), min..=1 << 40)?;
-    }
-    Ok(())
-}
-
-/// Returns the configuration of the first broker.
-pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<Config, PlanError> {
-    let field = top("properties");
-    for name in properties.keys() {
-        field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself, and uses no credentials; see `nodes` and `cluster`")?;
-        if Config::is_unknown(name) {
-            let problem = unknown::warning(name).replacen(" is ignored", "", 1);
-            return Err(field.error(format_args!("{problem} (expected a broker property; a plan sets acks and other client settings under `clients`)")));
-        }
-    }
-    let config = cluster.config(properties)?;
-    for key in REPLICA_COUNTS {
-        let (count, brokers) = (config.get(key), cluster.brokers);
-        field.require(key.name, (1..=brokers as i64).contains(&count), format_args!("{count} is out of range, expected 1 to {brokers}, the number of brokers; see --nodes"))?;
-    }
-    for key in [
-        broker_key::NUM_PARTITIONS,
-        broker_key::OFFSETS_TOPIC_NUM_PARTITIONS,
-    ] {
-        field.within(key.name, config.get(key), 1..=i64::from(PARTITIONS_MAX))?;
-    }
-    Ok(config)
 }
 
 pub(super) fn topics(topics: &[NewTopic], cluster: &Cluster, config: &Config) -> Checked {
@@ -227,7 +120,8 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         let field = field.get("replication_admins").at(index);
         client(&field, admin.id, admin.connection, AGE_MAX)?;
         field.within("interval", admin.interval, millis(10, 60_000))?;
-        let has_cordons = plan.cluster.metadata_version == super::cluster::MetadataVersion::Latest;
+        let has_cordons =
+            plan.cluster.metadata_version == trialog_sim_env::plan::MetadataVersion::Latest;
         field.require(
             "cordons",
             has_cordons || !admin.cordons,
@@ -521,10 +415,14 @@ fn partitions(
         .iter()
         .find(|tp| !known.contains(tp))
         .map_or(Ok(()), |tp| {
-            let known: Vec<String> = known.iter().copied().map(partition_name).collect();
+            let known: Vec<String> = known
+                .iter()
+                .copied()
+                .map(TopicPartition::directory)
+                .collect();
             Err(field.get(name).error(format!(
                 "unknown partition {}, expected one of {}",
-                partition_name(*tp),
+                tp.directory(),
                 known.join(", ")
             )))
         })

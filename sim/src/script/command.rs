@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 
 use trialog_core::mutant::Mutant;
+use trialog_sim_base::damage::{Cell, Extent};
+use trialog_sim_base::disk::stall::Stall;
+use trialog_sim_base::disk::{KINDS, PowerLoss};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{CHUNK, Target, root_at};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::caller::{Call, Placement, Writer};
 
-use crate::client::caller::{Call, Placement, Writer};
-use crate::damage::{Cell, Extent};
-use crate::disk::stall::Stall;
-use crate::disk::{KINDS, PowerLoss};
-use crate::faults::Fault;
-use crate::machine::{CHUNK, Target, root_at};
-use crate::net::MachineId;
 use crate::plan::DynamicQuorum;
 use crate::world::Runner;
 
@@ -465,7 +465,7 @@ fn partition(text: &str) -> Option<(String, i32)> {
 }
 
 fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
-    let (mut acks, mut timestamp, mut step) = (-1, crate::clock::EPOCH_MS, 1);
+    let (mut acks, mut timestamp, mut step) = (-1, trialog_sim_base::clock::EPOCH_MS, 1);
     let mut writer: Option<Writer> = None;
     let mut values = Vec::new();
     for option in options {

@@ -20,8 +20,8 @@
 mod command;
 
 use trialog_core::mutant::Mutant;
+use trialog_sim_base::clock::SECOND;
 
-use crate::client::SECOND;
 use crate::world::Runner;
 use command::Statement;
 

@@ -1,27 +1,28 @@
 //! The world of one run: an environment, and the actors that act in it.
 //!
-//! It is built from a [`Plan`] alone. [`env`](mod@env) has the machines, the network and the event queue, and [`actors`] has all that
+//! It is built from a [`Plan`] alone. [`host`] has the clients and the checkers, and [`actors`] has all that
 //! happens on a schedule or in reaction to a node. A hash covers every event, input and effect.
 
 mod actors;
-mod env;
-pub mod hosted;
+mod host;
 mod scenario;
 
 use trialog_core::config::broker_key;
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::hardware::draw_link;
+use trialog_sim_base::machine::{self, Incarnation, Machine};
+use trialog_sim_base::net::Net;
+use trialog_sim_base::{Invariant, Verdict};
+use trialog_sim_env::Stage;
+use trialog_sim_trace::{Trace, Tracer};
 
-use crate::check::Invariant;
-use crate::choice::Draws;
-use crate::clock::MILLISECOND;
-use crate::faults::Fault;
-use crate::hardware::draw_link;
-use crate::machine::{self, Incarnation, Machine};
-use crate::net::Net;
 use crate::plan::{Minimum, Plan};
-use crate::report::{Report, Verdict};
-use crate::trace::{Trace, Tracer};
-use env::{Env, SLOTS, Stage};
+use crate::report::Report;
+use crate::world::host::clients;
+use host::{Env, SLOTS, Simulation, take_trace};
 pub(crate) use scenario::Runner;
 
 /// How a run is observed. None of these changes what happens in it.
@@ -58,7 +59,11 @@ impl World {
             }
         }
         let machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
-        let mut env = Env::new(plan.seed, machines, net, actors::all());
+        let host = Simulation::new(&machines);
+        let mut env = Env::new(plan.seed, machines, net, host, actors::all());
+        env.racks = (0..plan.nodes)
+            .filter_map(|at| plan.cluster.rack_of(at))
+            .collect();
         env.draw_drivers();
         env.has_sasl = plan.cluster.sasl.is_some();
         if options.probes {
@@ -70,13 +75,15 @@ impl World {
             Some(_) => initial,
             None => broker_key::LOG_RETENTION_CHECK_INTERVAL_MS,
         };
-        env.checker.set_retention_delay(env.timeout(delay));
-        for (id, client) in
-            plan.clients
-                .build(&plan.topics, env.machines[0].config(), &mut env.checker)
-        {
-            env.add_client(id, client);
+        env.host.checker.set_retention_delay(env.timeout(delay));
+        for (id, client) in plan.clients.build(
+            &plan.topics,
+            env.machines[0].config(),
+            &mut env.host.checker,
+        ) {
+            clients::add(&mut env, id, client);
         }
+        actors::inject::schedule_timed_faults(&mut env, plan);
         env.start_actors(plan);
         World {
             env,
@@ -106,7 +113,7 @@ impl World {
     pub fn is_over(&self) -> bool {
         self.env.stage == Stage::Over
             || self.stop_at.is_some_and(|end| self.env.now >= end)
-            || self.env.checker.violation().is_some()
+            || self.env.host.checker.violation().is_some()
     }
 
     /// Runs one event. Returns false, and does nothing, if the run is over.
@@ -116,7 +123,7 @@ impl World {
         }
         if !self.env.advance() {
             let message = "deadlock: no event is scheduled".to_owned();
-            self.env.checker.violate(Invariant::Progress, message);
+            self.env.host.checker.violate(Invariant::Progress, message);
         }
         true
     }
@@ -137,7 +144,7 @@ impl World {
     pub(crate) fn run_traced(mut self, tracer: Tracer) -> (Report, Trace) {
         self.env.start_trace(tracer);
         self.finish();
-        let trace = self.env.take_trace();
+        let trace = take_trace(&mut self.env);
         (self.report(), trace)
     }
 
@@ -161,9 +168,9 @@ impl World {
 
     fn report(self) -> Report {
         let env = self.env;
-        let violation = env.checker.violation().cloned();
+        let violation = env.host.checker.violation().cloned();
         let mutants = || env.machines.iter().map(Machine::mutants);
-        let untested = if self.needs_acks && env.checker.risk().acknowledged == 0 {
+        let untested = if self.needs_acks && env.host.checker.risk().acknowledged == 0 {
             Some("no record was acknowledged")
         } else if self.needs_lost_disks
             && !env.fault_counts.contains_key(Fault::DisksReplaced.name())
@@ -180,14 +187,14 @@ impl World {
             untested,
             seed: env.seed,
             minimum: self.minimum,
-            risk: env.checker.risk().clone(),
+            risk: env.host.checker.risk().clone(),
             hash: env.hash(),
             events: env.queue.popped(),
-            operations: env.checker.operations(),
+            operations: env.host.checker.operations(),
             simulated_ms: env.now / MILLISECOND,
             faults: env.fault_counts,
             marks: env.marks,
-            coverage: env.checker.coverage().clone(),
+            coverage: env.host.checker.coverage().clone(),
             mattered: forks.mattered() + mutants().map(|mutants| mutants.mattered()).sum::<u64>(),
             reached: mutant::ALL.into_iter().filter(is_reached).collect(),
             live: env.stage == Stage::Over,

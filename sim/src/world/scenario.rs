@@ -12,20 +12,23 @@ use trialog_core::ids::ConnId;
 use trialog_core::io::DiskError;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
+use trialog_sim_base::choice::Choices;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::PowerLoss;
+use trialog_sim_base::disk::stall::Stall;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::hardware::{Hardware, Pace};
+use trialog_sim_base::machine::{self, Failing, Identity, Machine, Target};
+use trialog_sim_base::net::{ClientId, Link, MachineId, Net};
+use trialog_sim_client::Client;
+use trialog_sim_client::caller::{Call, Caller};
+use trialog_sim_env::Event;
 
-use crate::choice::Choices;
-use crate::client::caller::{Call, Caller};
-use crate::client::{Client, MILLISECOND, SECOND};
-use crate::disk::PowerLoss;
-use crate::disk::stall::Stall;
-use crate::faults::Fault;
-use crate::hardware::{Hardware, Pace};
-use crate::machine::{self, Failing, Identity, Machine, Target};
-use crate::net::{ClientId, Link, MachineId, Net};
+use super::host::Simulation;
 use crate::plan::DynamicQuorum;
 use crate::world::actors::ending::Ending;
 use crate::world::actors::inject::LostMetadata;
-use crate::world::env::{Env, Event, SLOTS};
+use crate::world::host::{Env, SLOTS, clients};
 
 /// The caller that waits for each response.
 const CALLER: ClientId = 0;
@@ -107,7 +110,7 @@ impl Runner {
                 Choices::new(seed << 8 | index as u64),
             )
         };
-        let machines = (0..nodes).map(machine).collect();
+        let machines: Vec<_> = (0..nodes).map(machine).collect();
         let link = Link {
             latency: 50_000,
             per_kib: 1000,
@@ -115,19 +118,20 @@ impl Runner {
             buffer: 64 << 10,
         };
         let net = Net::new(names, vec![link; SLOTS]);
+        let host = Simulation::new(&machines);
         let mut runner = Runner {
-            env: Env::new(0, machines, net, super::actors::all()),
+            env: Env::new(0, machines, net, host, super::actors::all()),
             unread: VecDeque::new(),
         };
-        runner.env.checker.exempt_scenario();
+        runner.env.host.checker.exempt_scenario();
         for id in [CALLER, OTHER] {
-            runner.env.add_client(id, Client::Caller(Caller::new()));
+            clients::add(&mut runner.env, id, Client::Caller(Caller::new()));
         }
         runner
     }
 
     fn broken(&self) -> Option<String> {
-        let violation = self.env.checker.violation()?;
+        let violation = self.env.host.checker.violation()?;
         Some(format!(
             "VIOLATED {}: {}",
             violation.invariant.name(),
@@ -161,7 +165,7 @@ impl Runner {
     }
 
     fn caller(&mut self, which: ClientId) -> &mut Caller {
-        caller(&mut self.env.clients[which])
+        caller(&mut self.env.host.clients[which])
     }
 
     /// Makes a call at a node, or at the one that a client would choose.
@@ -198,7 +202,7 @@ impl Runner {
             self.send_to(who, machine)?;
         }
         self.caller(who).call(call);
-        self.env.wake_client(who, 0);
+        clients::wake(&mut self.env, who, 0);
         Ok(())
     }
 
@@ -210,7 +214,7 @@ impl Runner {
 
     /// The other caller closes its connection.
     pub(crate) fn hang_up(&mut self) -> String {
-        self.env.restart_client(OTHER, false);
+        clients::restart(&mut self.env, OTHER, false);
         "gone".to_owned()
     }
 
@@ -273,7 +277,7 @@ impl Runner {
         });
         for client in [CALLER, OTHER] {
             if self.env.machines.len() == 1 || self.has_lost(client, machines) {
-                self.env.restart_client(client, true);
+                clients::restart(&mut self.env, client, true);
             }
         }
         "it runs".to_owned()

@@ -11,18 +11,20 @@ use trialog_core::mutant::Mutant;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::create_topics_request::CreatableTopic;
 use trialog_core::wire::{CreateTopicsRequest, request_frame};
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::machine::{self, Machine};
+use trialog_sim_client::Client;
+use trialog_sim_client::admin::Admin;
+use trialog_sim_client::caller::{Call, Placement};
+use trialog_sim_client::producer::Producer;
+use trialog_sim_env::{Event, Queue, SPIN_LIMIT, Stage};
+use trialog_sim_model::topics::TopicRules;
 
 use super::*;
-use crate::check::{TopicPartition, TopicRules};
-use crate::client::Client;
-use crate::client::admin::Admin;
-use crate::client::caller::{Call, Placement};
-use crate::client::producer::Producer;
-use crate::clock::SECOND;
-use crate::machine::{self, Machine};
 use crate::world::actors::audit::audit;
 use crate::world::actors::ending::Ending;
-use crate::world::env::{Event, Queue, SPIN_LIMIT, Stage};
+use crate::world::host::{clients, partition_dirs};
 
 mod several;
 
@@ -43,6 +45,7 @@ fn started() -> Runner {
 fn broken(world: &Runner) -> Option<Invariant> {
     world
         .env
+        .host
         .checker
         .violation()
         .map(|violation| violation.invariant)
@@ -75,7 +78,7 @@ fn a_panic_violates_the_node_invariant() {
     };
     let frame = request_frame(5, 7, None, &body).expect("version 5 can say that");
     let mut world = started();
-    let conn = world.env.clients.slot(0).conns[0].expect("the caller's");
+    let conn = world.env.host.clients.slot(0).conns[0].expect("the caller's");
     let frame = frame.to_bytes().slice(4..);
     world.env.step_node(0, Input::Frame { conn, frame });
     assert_eq!(broken(&world), None);
@@ -190,7 +193,7 @@ fn clients_must_finish_in_time() {
     let drain = |client: Option<Client>, late: bool| {
         let mut world = started();
         if let Some(client) = client {
-            world.env.add_client(2, client);
+            clients::add(&mut world.env, 2, client);
         }
         let deadline = if late {
             world.env.now
@@ -225,17 +228,18 @@ fn time_must_advance() {
 }
 
 /// The last reader, over a topic of one record that acks=1 acknowledged at offset 0 and that is on the disk or is not.
-fn final_read(there: bool) -> Option<crate::Violation> {
+fn final_read(there: bool) -> Option<trialog_sim_base::Violation> {
     let mut world = started();
     world
         .env
+        .host
         .checker
         .creating(T.topic, "topic-0", 1, TopicRules::default());
-    world.env.checker.created(T.topic, 1);
+    world.env.host.checker.created(T.topic, 1);
     let response = world.call(
         None,
         Call::Create {
-            topic: crate::client::topic_name(T.topic),
+            topic: trialog_sim_base::names::topic_name(T.topic),
             partitions: 1,
             placement: Placement::ReplicationFactor(1),
             configs: Vec::new(),
@@ -244,17 +248,18 @@ fn final_read(there: bool) -> Option<crate::Violation> {
     assert_eq!(response, "created");
     let producer = world
         .env
+        .host
         .checker
         .add_producer(false, true, Compression::None);
-    let timestamp = crate::clock::EPOCH_MS;
-    let id = world.env.checker.sends(producer, T, timestamp, 12);
-    world.env.checker.attempts(&[id], true);
+    let timestamp = trialog_sim_base::clock::EPOCH_MS;
+    let id = world.env.host.checker.sends(producer, T, timestamp, 12);
+    world.env.host.checker.attempts(&[id], true);
     if there {
-        let value = crate::client::records::value(id, 12);
+        let value = trialog_sim_base::records::value(id, 12);
         let response = world.call(
             None,
             Call::Produce {
-                tp: (crate::client::topic_name(T.topic), T.index),
+                tp: (trialog_sim_base::names::topic_name(T.topic), T.index),
                 values: vec![String::from_utf8(value.to_vec()).expect("small numbers are text")],
                 timestamp,
                 step: 1,
@@ -264,17 +269,17 @@ fn final_read(there: bool) -> Option<crate::Violation> {
         );
         assert_eq!(response, "offset 0");
     }
-    world.env.checker.acked(&[id], T, Some(0), 1);
+    world.env.host.checker.acked(&[id], T, Some(0), 1);
     world.env.stage = Stage::Drain {
         deadline: world.env.now + SECOND,
     };
     world
         .env
         .with(|ending: &mut Ending, env| ending.check_progress(env));
-    while world.env.stage != Stage::Over && world.env.checker.violation().is_none() {
+    while world.env.stage != Stage::Over && world.env.host.checker.violation().is_none() {
         assert!(world.env.advance());
     }
-    world.env.checker.violation().cloned()
+    world.env.host.checker.violation().cloned()
 }
 
 #[test]
@@ -327,10 +332,11 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
     assert_eq!(world.call(None, Call::List), "no topics");
     world
         .env
+        .host
         .checker
         .creating(T.topic, "topic-0", 1, TopicRules::default());
-    world.env.checker.created(T.topic, 1);
-    let topic = crate::client::topic_name(T.topic);
+    world.env.host.checker.created(T.topic, 1);
+    let topic = trialog_sim_base::names::topic_name(T.topic);
     let response = world.call(
         None,
         Call::Create {
@@ -346,15 +352,15 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
         Call::Produce {
             tp: (topic, T.index),
             values: vec!["a".to_owned()],
-            timestamp: crate::clock::EPOCH_MS,
+            timestamp: trialog_sim_base::clock::EPOCH_MS,
             step: 1,
             acks: -1,
             writer: None,
         },
     );
     assert_eq!(response, "offset 0");
-    world.env.checker.acked(&[], T, Some(1), -1);
-    let logs: Vec<_> = world.env.partitions(0).collect();
+    world.env.host.checker.acked(&[], T, Some(1), -1);
+    let logs: Vec<_> = partition_dirs(&world.env, 0).collect();
     let [(root, dir, T)] = logs.as_slice() else {
         panic!("{logs:?}");
     };
@@ -387,10 +393,10 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
     let plan = crate::Options::default().plan(1);
-    world.env.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
-    world.env.restart_client(1, true);
+    world.env.host.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
+    clients::restart(&mut world.env, 1, true);
     let back = world.env.now;
-    while world.env.checker.topic(T.topic).is_none() {
+    while world.env.host.checker.topic(T.topic).is_none() {
         assert!(world.env.advance());
     }
     assert!(world.env.now >= back + SECOND);
@@ -400,8 +406,11 @@ fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
 fn responses_come_in_order_and_can_be_decoded() {
     let mut reader = started();
     let deliver = |world: &mut Runner, bytes: Vec<u8>| {
-        let ((), _) = world.env.with_client(0, |client, cx| {
-            client.on_event(cx, Some(crate::net::ToClient::Bytes(Bytes::from(bytes))));
+        let ((), _) = clients::with(&mut world.env, 0, |client, cx| {
+            client.on_event(
+                cx,
+                Some(trialog_sim_base::net::ToClient::Bytes(Bytes::from(bytes))),
+            );
         });
     };
     // Half a frame is not a response yet. A complete frame that matches no request violates the protocol.

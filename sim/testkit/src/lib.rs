@@ -31,10 +31,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_sim::faults;
-use trialog_sim::hosted::{Hosted, NodeFault, Received, Setup, Topic};
-use trialog_sim::plan::Properties;
-use trialog_sim::plan::hosted::Layout;
+use trialog_sim_base::faults;
+use trialog_sim_env::plan::Properties;
+use trialog_sim_hosted::{Hosted, Layout, NodeFault, Received, Setup, Topic};
 
 /// The brokers, their properties and their first topics.
 #[derive(Clone, Debug)]

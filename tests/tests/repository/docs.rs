@@ -119,7 +119,7 @@ fn documented_feature_levels_are_the_supported_ones() {
 
 #[test]
 fn every_fault_and_invariant_is_documented() {
-    let source = read("sim/src/check/invariant.rs");
+    let source = read("sim/base/src/invariant.rs");
     let arms = source.split("=> \"").skip(1);
     let mut names: Vec<&str> = arms.filter_map(|rest| rest.split('"').next()).collect();
     // The other arms hold the sentences of `Invariant::rule`.

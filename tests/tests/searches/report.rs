@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use trialog_core::mutant;
-use trialog_sim::trace::{Rank, html};
-use trialog_sim::{Subject, trace_plan};
+use trialog_sim::trace::Rank;
+use trialog_sim::{Subject, html, trace_plan};
 use trialog_tests::broker::{binary, root, run};
 
 use crate::simulation::explain::failing;

@@ -48,5 +48,8 @@ fn the_report_knows_every_error_code_of_the_node() {
     {
         codes.remove(known);
     }
-    assert!(codes.is_empty(), "add {codes:?} to sim/src/error_codes.txt");
+    assert!(
+        codes.is_empty(),
+        "add {codes:?} to sim/model/src/error_codes.txt"
+    );
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde::Serialize;
 use trialog_core::config::broker_key;
-use trialog_sim::check::Cause;
-use trialog_sim::client::MILLISECOND;
+use trialog_sim::Cause;
+use trialog_sim::clock::MILLISECOND;
 use trialog_sim::plan::{Incident, PlannedFault};
 use trialog_sim::{Plan, Report};
 

@@ -4,10 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use trialog_core::ids::NodeId;
-use trialog_sim::clock::MILLISECOND;
-use trialog_sim::faults::{Fault, Scope};
-use trialog_sim::hosted::{Hosted, NodeFault};
-use trialog_sim::trace::{self, Event, Injection};
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::faults::{Fault, Scope};
+use trialog_sim_hosted::{Hosted, NodeFault};
+use trialog_sim_trace as trace;
+use trialog_sim_trace::{Event, Injection};
 
 use super::{Disruption, Kind, Planned};
 use crate::history::Action;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use trialog_sim::faults::{Fault, Scope};
-use trialog_sim::hosted;
+use trialog_sim_base::faults::{Fault, Scope};
+use trialog_sim_hosted as hosted;
 
 use crate::history::Action;
 

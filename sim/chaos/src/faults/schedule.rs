@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use trialog_sim::Nanos;
-use trialog_sim::choice::Draws;
-use trialog_sim::clock::{MILLISECOND, SECOND};
-use trialog_sim::plan::NodeTarget;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::text::Nanos;
+use trialog_sim_env::plan::NodeTarget;
 
 use super::{Kind, Target};
 use crate::history::Action;

@@ -1,8 +1,8 @@
 //! The nodes that a plan names for a fault. Unlike in a simulation, a partition can belong to any topic.
 
 use trialog_core::ids::NodeId;
-use trialog_sim::hosted::View;
-use trialog_sim::plan::NodeTarget;
+use trialog_sim_env::plan::NodeTarget;
+use trialog_sim_hosted::View;
 
 /// One or several nodes. Roles are resolved at the time of injection.
 #[derive(Clone, Debug, PartialEq, Eq)]

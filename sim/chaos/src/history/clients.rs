@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
-use trialog_sim::clock::SECOND;
+use trialog_sim_base::clock::SECOND;
 
 /// One start of one instance of the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

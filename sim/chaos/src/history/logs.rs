@@ -7,7 +7,7 @@ use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, ProducerId, Uuid};
 use trialog_core::wire::batch::{BatchHeader, BatchView};
 use trialog_core::work::ValidBatch;
-use trialog_sim::hosted::{LeaderLog, View};
+use trialog_sim_hosted::{LeaderLog, View};
 
 use super::digest::{Digest, digests};
 use crate::rule::IdField;

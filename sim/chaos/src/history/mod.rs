@@ -14,7 +14,7 @@ mod shares;
 use std::collections::BTreeMap;
 
 use trialog_core::ids::{NodeId, Uuid};
-use trialog_sim::hosted::View;
+use trialog_sim_hosted::View;
 
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};

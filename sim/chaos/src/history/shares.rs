@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::metadata::Resource;
 use trialog_core::wire::share_fetch_response::AcquiredRecords;
-use trialog_sim::hosted::View;
+use trialog_sim_hosted::View;
 
 use super::{ClientNo, Exchange, Partition};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use trialog_core::ids::NodeId;
-use trialog_sim::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
 use super::{Cause, Evidence};
 use crate::faults::Injected;

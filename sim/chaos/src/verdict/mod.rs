@@ -8,7 +8,7 @@ mod producers;
 mod rule;
 mod transactions;
 
-use trialog_sim::hosted::View;
+use trialog_sim_hosted::View;
 
 use crate::faults::Injected;
 use crate::history::History;

@@ -1,6 +1,6 @@
 //! Finds the transactions that the application left open.
 
-use trialog_sim::clock::SECOND;
+use trialog_sim_base::clock::SECOND;
 
 use super::finding::{Findings, Occasion};
 use super::{Cause, Ending, Evidence};

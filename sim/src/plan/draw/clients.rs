@@ -4,20 +4,21 @@ use std::collections::BTreeSet;
 
 use trialog_core::config::{Config, broker_key, topic_key};
 use trialog_core::wire::batch::Compression;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::ids::{TopicNo, TopicPartition};
+use trialog_sim_base::text::{self, Nanos};
+use trialog_sim_client::admin::{self, NewTopic, TaskKind};
+use trialog_sim_client::{consumer, producer, quota_admin, replication_admin};
+use trialog_sim_env::plan::MetadataVersion;
+use trialog_sim_env::plan::document::Field;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
 use super::{Context, Ids, connection, groups, pipelines, queues, streams};
-use crate::check::{TopicNo, TopicPartition};
-use crate::choice::Draws;
-use crate::client::admin::{self, NewTopic, TaskKind};
-use crate::client::{MILLISECOND, SECOND, consumer, producer, quota_admin, replication_admin};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
-use crate::plan::cluster::MetadataVersion;
-use crate::plan::document::Field;
 use crate::plan::validate::{AGE_MAX, producer_age_max};
 use crate::plan::{Cluster, PlanError};
-use crate::text::{self, Nanos};
 
 /// This producer is idempotent and busy, so that every seed checks the strongest guarantee.
 const FIRST_PRODUCER: u64 = 1;

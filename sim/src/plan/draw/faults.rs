@@ -4,14 +4,15 @@
 
 use std::collections::BTreeSet;
 
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::{DISASTERS, Fault, Scope};
+use trialog_sim_base::text::Nanos;
+use trialog_sim_env::plan::MetadataVersion;
+
 use super::properties::producers_expire;
 use super::{Context, Ids};
-use crate::choice::Draws;
-use crate::client::{MILLISECOND, SECOND};
-use crate::faults::{DISASTERS, Fault, Scope};
-use crate::plan::cluster::MetadataVersion;
 use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, Trigger, When, validate};
-use crate::text::Nanos;
 
 type Kinds = BTreeSet<Fault>;
 
@@ -169,7 +170,7 @@ impl Schedule<'_> {
                 .cluster
                 .dynamic_quorum
                 .is_some_and(|quorum| quorum.starts_static),
-            _ if kind.affects_store() => super::is_tiered(&self.plan.properties),
+            _ if kind.affects_store() => trialog_sim_env::plan::is_tiered(&self.plan.properties),
             _ if kind.changes_voters() => self.plan.cluster.dynamic_quorum.is_some(),
             _ => true,
         };

@@ -1,16 +1,16 @@
 //! Draws consumer groups that fit the coordinator's configuration, and group fuzzers.
 
 use trialog_core::config::Config;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::ids::{GroupNo, TopicNo};
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::group::fuzzer;
+use trialog_sim_env::plan::document::Field;
 
 use super::{Context, Ids, connection};
-use crate::check::{GroupNo, TopicNo};
-use crate::client::group::fuzzer;
-use crate::client::{MILLISECOND, SECOND};
 use crate::plan::PlanError;
 use crate::plan::clients::{Group, GroupProtocol, Member, allows_migration};
-use crate::plan::document::Field;
 use crate::plan::validate::{AGE_MAX, member_age_max};
-use crate::text::Nanos;
 
 /// This group starts with the consumer protocol, and the others with the classic one.
 const CONSUMER_GROUP: u64 = 1;

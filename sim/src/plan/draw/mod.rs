@@ -11,17 +11,18 @@ mod topics;
 mod workloads;
 
 use trialog_core::log::Sizes;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::hardware::{Hardware, SKEW_MS_MAX};
+use trialog_sim_base::machine::DynamicQuorum;
+use trialog_sim_client::Profile;
+use trialog_sim_env::plan::document::Field;
+use trialog_sim_env::plan::{Cluster, MetadataVersion};
 
-use super::cluster::{Cluster, MetadataVersion};
-use super::document::Field;
 use super::{Plan, PlanError, Properties};
-use crate::choice::Draws;
-use crate::client::{MILLISECOND, Profile, SECOND};
-use crate::hardware::{Hardware, SKEW_MS_MAX};
-use crate::machine::DynamicQuorum;
 pub(super) use clients::clients;
 pub(super) use faults::faults;
-pub(super) use properties::{is_set_in, is_tiered, producers_expire, properties};
+pub(super) use properties::{is_set_in, producers_expire, properties};
 pub(super) use topics::topics;
 pub(super) use workloads::{Workloads, with_allowed_workloads};
 
@@ -182,9 +183,9 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
         log_dirs,
         metadata_version,
-        acls: super::acls::Acls::draw(cx.draws("acls", 0))
+        acls: trialog_sim_env::plan::acls::Acls::draw(cx.draws("acls", 0))
             .filter(|_| !cx.is_custom() && !cx.root.is_written()),
-        sasl: super::sasl::Sasl::draw(cx.draws("sasl", 0))
+        sasl: trialog_sim_env::plan::sasl::Sasl::draw(cx.draws("sasl", 0))
             .filter(|_| !cx.is_custom() && !cx.root.is_written()),
         machines: machines.collect::<Result<_, _>>()?,
         sizes: if cx.has_config {

@@ -1,14 +1,13 @@
 //! Draws transactional pipelines.
 
 use trialog_core::config::Config;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::pipeline::{Member, Pipeline, Role};
+use trialog_sim_env::plan::document::Field;
 
 use super::{Context, Ids, connection};
-use crate::client::MILLISECOND;
-use crate::client::pipeline::{Member, Pipeline, Role};
-use crate::plan::Cluster;
-use crate::plan::PlanError;
-use crate::plan::document::Field;
-use crate::text::Nanos;
+use crate::plan::{Cluster, PlanError};
 
 /// The roles of the members that a plan does not list.
 const ROLES: [Role; 5] = [

@@ -1,10 +1,11 @@
 //! Draws broker properties. Each is keyed by its name, and none replaces a setting of the user.
 
 use trialog_core::config::table;
+use trialog_sim_base::limits;
+use trialog_sim_client::group::fuzzer::METADATA_MAX_BYTES;
+use trialog_sim_env::plan::{TIERED_STORAGE, is_tiered};
 
 use super::Context;
-use crate::client::group::fuzzer::METADATA_MAX_BYTES;
-use crate::limits;
 use crate::plan::{Cluster, Properties};
 
 /// The shorter `delivery.timeout.ms` of drawn producers.
@@ -320,13 +321,4 @@ impl Drawn<'_> {
             self.set("group.consumer.max.size", &[3, 3, 4]);
         }
     }
-}
-
-const TIERED_STORAGE: &str = "remote.log.storage.system.enable";
-
-/// Do the brokers have tiered storage?
-pub(in crate::plan) fn is_tiered(properties: &Properties) -> bool {
-    properties
-        .get(TIERED_STORAGE)
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }

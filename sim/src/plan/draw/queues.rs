@@ -1,14 +1,14 @@
 //! Draws queues: share groups and their clients.
 
 use trialog_core::config::Config;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::queue::{Member, Queue, Role};
+use trialog_sim_env::plan::document::Field;
+use trialog_sim_env::plan::{Cluster, MetadataVersion};
 
 use super::{Context, Ids, connection};
-use crate::client::MILLISECOND;
-use crate::client::queue::{Member, Queue, Role};
 use crate::plan::PlanError;
-use crate::plan::cluster::{Cluster, MetadataVersion};
-use crate::plan::document::Field;
-use crate::text::Nanos;
 
 /// The roles of the members that a plan does not list. Any further ones are workers.
 const ROLES: [Role; 5] = [

@@ -1,15 +1,15 @@
 //! Draws Kafka Streams applications.
 
 use trialog_core::config::Config;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::ids::TopicNo;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_client::streams::{Application, Settings};
+use trialog_sim_env::plan::MetadataVersion;
+use trialog_sim_env::plan::document::Field;
 
 use super::{Context, Ids, connection};
-use crate::check::TopicNo;
-use crate::client::MILLISECOND;
-use crate::client::streams::{Application, Settings};
-use crate::plan::cluster::MetadataVersion;
-use crate::plan::document::Field;
 use crate::plan::{Cluster, PlanError};
-use crate::text::Nanos;
 
 /// The applications that the plan lists. Otherwise a quarter of the seeds have one.
 pub(super) fn items<'a>(cx: &Context<'a>, cluster: &Cluster) -> Result<Vec<Field<'a>>, PlanError> {

@@ -1,11 +1,11 @@
 //! Draws topics. Those that a seed draws by itself have fixed roles, so that every seed covers each.
 
 use trialog_core::config::{BrokerKey, Config, broker_key};
+use trialog_sim_base::ids::TopicNo;
+use trialog_sim_base::limits;
+use trialog_sim_client::admin::NewTopic;
 
 use super::{Context, Ids, is_set_in};
-use crate::check::TopicNo;
-use crate::client::admin::NewTopic;
-use crate::limits;
 use crate::plan::{Cluster, PlanError, Properties};
 
 /// Keeps every record as it was sent.

@@ -1,9 +1,9 @@
 //! Checks the queues of a plan.
 
 use trialog_core::config::{Config, broker_key};
+use trialog_sim_client::queue::Queue;
 
 use super::{Checked, Field, MetadataVersion, PARTITIONS_MAX, Plan, client, millis, top};
-use crate::client::queue::Queue;
 use crate::plan::draw::is_set_in;
 
 pub(super) fn queue(field: &Field<'_>, queue: &Queue, plan: &Plan, config: &Config) -> Checked {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
 use trialog_core::wire::{Request, request_frame};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Subsystem;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::api_probe::{Probe, TAG, Target};
+use trialog_sim_env::{Actor, Hook, Signal, Stage};
 
-use crate::check::Invariant;
-use crate::choice::Subsystem;
-use crate::client::api_probe::{Probe, TAG, Target};
-use crate::net::MachineId;
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Hook, Signal, Stage};
+use crate::world::host::{Env, Simulation};
 
 /// The probes of one run.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +31,7 @@ struct Connection {
     is_finished: bool,
 }
 
-impl Actor for ApiProbes {
+impl Actor<Simulation> for ApiProbes {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         self.interval = plan.clients.probe_interval.0;
         if self.interval > 0 {
@@ -60,7 +61,8 @@ impl Actor for ApiProbes {
         if let (Effect::Send { parts, .. }, Some(probe)) = (effect, &connection.probe)
             && let Err(why) = probe.check_response(&parts.to_bytes().slice(size_of::<u32>()..))
         {
-            env.checker
+            env.host
+                .checker
                 .violate(Invariant::Protocol, failure(machine, probe, &why));
         }
     }
@@ -155,7 +157,8 @@ impl ApiProbes {
         env.step_for(self, machine, Input::Frame { conn, frame });
         let probe = self.connections.get(&conn)?.probe.as_ref()?;
         if let Err(why) = probe.check_effect(env.machines[machine].node()?) {
-            env.checker
+            env.host
+                .checker
                 .violate(Invariant::Protocol, failure(machine, probe, &why));
         }
         Some(())
@@ -186,7 +189,7 @@ impl ApiProbes {
 }
 
 fn draw_probe(env: &mut Env, machine: MachineId, is_controller: bool) -> Option<Probe> {
-    let voters = env.checker.voters().in_force(&env.machines[machine]);
+    let voters = env.host.checker.voters().in_force(&env.machines[machine]);
     let mut target = Target {
         id: i32::try_from(machine + 1).ok()?,
         node: env.machines[machine]

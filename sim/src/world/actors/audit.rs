@@ -2,15 +2,20 @@
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::names::topic_name;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_check::offsets_log;
+use trialog_sim_env::{Actor, Hook, Signal, Stage, newest};
+use trialog_sim_model::observation::Checks;
+use trialog_sim_model::{derived, image, stored};
 
 use super::compaction::audit_compacted;
 use super::transactions::audit_marked_producers;
-use crate::check::{Checks, Invariant, TopicPartition, derived, image, offsets_log, stored};
-use crate::client::{MILLISECOND, topic_name};
-use crate::clock::SECOND;
-use crate::net::MachineId;
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Hook, Signal, Stage, newest, node_view};
+use crate::world::host::{Env, Simulation, node_view, partition_dirs};
 
 const INTERVAL: u64 = 5 * SECOND;
 
@@ -18,7 +23,7 @@ const INTERVAL: u64 = 5 * SECOND;
 #[derive(Clone, Debug, Default)]
 pub struct Audit;
 
-impl Actor for Audit {
+impl Actor<Simulation> for Audit {
     fn start(&mut self, env: &mut Env, _: &Plan) {
         env.set_timer::<Self>(INTERVAL);
     }
@@ -40,20 +45,20 @@ impl Actor for Audit {
 }
 
 pub fn audit(env: &mut Env) {
-    env.checker.audit();
+    env.host.checker.audit();
     audit_marked_producers(env);
     for machine in 0..env.machines.len() {
         audit_machine(env, machine);
     }
     if env.is_cluster {
-        env.checker.audit_cluster(&env.machines);
+        env.host.checker.audit_cluster(&env.machines);
     }
 }
 
 fn audit_machine(env: &mut Env, machine: MachineId) {
     if let Some(path) = env.machines[machine].disk.unknown_path() {
         let message = format!("the table of damage has no row for {path}");
-        env.checker.violate(Invariant::Boundary, message);
+        env.host.checker.violate(Invariant::Boundary, message);
     }
     audit_disk(env, machine);
     audit_derived(env, machine, false);
@@ -69,27 +74,29 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
         .filter_map(|id| node.store().view(id))
         .any(|log| log.topic_id == Uuid::METADATA_TOPIC && log.written < log.end);
     let lags = env.is_cluster && (is_writing || !matches!(env.stage, Stage::LastRead { .. }));
-    let differs = match env.checker.is_damaged(machine, image::METADATA_LOG) {
+    let differs = match env.host.checker.is_damaged(machine, image::METADATA_LOG) {
         true => Ok(()),
-        false => image::equals_replay(disk, node.image(), lags, env.checker.names()),
+        false => image::equals_replay(disk, node.image(), lags, env.host.checker.names()),
     };
     let differs =
-        differs.and_then(|()| offsets_log::equals_replay(disk, node, env.checker.names()));
+        differs.and_then(|()| offsets_log::equals_replay(disk, node, env.host.checker.names()));
     if let Err((subject, difference)) = differs {
-        env.checker
+        env.host
+            .checker
             .violate_of(subject, Invariant::Replay, difference);
     }
     // A follower may not have replayed a change yet that another node has acknowledged.
-    if env.machines.len() == 1 || node.image().offset >= env.monitors.newest {
-        env.checker
+    if env.machines.len() == 1 || node.image().offset >= env.host.newest_metadata {
+        env.host
+            .checker
             .audit_topics(&node_view(&env.machines, machine, node));
     }
     audit_due(env, machine);
 }
 
 fn audit_disk(env: &mut Env, machine: MachineId) {
-    let (disk, checker) = (&env.machines[machine].disk, &env.checker);
-    let damage = env.partitions(machine).find_map(|(root, dir, tp)| {
+    let (disk, checker) = (&env.machines[machine].disk, &env.host.checker);
+    let damage = partition_dirs(env, machine).find_map(|(root, dir, tp)| {
         if checker.is_dir_corrupt(machine, &dir) {
             return None;
         }
@@ -113,14 +120,14 @@ fn audit_disk(env: &mut Env, machine: MachineId) {
         Some((tp, damage?))
     });
     if let Some((tp, damage)) = damage {
-        env.checker.violate_of(tp, Invariant::Damaged, damage);
+        env.host.checker.violate_of(tp, Invariant::Damaged, damage);
     }
 }
 
 /// Whether the machine must have all acknowledged records of a replicated partition, according to the newest metadata that any node has
 /// served from.
 fn is_in_sync(env: &Env, machine: MachineId, tp: TopicPartition) -> bool {
-    let image = newest(&env.machines).filter(|image| image.offset >= env.monitors.newest);
+    let image = newest(&env.machines).filter(|image| image.offset >= env.host.newest_metadata);
     let topic = image.and_then(|image| image.topics.by_name(&topic_name(tp.topic)));
     let partition = topic.and_then(|topic| topic.partitions.get(&tp.index));
     let id = i32::try_from(machine + 1).unwrap_or(0);
@@ -132,10 +139,10 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let disk = &env.machines[machine].disk;
     let expiration = env.machines[machine].property(broker_key::PRODUCER_ID_EXPIRATION_MS);
     let expired = env.machines[machine].clock.now(env.now).wall.0 - expiration;
-    let healthy = env.partitions(machine).filter(|(root, dir, tp)| {
+    let healthy = partition_dirs(env, machine).filter(|(root, dir, tp)| {
         !disk.is_marked_failed(*root)
-            && !env.checker.is_dir_corrupt(machine, dir)
-            && !env.checker.has_corrupt_time_index(*tp)
+            && !env.host.checker.is_dir_corrupt(machine, dir)
+            && !env.host.checker.has_corrupt_time_index(*tp)
     });
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
         let difference = derived::agrees(
@@ -143,7 +150,7 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
             (root, &dir),
             stopped,
             expired,
-            env.checker.rules(tp.topic).compact,
+            env.host.checker.rules(tp.topic).compact,
         )
         .err();
         let (offset, difference) = difference?;
@@ -151,15 +158,15 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     });
     if let Some((subject, difference)) = differences.next() {
         drop(differences);
-        env.checker
+        env.host
+            .checker
             .violate_of(subject, Invariant::Derived, difference);
     }
 }
 
 /// Checks that expired records are deleted, and that no response is overdue.
 fn audit_due(env: &mut Env, machine: MachineId) {
-    let dirs: Vec<(usize, String)> = env
-        .partitions(machine)
+    let dirs: Vec<(usize, String)> = partition_dirs(env, machine)
         .map(|(root, dir, _)| (root, dir))
         .collect();
     let Some(node) = env.machines[machine].node() else {
@@ -193,5 +200,7 @@ fn audit_due(env: &mut Env, machine: MachineId) {
     };
     let mut open = dirs.clone();
     open.retain(|(_, dir)| is_open(dir) == Some(true));
-    env.checker.audit_node(&dirs, &open, checks, &node_view);
+    env.host
+        .checker
+        .audit_node(&dirs, &open, checks, &node_view);
 }

@@ -3,18 +3,20 @@
 use trialog_core::event::{CleanerEvent, Event as NodeEvent};
 use trialog_core::ids::PartitionIndex;
 use trialog_core::io::DiskOp;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::names::topic_number;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_check::Checker;
+use trialog_sim_check::compaction::Replica;
+use trialog_sim_env::{Actor, Hook, Signal, newest};
 
-use crate::check::compaction::Replica;
-use crate::check::{Checker, TopicPartition};
-use crate::client::topic_number;
-use crate::net::MachineId;
-use crate::world::env::{Actor, Env, Hook, Signal, newest};
+use crate::world::host::{Env, Simulation};
 
 /// Observes the cleaner of each node.
 #[derive(Clone, Debug, Default)]
 pub struct Compaction;
 
-impl Actor for Compaction {
+impl Actor<Simulation> for Compaction {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Event, Hook::Disk]
     }
@@ -58,8 +60,9 @@ fn each_compacted(env: &mut Env, machine: MachineId, visit: impl Fn(&mut Checker
         return;
     };
     for topic in image.topics.iter() {
-        let number = topic_number(&topic.name).and_then(|name| env.checker.newest_of_name(name));
-        let Some(number) = number.filter(|number| env.checker.rules(*number).compact) else {
+        let number =
+            topic_number(&topic.name).and_then(|name| env.host.checker.newest_of_name(name));
+        let Some(number) = number.filter(|number| env.host.checker.rules(*number).compact) else {
             continue;
         };
         for &index in topic.partitions.keys() {
@@ -78,7 +81,7 @@ fn each_compacted(env: &mut Env, machine: MachineId, visit: impl Fn(&mut Checker
                     view,
                     disk: &host.disk,
                 };
-                visit(&mut env.checker, &replica);
+                visit(&mut env.host.checker, &replica);
             }
         }
     }

@@ -2,21 +2,26 @@
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{NodeId, PartitionIndex};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::names::topic_name;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_check_cluster::replicas;
+use trialog_sim_client::Client;
+use trialog_sim_client::consumer::Consumer;
+use trialog_sim_env::inject::inject;
+use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_trace::Phase;
 
 use super::audit::audit;
+use super::inject::ProcessFaults;
 use super::inject::directories::lift_move_limits;
-use super::inject::{Injector, inject};
 use super::storage::moving_broker;
 use super::tiering::Tiering;
 use super::transactions::{open_transaction, unstable_partitions};
-use crate::check::{Invariant, Subject, replicas};
-use crate::client::consumer::Consumer;
-use crate::client::{Client, MILLISECOND, SECOND, topic_name};
-use crate::faults::Fault;
-use crate::net::MachineId;
 use crate::plan::{Expect, Plan, PlannedFault, When};
-use crate::trace::Phase;
-use crate::world::env::{Actor, Env, FINAL_READER, Stage, newest};
+use crate::world::host::{Env, FINAL_READER, Simulation, clients};
 
 /// After the faults clients must finish what they began within so many nanoseconds, and then a fresh consumer must have read everything
 /// within as many.
@@ -34,7 +39,7 @@ pub struct Ending {
     expect: Option<Expect>,
 }
 
-impl Actor for Ending {
+impl Actor<Simulation> for Ending {
     fn start(&mut self, _: &mut Env, plan: &Plan) {
         let faults = plan.faults.iter().copied();
         self.faults = faults
@@ -71,9 +76,9 @@ impl Ending {
 
     fn wind_down(&mut self, env: &mut Env) {
         env.emit_phase(|| Phase::Drain);
-        for client in Vec::from_iter(env.clients.iter().map(|(id, _)| id)) {
-            env.clients[client].wind_down(env.now);
-            env.wake_client(client, MILLISECOND);
+        for client in Vec::from_iter(env.host.clients.iter().map(|(id, _)| id)) {
+            env.host.clients[client].wind_down(env.now);
+            clients::wake(env, client, MILLISECOND);
         }
         self.drain(env);
     }
@@ -89,12 +94,12 @@ impl Ending {
         if let Stage::LastRead { deadline } = env.stage
             && deadline <= env.now
         {
-            for client in env.clients.iter_mut() {
-                client.on_deadline(&mut env.checker);
+            for client in env.host.clients.iter_mut() {
+                client.on_deadline(&mut env.host.checker);
             }
         }
         if let Stage::FaultFree { until } = env.stage {
-            if env.checker.operations() >= self.operations_min || until <= env.now {
+            if env.host.checker.operations() >= self.operations_min || until <= env.now {
                 return self.wind_down(env);
             }
             env.set_timer::<Self>(env.now + 20 * MILLISECOND);
@@ -103,9 +108,10 @@ impl Ending {
         lift_move_limits(env);
         // A cluster serves clients while one of its nodes does not.
         let resting = env
+            .host
             .clients
             .iter()
-            .all(|(_, client)| client.is_done(&env.checker))
+            .all(|(_, client)| client.is_done(&env.host.checker))
             && down(env).is_none()
             && under_replicated(env).is_none()
             && moving_broker(env).is_none()
@@ -116,23 +122,23 @@ impl Ending {
             Stage::Drain { .. } if resting && !self.faults.is_empty() => self.inject_drained(env),
             Stage::Drain { .. } if resting => self.read_everything(env),
             Stage::LastRead { .. } if resting => {
-                env.checker.finish();
+                env.host.checker.finish();
                 audit(env);
-                env.checker
+                env.host
+                    .checker
                     .count_losses(self.expect == Some(Expect::NoLoss));
                 env.stage = Stage::Over;
             }
             Stage::Drain { deadline } | Stage::LastRead { deadline } => {
                 if deadline <= env.now {
                     // Report lost data in preference to a missed deadline.
-                    env.checker.finish();
+                    env.host.checker.finish();
 
-                    let late = env
-                        .clients
-                        .iter()
-                        .find_map(|(id, client)| (!client.is_done(&env.checker)).then_some(id));
+                    let late = env.host.clients.iter().find_map(|(id, client)| {
+                        (!client.is_done(&env.host.checker)).then_some(id)
+                    });
                     let who = late
-                        .map(|client| &env.clients[client])
+                        .map(|client| &env.host.clients[client])
                         .map(|client| format!("{} ({})", client.name(), client.describe_wait()));
                     let who = open_transaction(env, &unstable_partitions(env)).or(who);
                     let down = down(env);
@@ -144,9 +150,10 @@ impl Ending {
                     }));
                     let who = who.or_else(|| env.actor::<Tiering>().unfinished(env));
                     let stuck = under_replicated(env).filter(|_| down.is_none());
-                    let subject =
-                        stuck.map_or(Subject::Node, |dir| env.checker.subject_of_dir(&dir, None));
-                    env.checker.violate_of(
+                    let subject = stuck.map_or(Subject::Node, |dir| {
+                        env.host.checker.subject_of_dir(&dir, None)
+                    });
+                    env.host.checker.violate_of(
                         late.map_or(subject, Subject::Client),
                         Invariant::Progress,
                         format!(
@@ -178,21 +185,22 @@ impl Ending {
         env.stage = Stage::LastRead {
             deadline: env.now + progress_within(env),
         };
-        let clients = env.clients.iter();
+        let clients = env.host.clients.iter();
         let readers = clients.filter(|(_, client)| matches!(client, Client::TxnReader(_)));
         for reader in Vec::from_iter(readers.map(|(id, _)| id)) {
-            env.restart_client(reader, false);
+            clients::restart(env, reader, false);
         }
-        let partitions = env.checker.final_partitions();
+        let partitions = env.host.checker.final_partitions();
         for tp in &partitions {
             let topic =
                 newest(&env.machines).and_then(|image| image.topics.id(&topic_name(tp.topic)));
             let leader =
                 topic.and_then(|topic| env.serving_leader((topic, PartitionIndex(tp.index))));
             let log_end = leader.map_or(0, |(_, end)| end.0);
-            env.checker.begin_final_read(*tp, log_end);
+            env.host.checker.begin_final_read(*tp, log_end);
         }
-        env.add_client(
+        clients::add(
+            env,
             FINAL_READER,
             Client::Consumer(Consumer::final_reader(FINAL_READER, partitions)),
         );
@@ -228,14 +236,14 @@ fn progress_within(env: &Env) -> u64 {
 /// A machine that should serve by the end, and does not.
 fn down(env: &Env) -> Option<MachineId> {
     (0..env.machines.len()).find(|at| {
-        !env.machines[*at].serves() && Some(*at) != env.actor::<Injector>().lost_controller()
+        !env.machines[*at].serves() && Some(*at) != env.actor::<ProcessFaults>().lost_controller()
     })
 }
 
 /// A partition of a cluster with a replica that should be in sync by the end, and is not.
 fn under_replicated(env: &Env) -> Option<String> {
     let image = newest(&env.machines).filter(|_| env.is_cluster)?;
-    replicas::under_replicated(image, &env.machines, &env.checker)
+    replicas::under_replicated(image, &env.machines, &env.host.checker)
 }
 
 /// Lists the partitions that lack a leader or replicas in the newest metadata, to explain why a client is stuck.

@@ -8,19 +8,21 @@ use bytes::Bytes;
 use trialog_core::ids::{ConnId, ListenerId, Offset, Uuid};
 use trialog_core::io::{CloseReason, Effect, Input};
 use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, decode_response};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::users::WORKLOAD_USER;
+use trialog_sim_check::authorization::{Condition, User};
+use trialog_sim_client::api_probe;
+use trialog_sim_client::guest::{self, Call, Cursor, Route, TOPIC, USERS};
+use trialog_sim_env::{Actor, Hook, Signal, Stage, newest};
+use trialog_sim_model::coverage::error_codes;
 
 use super::generated::GeneratedRequests;
-use crate::check::Invariant;
-use crate::check::authorization::{Condition, User};
-use crate::choice::Draws;
-use crate::client::guest::{self, Call, Cursor, Route, TOPIC, USERS};
-use crate::client::{MILLISECOND, SECOND, api_probe};
-use crate::coverage::error_codes;
-use crate::machine::{Machine, machine_of};
-use crate::net::{ConnRole, MachineId, conn_role};
 use crate::plan::Plan;
-use crate::users::WORKLOAD_USER;
-use crate::world::env::{Actor, Env, Hook, Signal, Stage, newest};
+use crate::world::host::{Env, Simulation};
 
 /// Marks the guests' connections. The other checkers skip them, as they skip API probes.
 const TAG: u64 = api_probe::TAG | 1 << 41;
@@ -67,7 +69,7 @@ struct Pending {
     results: BTreeMap<MachineId, (Offset, bool)>,
 }
 
-impl Actor for Guests {
+impl Actor<Simulation> for Guests {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         if let Some(acls) = plan.cluster.acls {
             self.allow_everyone = acls.allow_everyone;
@@ -278,7 +280,7 @@ impl Guests {
             )
         {
             let (node, Call { api, condition, .. }) = (pending.machine + 1, &pending.call);
-            env.checker.violate(
+            env.host.checker.violate(
                 Invariant::Authorization,
                 format!("node {node} {why}: {api:?} that needs {condition:?}"),
             );

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use trialog_core::config::broker_key;
 use trialog_core::mark::Mark;
 use trialog_core::node::Node;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::{Actor, Hook, Signal};
 
-use crate::check::Invariant;
-use crate::client::{MILLISECOND, SECOND};
-use crate::net::MachineId;
-use crate::world::env::{Actor, Env, Hook, Signal};
+use crate::world::host::{Env, Simulation};
 
 /// A broker waits 5 s for progress, by a clock that may run 0.05% fast. In nanoseconds.
 const STALL_TIMEOUT: u64 = 5 * SECOND - 3 * MILLISECOND;
@@ -28,7 +29,7 @@ pub struct Handovers {
     resigning: Option<(MachineId, u64)>,
 }
 
-impl Actor for Handovers {
+impl Actor<Simulation> for Handovers {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Stepped]
     }
@@ -62,7 +63,7 @@ impl Handovers {
             })?
         });
         if let Some(message) = problem {
-            env.checker.violate(Invariant::Progress, message);
+            env.host.checker.violate(Invariant::Progress, message);
         }
     }
 

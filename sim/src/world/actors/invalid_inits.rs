@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
 use trialog_core::wire::{ErrorCode, InitProducerIdRequest, decode_response, request_frame};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::api_probe;
+use trialog_sim_env::{Actor, Hook, Signal, Stage};
 
-use crate::check::Invariant;
-use crate::client::api_probe;
-use crate::machine::node_id;
-use crate::net::MachineId;
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Hook, Signal, Stage};
+use crate::world::host::{Env, Simulation};
 
 const TAG: u64 = api_probe::TAG | 1 << 38;
 const VERSION: i16 = 4;
@@ -33,7 +34,7 @@ pub struct InvalidInits {
     waiting: Option<ConnId>,
 }
 
-impl Actor for InvalidInits {
+impl Actor<Simulation> for InvalidInits {
     fn start(&mut self, _: &mut Env, plan: &Plan) {
         self.is_enabled = plan.clients.probe_interval.0 > 0;
     }
@@ -133,5 +134,5 @@ fn violate(env: &mut Env, machine: MachineId, what: &str) {
         "node {} {what} to an invalid InitProducerId after its start",
         node_id(machine)
     );
-    env.checker.violate(Invariant::Protocol, message);
+    env.host.checker.violate(Invariant::Protocol, message);
 }

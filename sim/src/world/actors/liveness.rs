@@ -11,6 +11,15 @@ use std::collections::VecDeque;
 
 use trialog_core::ids::{LeaderEpoch, Offset};
 use trialog_core::wire::batch::Compression;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_client::Client;
+use trialog_sim_client::probe::{Probe, Targets};
+use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_trace::Phase;
 
 use super::ending::Ending;
 use super::inject::end_timed_faults;
@@ -18,15 +27,8 @@ use super::operator::Operator;
 use super::transactions::{
     Unstable, can_end_transactions, open_transaction, transaction_bound, unstable_partitions,
 };
-use crate::check::{Invariant, Subject};
-use crate::client::probe::{Probe, Targets};
-use crate::client::{Client, MILLISECOND, SECOND};
-use crate::faults::Fault;
-use crate::machine::Machine;
-use crate::net::MachineId;
 use crate::plan::{Plan, PlannedFault, When};
-use crate::trace::Phase;
-use crate::world::env::{Actor, Env, FIRST_PROBE, Stage, newest};
+use crate::world::host::{Env, FIRST_PROBE, Simulation, clients};
 use bounds::{bound, has_throttled_backlog, write_bound};
 use goals::unmet;
 use outage::{begin_outage, end_outage, removes_node};
@@ -86,7 +88,7 @@ pub struct PhaseState {
     unstable: Unstable,
 }
 
-impl Actor for Liveness {
+impl Actor<Simulation> for Liveness {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         let faults = plan.faults.iter().copied();
         self.failovers = faults.filter(|fault| fault.at == When::Failover).collect();
@@ -107,8 +109,11 @@ impl Liveness {
         env.emit_phase(|| Phase::Heal);
         end_timed_faults(env);
         for (id, broker) in (FIRST_PROBE..).zip(1..).take(env.brokers) {
-            let producer = env.checker.add_producer(false, false, Compression::None);
-            env.add_client(id, Client::Probe(Probe::new(broker, producer)));
+            let producer = env
+                .host
+                .checker
+                .add_producer(false, false, Compression::None);
+            clients::add(env, id, Client::Probe(Probe::new(broker, producer)));
         }
         env.stage = Stage::Liveness;
         self.begin_phase(env, None);
@@ -217,7 +222,8 @@ impl Liveness {
         }
         let (ms, situation) = (bound / MILLISECOND, state.situation());
         let message = format!("timed out after {ms} ms {situation}: {unmet}");
-        env.checker
+        env.host
+            .checker
             .violate_of(subject, Invariant::Progress, message);
     }
 
@@ -244,16 +250,16 @@ impl Liveness {
 
 /// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
 fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
-    if !env.checker.is_throttling(&env.machines, env.now) {
+    if !env.host.checker.is_throttling(&env.machines, env.now) {
         return false;
     }
     state.throttled_time += CHECK_INTERVAL;
     if state.throttled_time == THROTTLED_TIME_MAX {
-        let clients = env.clients.iter();
+        let clients = env.host.clients.iter();
         let admins = clients.filter(|(_, client)| matches!(client, Client::ReplicationAdmin(_)));
         for admin in Vec::from_iter(admins.map(|(id, _)| id)) {
-            env.clients[admin].wind_down(env.now);
-            env.wake_client(admin, 0);
+            env.host.clients[admin].wind_down(env.now);
+            clients::wake(env, admin, 0);
         }
     }
     state.throttled_time < THROTTLED_TIME_MAX + THROTTLE_REMOVAL
@@ -267,13 +273,13 @@ fn assign_probes(env: &mut Env, state: &PhaseState) {
             true => Targets::new(),
             false => state.pending.clone(),
         };
-        let ((), acts) = env.with_client(client, |client, cx| {
+        let ((), acts) = clients::with(env, client, |client, cx| {
             if let Client::Probe(probe) = client {
                 probe.assign(cx, targets, timeout);
             }
         });
-        env.act(client, acts, false);
-        env.wake_client(client, 0);
+        clients::act(env, client, acts, false);
+        clients::wake(env, client, 0);
     }
 }
 
@@ -286,7 +292,7 @@ fn all_partitions(env: &Env) -> Targets {
     {
         for index in topic.partitions.keys() {
             let dir = format!("{}-{index}", topic.name);
-            if let Subject::Partition(tp, _) = env.checker.subject_of_dir(&dir, None) {
+            if let Subject::Partition(tp, _) = env.host.checker.subject_of_dir(&dir, None) {
                 all.insert((topic.id, *index), Some(tp));
             } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
                 all.insert((topic.id, *index), None);

@@ -16,15 +16,17 @@ use trialog_core::wire::{
     IncrementalAlterConfigsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest,
     decode_response, request_frame,
 };
+use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Subsystem;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::users::{NODE_USER, OTHER_USER, PASSWORD};
+use trialog_sim_client::api_probe;
+use trialog_sim_env::plan::sasl::Sasl;
+use trialog_sim_env::{Actor, Hook, Signal, Stage};
 
-use crate::check::Invariant;
-use crate::choice::Subsystem;
-use crate::client::{MILLISECOND, SECOND, api_probe};
-use crate::net::{ConnRole, MachineId, conn_role};
 use crate::plan::Plan;
-use crate::plan::sasl::Sasl;
-use crate::users::{NODE_USER, OTHER_USER, PASSWORD};
-use crate::world::env::{Actor, Env, Hook, Signal, Stage};
+use crate::world::host::{Env, Simulation};
 
 /// Marks the connections and random choices of login probes. The other checkers skip them, as they skip API probes.
 const TAG: u64 = api_probe::TAG | 1 << 40;
@@ -124,7 +126,7 @@ fn scripts(sasl: Sasl) -> Vec<(&'static str, Vec<Action>)> {
     scripts
 }
 
-impl Actor for LoginProbes {
+impl Actor<Simulation> for LoginProbes {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         self.sasl = plan.cluster.sasl;
         if self.sasl.is_some() {
@@ -173,7 +175,7 @@ impl LoginProbes {
         }
         let next = probe.advance(sasl, env.now).unwrap_or_else(|why| {
             let message = format!("node {} {why} a client that {}", machine + 1, probe.case);
-            env.checker.violate(Invariant::Authentication, message);
+            env.host.checker.violate(Invariant::Authentication, message);
             Next::Leave
         });
         let input = match next {
@@ -275,7 +277,7 @@ impl LoginProbes {
             && !is_login(ApiKey::SaslAuthenticate)
         {
             let message = format!("node {} sent a request in an expired session", machine + 1);
-            env.checker.violate(Invariant::Authentication, message);
+            env.host.checker.violate(Invariant::Authentication, message);
         }
     }
 }

@@ -17,12 +17,15 @@ mod storage;
 pub mod tiering;
 mod transactions;
 
-use super::env::Actor;
+use trialog_sim_env::Actor;
+use trialog_sim_env::inject::Injector;
+
+use super::host::Simulation;
 
 /// The actors, in the order in which they start and observe signals. A change of the order changes the hashes of runs.
-pub fn all() -> Vec<Box<dyn Actor>> {
+pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
     vec![
-        actor::<inject::Injector>(),
+        actor::<Injector>(),
         actor::<liveness::Liveness>(),
         actor::<ending::Ending>(),
         actor::<pacing::Pacing>(),
@@ -44,9 +47,10 @@ pub fn all() -> Vec<Box<dyn Actor>> {
         actor::<inject::FileDamage>(),
         actor::<tiering::StoreOperator>(),
         actor::<tiering::Toggles>(),
+        actor::<inject::ProcessFaults>(),
     ]
 }
 
-fn actor<A: Actor + Default>() -> Box<dyn Actor> {
+fn actor<A: Actor<Simulation> + Default>() -> Box<dyn Actor<Simulation>> {
     Box::new(A::default())
 }

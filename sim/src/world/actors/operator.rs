@@ -8,18 +8,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
 use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{controller_host, machine_of};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::voter_set::{Replica, VoterSet};
+use trialog_sim_client::{api_probe, voters};
+use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_sim_model::coverage::error_codes;
+use trialog_sim_model::voters::{Change, Record, VoterHistory};
+use trialog_sim_trace::Injection;
 
-use crate::check::Invariant;
-use crate::check::voters::{Change, Record, Replica, VoterHistory, VoterSet};
-use crate::choice::Draws;
-use crate::client::{MILLISECOND, SECOND, api_probe, voters};
-use crate::coverage::error_codes;
-use crate::faults::Fault;
-use crate::machine::{controller_host, machine_of};
-use crate::net::MachineId;
 use crate::plan::Plan;
-use crate::trace::Injection;
-use crate::world::env::{Actor, Env, Hook, Signal};
+use crate::world::host::{Env, Simulation};
 
 /// Marks the operator's connections. The other checkers skip them, as they skip API probes.
 const TAG: u64 = api_probe::TAG | 1 << 42;
@@ -99,7 +102,7 @@ impl Task {
     }
 }
 
-impl Actor for Operator {
+impl Actor<Simulation> for Operator {
     fn start(&mut self, _: &mut Env, plan: &Plan) {
         self.uses_brokers = plan
             .cluster
@@ -175,7 +178,7 @@ impl Operator {
         if self.tasks.is_empty() || !host.node().is_some_and(|node| node.quorum().is_leading()) {
             return;
         }
-        let voters = env.checker.voters().in_force(host);
+        let voters = env.host.checker.voters().in_force(host);
         for task in &mut self.tasks {
             if let Some((attempt, change)) = task.attempt.as_mut().zip(task.changes.front()) {
                 attempt.justified.extend(final_errors(*change, voters));
@@ -205,18 +208,21 @@ impl Operator {
         let frame = parts.to_bytes().slice(size_of::<u32>()..);
         let codes = error_codes(attempt.api, attempt.api.latest_stable_version(), &frame);
         attempt.response = codes.map(|codes| codes.first().copied().unwrap_or(ErrorCode::NONE));
-        if let Err(problem) = attempt.check(change, env.checker.voters()) {
+        if let Err(problem) = attempt.check(change, env.host.checker.voters()) {
             let message = format!(
                 "node {} responded to {change} with {problem}",
                 attempt.machine + 1
             );
-            env.checker.violate(Invariant::VoterSet, message);
+            env.host.checker.violate(Invariant::VoterSet, message);
         }
     }
 
     /// Could the quorum still reach a majority if the node of `machine` lost its disk, whatever requests are still in the network?
     pub fn can_lose_replica(&self, env: &Env, machine: MachineId) -> bool {
-        let (voters, victim) = (env.voters().committed(), env.machines[machine].replica());
+        let (voters, victim) = (
+            env.host.checker.voters().committed(),
+            env.machines[machine].replica(),
+        );
         if !env.machines[machine].has_dynamic_quorum() || !env.machines[machine].roles().controller
         {
             return true;
@@ -224,7 +230,7 @@ impl Operator {
         let may_repeat = |change| self.forwarded.contains(&change);
         let stays = |voter: &&Replica| **voter != victim && !may_repeat(Change::Remove(**voter));
         let is_idle = self.tasks.iter().all(|task| task.attempt.is_none())
-            && env.voters().pending().next().is_none()
+            && env.host.checker.voters().pending().next().is_none()
             && !has_lost_voter(env);
         let may_be_joining = env.machines[machine]
             .config()
@@ -245,11 +251,14 @@ impl Operator {
             return false;
         };
         if env.now > *self.awaited_since.get_or_insert(env.now) + FINISHES_WITHIN {
-            let (seconds, voters) = (FINISHES_WITHIN / SECOND, env.voters().committed());
+            let (seconds, voters) = (
+                FINISHES_WITHIN / SECOND,
+                env.host.checker.voters().committed(),
+            );
             let message = format!(
                 "{what} has not completed in {seconds} s without faults; the committed voters are {voters}"
             );
-            env.checker.violate(Invariant::Progress, message);
+            env.host.checker.violate(Invariant::Progress, message);
         }
         true
     }
@@ -258,10 +267,10 @@ impl Operator {
         if let Some(change) = self.changes().next() {
             return Some(change.to_string());
         }
-        if let Some(record) = env.voters().pending().next() {
+        if let Some(record) = env.host.checker.voters().pending().next() {
             return Some(format!("the change of the voters to {}", record.voters));
         }
-        let voters = env.voters().committed();
+        let voters = env.host.checker.voters().committed();
         let joining = env.machines.iter().find(|machine| {
             machine.config().controller_quorum_auto_join_enable()
                 && machine.roles().controller
@@ -274,7 +283,7 @@ impl Operator {
                 machine.replica()
             ));
         }
-        let mut hosts = env.voters().last_committed()?.hosts.iter();
+        let mut hosts = env.host.checker.voters().last_committed()?.hosts.iter();
         hosts.find_map(|(id, recorded)| {
             let host = controller_host(env.machines.get(machine_of(*id)?)?.node()?.config());
             (host != recorded).then(|| format!("the move of voter {id} from {recorded} to {host}"))
@@ -299,7 +308,7 @@ impl Operator {
         };
         let is_open = !is_gone(&attempt);
         let is_final = match task.changes.front() {
-            Some(Change::Upgrade) => env.checker.voters().committed().is_dynamic(),
+            Some(Change::Upgrade) => env.host.checker.voters().committed().is_dynamic(),
             _ => attempt
                 .response
                 .is_some_and(|code| !RETRIABLE.contains(&code)),
@@ -386,7 +395,7 @@ impl Operator {
         let (api, frame) = voters::request(change, host);
         self.connections += 1;
         self.forwarded.extend(is_forwarded.then_some(change));
-        env.checker.allow_voter_change(change);
+        env.host.checker.allow_voter_change(change);
         let conn = ConnId(TAG | self.connections);
         self.tasks[index].attempt = Some(Attempt {
             conn,
@@ -419,7 +428,7 @@ impl Operator {
 }
 
 fn has_lost_voter(env: &Env) -> bool {
-    let mut voters = env.voters().possible().flat_map(|set| &set.0);
+    let mut voters = env.host.checker.voters().possible().flat_map(|set| &set.0);
     voters.any(|voter| voter.is_lost(&env.machines))
 }
 

@@ -3,9 +3,11 @@
 //! Tiny segments or a busy cleaner make some seeds ten times as expensive as others, without reaching more rules. With a budget, such a seed
 //! alternates between bursts at its full load and quieter periods.
 
-use crate::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_env::{Actor, Stage};
+
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Stage};
+use crate::world::host::{Env, Simulation};
 
 const INTERVAL: u64 = 250 * MILLISECOND;
 /// Clients pause this many times as long while the budget is used up.
@@ -23,7 +25,7 @@ pub struct Pacing {
     allowed: u64,
 }
 
-impl Actor for Pacing {
+impl Actor<Simulation> for Pacing {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         self.events_per_second = u64::from(plan.clients.events_per_second);
         if self.events_per_second > 0 {
@@ -38,12 +40,12 @@ impl Actor for Pacing {
             Stage::Liveness => self.events_per_second / LIVENESS_DIVISOR,
             // The deadlines of the later phases assume the clients' own pace.
             _ => {
-                env.clients.slowdown = 1;
+                env.host.clients.slowdown = 1;
                 return;
             }
         };
         let is_exceeded = self.refill(rate, env.queue.popped());
-        env.clients.slowdown = if is_exceeded { SLOWDOWN } else { 1 };
+        env.host.clients.slowdown = if is_exceeded { SLOWDOWN } else { 1 };
         env.set_timer::<Self>(env.now + INTERVAL);
     }
 }

@@ -2,16 +2,18 @@
 
 use trialog_core::event::{Event as NodeEvent, StorageEvent};
 use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_check::moved;
+use trialog_sim_env::{Actor, Hook, Signal};
 
-use crate::check::{Invariant, Subject, moved};
-use crate::net::MachineId;
-use crate::world::env::{Actor, Env, Hook, Signal};
+use crate::world::host::{Env, Simulation};
 
 /// Observes the storage events of each node.
 #[derive(Clone, Debug, Default)]
 pub struct Storage;
 
-impl Actor for Storage {
+impl Actor<Simulation> for Storage {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Event]
     }
@@ -24,21 +26,21 @@ impl Actor for Storage {
 }
 
 fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
-    let subject = env.checker.subject_of_dir(event.log(), None);
+    let subject = env.host.checker.subject_of_dir(event.log(), None);
     match (event, subject) {
         (StorageEvent::RepairStarted { .. }, Subject::Partition(tp, _)) => {
-            env.checker.repair_started(machine, tp)
+            env.host.checker.repair_started(machine, tp)
         }
         (StorageEvent::Repaired { .. }, Subject::Partition(tp, _)) => {
-            env.checker.repaired(machine, tp)
+            env.host.checker.repaired(machine, tp)
         }
         (StorageEvent::Moved { log, .. }, subject) => {
-            env.checker.log_moved(machine, log);
+            env.host.checker.log_moved(machine, log);
             // A fault may have changed the original after it was copied.
             let is_damaged = matches!(subject, Subject::Partition(tp, _)
-                if env.checker.is_corrupt_on(machine, tp) || env.checker.has_corrupt_time_index(tp));
+                if env.host.checker.is_corrupt_on(machine, tp) || env.host.checker.has_corrupt_time_index(tp));
             if let Some((invariant, message)) = check_move(env, machine, log, is_damaged) {
-                env.checker.violate_of(subject, invariant, message);
+                env.host.checker.violate_of(subject, invariant, message);
             }
         }
         _ => {}

@@ -5,22 +5,23 @@ mod mounts;
 mod operator;
 mod toggles;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use trialog_core::event::Event as NodeEvent;
-use trialog_core::io::{Effect, Input, Token};
-use trialog_core::object::{ObjectError, ObjectRequest, ObjectResult};
+use trialog_core::io::Effect;
+use trialog_core::object::ObjectRequest;
 use trialog_core::remote::Mark;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::objects::{Location, ObjectStore, creates_object};
+use trialog_sim_check::tiered::TieredModel;
+use trialog_sim_env::store::{Caller, InFlight, Requests};
+use trialog_sim_env::{Actor, Hook, Signal, Stage};
 
-use crate::check::Invariant;
-use crate::check::tiered::TieredModel;
-use crate::choice::Draws;
-use crate::client::MILLISECOND;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::objects::{Location, ObjectStore, creates_object};
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Event, Hook, Signal, Stage, node_view};
+use crate::world::host::{Env, Simulation, node_view};
 pub use damage::ObjectFault;
 use mounts::Mount;
 pub use operator::StoreOperator;
@@ -28,28 +29,9 @@ pub use toggles::Toggles;
 
 const AUDIT_INTERVAL: u64 = 200 * MILLISECOND;
 
-/// The process that waits for a result.
-#[derive(Clone, Copy, Debug)]
-struct Caller {
-    machine: MachineId,
-    incarnation: u64,
-    token: Token,
-}
-
-/// A request that has yet to take effect. It outlives its process.
-#[derive(Clone, Debug)]
-struct InFlight {
-    at: u64,
-    request: ObjectRequest,
-    caller: Caller,
-    location: Location,
-    /// False if it is reported as failed.
-    is_awaited: bool,
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct Tiering {
-    /// The run has a plan with tiered storage. Scenarios and hosted clusters get the store without its checker.
+    /// The run has a plan with tiered storage. Scenarios get the store without its checker.
     is_checked: bool,
     /// When the log starts of each node are audited next.
     audits: BTreeMap<MachineId, u64>,
@@ -59,14 +41,10 @@ pub struct Tiering {
     mounts: BTreeMap<MachineId, Mount>,
     damage: damage::Damage,
     model: TieredModel,
-    /// By the time at which they take effect.
-    in_flight: VecDeque<InFlight>,
-    requests: u64,
-    down_until: u64,
-    unreliable_until: u64,
+    requests: Requests,
 }
 
-impl Actor for Tiering {
+impl Actor<Simulation> for Tiering {
     fn start(&mut self, env: &mut Env, _: &Plan) {
         self.is_checked = env.machines[0].config().remote_log_storage_system_enable();
     }
@@ -84,7 +62,7 @@ impl Actor for Tiering {
         let checked = match *signal {
             Signal::Handled => self.check_step(env, machine),
             Signal::Event(event) if *event == loaded => {
-                env.checker.remote_block_loaded(machine);
+                env.host.checker.remote_block_loaded(machine);
                 self.model.check_cache(&env.machines[machine])
             }
             Signal::Effect(effect) => {
@@ -115,10 +93,7 @@ impl Actor for Tiering {
             location,
             is_awaited,
             ..
-        } = self
-            .in_flight
-            .pop_front()
-            .expect("each timer has a request");
+        } = self.requests.take_due();
         let store = match location {
             Location::Shared => &mut self.store,
             Location::Private(machine) => self
@@ -142,7 +117,7 @@ impl Actor for Tiering {
             }
         }
         if is_awaited {
-            respond(env, caller, MILLISECOND, result);
+            caller.respond(env, result);
         }
     }
 }
@@ -163,12 +138,7 @@ impl Tiering {
 
     pub fn disturb(&mut self, env: &mut Env, kind: Fault, duration: u64) {
         if env.machines[0].config().remote_log_storage_system_enable() {
-            let until = if kind == Fault::StoreOutage {
-                &mut self.down_until
-            } else {
-                &mut self.unreliable_until
-            };
-            *until = (*until).max(env.now + duration);
+            self.requests.disturb(kind, env.now + duration);
             env.count(kind.name());
         }
     }
@@ -184,7 +154,8 @@ impl Tiering {
     }
 
     fn check_step(&mut self, env: &mut Env, at: MachineId) -> Result<(), String> {
-        self.model.check_step(&env.machines, at, &mut env.checker)?;
+        self.model
+            .check_step(&env.machines, at, &mut env.host.checker)?;
         if matches!(env.stage, Stage::Drain { .. }) {
             self.model.mark_obsolete(&env.machines);
         }
@@ -201,71 +172,19 @@ impl Tiering {
         if self.is_checked
             && let Err(message) = checked
         {
-            env.checker.violate(Invariant::Tiered, message);
+            env.host.checker.violate(Invariant::Tiered, message);
         }
     }
 
     fn submit(&mut self, env: &mut Env, caller: Caller, request: &ObjectRequest) {
-        self.requests += 1;
-        let mut draws = Draws::new(env.seed, "object request", self.requests);
-        let (latency, timeout) = (draws.millis(1, 20), request.timeout.as_nanos() as u64);
-        let is_active = |until| env.now < until && env.stage == Stage::Safety;
-        let failure = draws.pick(&[
-            (latency, ObjectError::Failed),
-            (timeout, ObjectError::TimedOut),
-        ]);
-        let (effect_after, failure) = match draws.below(10) {
-            _ if is_active(self.down_until) => (None, Some(failure)),
-            _ if !is_active(self.unreliable_until) => (Some(latency), None),
-            0 => (None, Some(failure)),
-            1 => (Some(latency), Some(failure)),
-            2 => (
-                Some(draws.between(timeout, timeout * 29 / 10)),
-                Some(failure),
-            ),
-            3 => (Some(draws.below(timeout * 9 / 10)), None),
-            _ => (Some(latency), None),
-        };
         let location = self.mount_mut(caller.machine).route(env, caller.machine);
-        if location != Location::Shared || failure.is_some() || effect_after != Some(latency) {
-            env.checker.store_disturbed(env.now + timeout);
+        let fate = self.requests.submit(env, caller, request, location);
+        if location != Location::Shared || fate.is_disturbed {
+            let until = env.now + request.timeout.as_nanos() as u64;
+            env.host.checker.store_disturbed(until);
         }
-        if let Some((delay, error)) = failure {
-            respond(env, caller, delay, Err(error));
-        }
-        if let Some(at) = effect_after.map(|delay| env.now + delay) {
-            let index = self.in_flight.partition_point(|other| other.at <= at);
-            self.in_flight.insert(
-                index,
-                InFlight {
-                    at,
-                    request: request.clone(),
-                    caller,
-                    location,
-                    is_awaited: failure.is_none(),
-                },
-            );
+        if let Some(at) = fate.takes_effect_at {
             env.set_timer::<Self>(at);
         }
     }
-}
-
-fn respond(
-    env: &mut Env,
-    Caller {
-        machine,
-        incarnation,
-        token,
-    }: Caller,
-    delay: u64,
-    result: ObjectResult,
-) {
-    env.schedule(
-        env.now + delay,
-        Event::Completed {
-            machine,
-            incarnation,
-            input: Box::new(Input::Object { token, result }),
-        },
-    );
 }

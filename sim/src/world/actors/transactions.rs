@@ -7,14 +7,15 @@ use trialog_core::ids::{Offset, PartitionIndex, ProducerId};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::probe::PartitionId;
+use trialog_sim_env::newest;
 
-use crate::check::Invariant;
-use crate::client::probe::PartitionId;
-use crate::client::{MILLISECOND, SECOND};
-use crate::machine::machine_of;
-use crate::net::MachineId;
 use crate::plan::TRANSACTION_TIMEOUT_MS_MAX;
-use crate::world::env::{Env, newest};
+use crate::world::host::Env;
 
 /// No two clocks of a run are this far apart.
 const CLOCK_ERROR_MS: i64 = 12 * 3_600_000;
@@ -92,7 +93,7 @@ pub fn transaction_bound(env: &Env) -> u64 {
 /// A leader must know the producer of a recent marker. Otherwise it would accept a marker from an earlier coordinator (KAFKA-9144).
 pub fn audit_marked_producers(env: &mut Env) {
     let age_ms = env.machines[0].property(broker_key::PRODUCER_ID_EXPIRATION_MS) - CLOCK_ERROR_MS;
-    let mut markers = env.checker.recent_markers(age_ms);
+    let mut markers = env.host.checker.recent_markers(age_ms);
     let forgotten = markers.find(|(stream, producer_id, offset)| {
         let topic = newest(&env.machines).and_then(|image| image.topics.id(&stream.topic()));
         let leader = topic.and_then(|topic| led_replica(env, (topic, stream.index)));
@@ -106,6 +107,6 @@ pub fn audit_marked_producers(env: &mut Env) {
         let message = format!(
             "the leader of {stream} has expired producer {producer_id}, although its marker at offset {offset} is recent"
         );
-        env.checker.violate(Invariant::Fencing, message);
+        env.host.checker.violate(Invariant::Fencing, message);
     }
 }

@@ -9,17 +9,18 @@ use trialog_core::metadata::{Image, Partition};
 use trialog_core::mutant::Mutant;
 use trialog_core::partition::Watch;
 use trialog_core::partition::follower::TAIL_FILE_PREFIX;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::PowerLoss;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{self, Identity, Machine};
+use trialog_sim_base::net::{ClientId, MachineId, Outcome};
+use trialog_sim_client::caller::{Call, values};
+use trialog_sim_env::inject::network::{clog, way};
+use trialog_sim_env::newest;
 
 use super::{Runner, caller};
-use crate::client::caller::{Call, values};
-use crate::client::{MILLISECOND, SECOND};
-use crate::disk::PowerLoss;
-use crate::faults::Fault;
-use crate::machine::{self, Identity, Machine};
-use crate::net::{ClientId, MachineId, Outcome};
 use crate::plan::DynamicQuorum;
-use crate::world::actors::inject::network::{clog, way};
-use crate::world::env::newest;
+use crate::world::host::clients;
 
 /// Links stay down until the scenario heals them.
 const FOREVER: u64 = u64::MAX / 4;
@@ -164,16 +165,16 @@ impl Runner {
         if !self.env.machines[machine].runs() {
             return Err(format!("node {node} is down"));
         }
-        let ((), acts) = self.env.with_client(who, |client, cx| {
+        let ((), acts) = clients::with(&mut self.env, who, |client, cx| {
             caller(client).pin_to(cx, i32::try_from(node).unwrap_or(0));
         });
-        self.env.act(who, acts, false);
+        clients::act(&mut self.env, who, acts, false);
         Ok(())
     }
 
     /// Whether a caller without a pending response was connected to one of these machines.
     pub(super) fn has_lost(&mut self, client: ClientId, machines: &[MachineId]) -> bool {
-        machines.contains(&self.env.clients.slot(client).broker)
+        machines.contains(&self.env.host.clients.slot(client).broker)
             && !self.caller(client).awaits_response()
     }
 

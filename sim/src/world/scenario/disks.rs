@@ -1,11 +1,12 @@
 //! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
+use trialog_sim_base::damage::{Cell, Extent};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::path;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_model::image::METADATA_LOG;
+
 use super::Runner;
-use crate::check::image::METADATA_LOG;
-use crate::damage::{Cell, Extent};
-use crate::faults::Fault;
-use crate::machine::path;
-use crate::net::MachineId;
 use crate::world::actors::inject::{Disasters, LostMetadata, damage};
 
 impl Runner {

@@ -2,11 +2,12 @@
 
 use trialog_core::ids::ConnId;
 use trialog_core::wire::ErrorCode;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::voter_set::Replica;
+use trialog_sim_model::voters::Change;
 
 use super::Runner;
-use crate::check::voters::{Change, Replica};
-use crate::machine::node_id;
-use crate::net::MachineId;
 use crate::world::actors::operator::Operator;
 
 impl Runner {
@@ -22,7 +23,13 @@ impl Runner {
             return "there is no active controller".to_owned();
         };
         let replica = self.env.machines[voter].replica();
-        let listed = self.env.voters().committed().get(node_id(voter));
+        let listed = self
+            .env
+            .host
+            .checker
+            .voters()
+            .committed()
+            .get(node_id(voter));
         let change = match is_added {
             true => Change::Add(replica),
             false => Change::Remove(
@@ -68,7 +75,7 @@ impl Runner {
 
     /// The voters that each node uses. Scenarios have no periodic audit, so this also checks the snapshots.
     pub(crate) fn voters(&mut self) -> String {
-        self.env.checker.audit_voters(&self.env.machines);
+        self.env.host.checker.audit_voters(&self.env.machines);
         if let Some(violation) = self.broken() {
             return violation;
         }

@@ -1,14 +1,16 @@
 //! Worlds of several machines.
 
+use trialog_sim_base::machine::Identity;
+use trialog_sim_base::net::{Endpoint, LinkDirection};
+use trialog_sim_client::caller::Placement;
+use trialog_sim_client::{Line, NetAction};
+
 use super::*;
-use crate::client::caller::Placement;
-use crate::client::{Line, NetAction};
-use crate::machine::Identity;
-use crate::net::{Endpoint, LinkDirection};
+use crate::world::host::clients;
 
 fn runs_until(world: &mut Runner, mut done: impl FnMut(&Runner) -> bool) {
     while !done(world) {
-        assert_eq!(world.env.checker.violation(), None);
+        assert_eq!(world.env.host.checker.violation(), None);
         assert!(world.env.advance());
     }
 }
@@ -49,12 +51,15 @@ fn a_client_that_connects_again_goes_to_another_node() {
     let mut world = Runner::fault_free(None, 1, 3, None, &BTreeMap::new(), 0);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..20 {
-        let before = world.env.clients.slot(0).broker;
-        world
-            .env
-            .act(0, vec![NetAction::Connect(Line::First, None)], false);
-        assert_ne!(world.env.clients.slot(0).broker, before);
-        seen.insert(world.env.clients.slot(0).broker);
+        let before = world.env.host.clients.slot(0).broker;
+        clients::act(
+            &mut world.env,
+            0,
+            vec![NetAction::Connect(Line::First, None)],
+            false,
+        );
+        assert_ne!(world.env.host.clients.slot(0).broker, before);
+        seen.insert(world.env.host.clients.slot(0).broker);
     }
     assert_eq!(seen.len(), 3);
 }
@@ -70,12 +75,12 @@ fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         let (first, _) = world.env.active_controller().expect("the nodes serve");
         let others = [1, 2].map(|nth| (first + nth) % 3);
         for (client, machine) in [(0, others[0]), (1, first)] {
-            let node = crate::machine::node_id(machine);
-            let ((), acts) = world.env.with_client(client, |client, cx| match client {
+            let node = trialog_sim_base::machine::node_id(machine);
+            let ((), acts) = clients::with(&mut world.env, client, |client, cx| match client {
                 Client::Caller(caller) => caller.pin_to(cx, node),
                 _ => unreachable!("the clients of a script are its callers"),
             });
-            world.env.act(client, acts, false);
+            clients::act(&mut world.env, client, acts, false);
         }
         let create = Call::Create {
             topic: "t".to_owned(),

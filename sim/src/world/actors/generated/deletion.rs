@@ -1,11 +1,11 @@
 //! Checks DeleteRecords with offsets around the high watermark, which stands still in a fork.
 
 use trialog_core::wire::{ApiKey, ErrorCode};
+use trialog_sim_base::Invariant;
+use trialog_sim_check::message::{Schema, Value};
 
 use super::fork::SUPER_USER;
 use super::series::{Call, Path, Series, Stop};
-use crate::check::Invariant;
-use crate::check::message::{Schema, Value};
 
 /// The offset that stands for the high watermark.
 const LATEST: i64 = -1;

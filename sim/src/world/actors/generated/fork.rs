@@ -12,13 +12,13 @@ use trialog_core::io::{CloseReason, DiskOp, Effect, Effects, Input, Wake};
 use trialog_core::node::Node;
 use trialog_core::time::Now;
 use trialog_core::work;
-
-use crate::check::authorization::User;
-use crate::client::guest::{USERS, frame_of};
-use crate::disk::Disk;
-use crate::machine::Machine;
-use crate::users::NODE_USER;
-use crate::voter_set::Replica;
+use trialog_sim_base::disk::Disk;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::message;
+use trialog_sim_base::users::NODE_USER;
+use trialog_sim_base::voter_set::Replica;
+use trialog_sim_check::authorization::User;
+use trialog_sim_client::guest::{USERS, frame_of};
 
 pub(super) const SUPER_USER: User = User {
     name: NODE_USER,

@@ -10,13 +10,14 @@ mod series;
 use std::collections::BTreeSet;
 
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_client::generator::Entities;
+use trialog_sim_env::{Actor, Stage};
 
-use crate::choice::Draws;
-use crate::client::SECOND;
-use crate::client::generator::Entities;
-use crate::machine::node_id;
 use crate::plan::Plan;
-use crate::world::env::{Actor, Env, Stage};
+use crate::world::host::{Env, Simulation};
 use fork::Fork;
 use series::{Series, Stop};
 
@@ -35,7 +36,7 @@ pub struct GeneratedRequests {
     mattered: u64,
 }
 
-impl Actor for GeneratedRequests {
+impl Actor<Simulation> for GeneratedRequests {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         if let Some(acls) = plan.cluster.acls {
             (self.seed, self.allow_everyone) = (plan.seed, acls.allow_everyone);
@@ -77,7 +78,7 @@ impl GeneratedRequests {
         });
         let machine = draws.choose(candidates)?;
         let host = &env.machines[machine];
-        let voters = env.checker.voters().in_force(host).0.iter().copied();
+        let voters = env.host.checker.voters().in_force(host).0.iter().copied();
         let followers = voters.filter(|voter| voter.id != node_id(machine) && !env.has_sasl);
         let mut fork = Fork::new(host, env.now, followers.collect())?;
         let before = fork.node.mutants();
@@ -98,7 +99,8 @@ impl GeneratedRequests {
                 .filter(|mutant| after.has_reached(*mutant)),
         );
         if let Some((invariant, why)) = violation {
-            env.checker
+            env.host
+                .checker
                 .violate(invariant, format!("a fork of node {} {why}", machine + 1));
         }
         Some(())

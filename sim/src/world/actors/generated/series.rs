@@ -5,15 +5,15 @@ use trialog_core::coordinator::TraceEvent;
 use trialog_core::metadata::Image;
 use trialog_core::node::api_table;
 use trialog_core::wire::{ApiKey, ConsumerGroupRegularExpressionValue, Message, Reader, Str};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::users::NODE_USER;
+use trialog_sim_check::authorization::{self, Case, Rights, User};
+use trialog_sim_check::message::{Schema, Value};
+use trialog_sim_client::generator::{Entities, generate};
+use trialog_sim_client::guest::{ID, USERS};
 
 use super::fork::{End, Fork, SUPER_USER};
-use crate::check::Invariant;
-use crate::check::authorization::{self, Case, Rights, User};
-use crate::check::message::{Schema, Value};
-use crate::choice::Draws;
-use crate::client::generator::{Entities, generate};
-use crate::client::guest::{ID, USERS};
-use crate::users::NODE_USER;
 
 const REQUESTS: usize = 80;
 /// Users that no ACL names. Each resembles one with rights.

@@ -8,12 +8,12 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Input, Wake};
 use trialog_core::wire::broker_registration_request::{Feature, Listener};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_trace::Injection;
 
-use crate::faults::Fault;
-use crate::machine::{Machine, machine_of};
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::{CLONE, Env};
+use crate::world::host::{CLONE, Env};
 
 /// Sends the registration of a clone of this machine's broker to the active controller.
 pub fn register_clone(env: &mut Env, machine: MachineId, as_kafka: bool) {

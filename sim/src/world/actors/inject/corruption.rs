@@ -1,13 +1,15 @@
 //! Faults that damage synced data: flipped bits, unreadable sectors and misdirected writes.
 
-use super::{Active, disk, inject};
-use crate::check::TopicPartition;
-use crate::disk::{Disk, FilePosition};
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
+use trialog_sim_base::disk::{Disk, FilePosition};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::message;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::{Active, disk, inject};
+use trialog_sim_trace::Injection;
+
 use crate::world::actors::api_probes::ApiProbes;
-use crate::world::env::Env;
+use crate::world::host::{Env, partition_dirs};
 
 /// Log directory, partition directory, file name and partition.
 type LogFile = (usize, String, String, TopicPartition);
@@ -56,7 +58,7 @@ pub(super) fn of_derived_file(env: &mut Env, mut fault: Active) {
         .pick(&[".index", ".snapshot", "partition.metadata"]);
     let disk = &env.machines[fault.machine].disk;
     let mut files = Vec::new();
-    for (root, dir, tp) in env.partitions(fault.machine) {
+    for (root, dir, tp) in partition_dirs(env, fault.machine) {
         for name in disk.list(root, &[&dir]).unwrap_or_default() {
             let is_target = match fault.planned.kind {
                 Fault::RotBeside => name.ends_with(ending),
@@ -153,7 +155,7 @@ fn record(env: &mut Env, fault: &Active, damaged: &[(FilePosition<'_>, TopicPart
             path: format!("{dir}/{name}"),
             byte: Some(*at),
         });
-        env.checker.replica_corrupted(fault.machine, *tp);
+        env.host.checker.replica_corrupted(fault.machine, *tp);
     }
     env.count(fault.name());
 }
@@ -207,7 +209,7 @@ fn flip_start_offset(env: &mut Env, fault: &mut Active) -> Option<String> {
     let line = text.find("topic-")?;
     let last_digit = line + text[line..].find('\n')? - 1;
     disk.flip(root, &[], FILE, last_digit, bit);
-    env.checker.start_offsets_corrupted();
+    env.host.checker.start_offsets_corrupted();
     Some(FILE.to_owned())
 }
 
@@ -215,7 +217,7 @@ fn flip_start_offset(env: &mut Env, fault: &mut Active) -> Option<String> {
 fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
     let mut sealed = sealed(env, machine);
     // The broker does believe the index of a segment whose file has outlived the retention.
-    sealed.retain(|(.., tp)| env.checker.rules(tp.topic).retention_ms.is_none());
+    sealed.retain(|(.., tp)| env.host.checker.rules(tp.topic).retention_ms.is_none());
     sealed.dedup_by_key(|(.., tp)| *tp);
     let disk = &mut env.machines[machine].disk;
     let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
@@ -224,7 +226,7 @@ fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
         (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
     })?;
     disk.flip(root, &[&dir], &name, 2, 1);
-    env.checker.time_index_corrupted(tp);
+    env.host.checker.time_index_corrupted(tp);
     Some(format!("{dir}/{name}"))
 }
 
@@ -232,7 +234,7 @@ fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
 fn sealed(env: &Env, machine: MachineId) -> Vec<LogFile> {
     let mut sealed: Vec<LogFile> = Vec::new();
     let disk = &env.machines[machine].disk;
-    for (root, dir, tp) in env.partitions(machine) {
+    for (root, dir, tp) in partition_dirs(env, machine) {
         let mut logs = disk.list(root, &[&dir]).unwrap_or_default();
         logs.retain(|name| name.ends_with(".log"));
         let active = logs.pop();

@@ -1,4 +1,4 @@
-//! `files-damaged`: one node or all end, and the [table of damage](crate::damage) is applied to the files of one before it starts again.
+//! `files-damaged`: one node or all end, and the [table of damage](trialog_sim_base::damage) is applied to the files of one before it starts again.
 //!
 //! The fault stays within the guarantee for one damaged broker. It spares the partitions that have no second electable replica, and the
 //! other nodes get no further faults until the damaged replicas have caught up. If the node rejects its disk, an operator replaces it.
@@ -6,20 +6,23 @@
 use std::collections::BTreeSet;
 
 use trialog_core::event::Event as NodeEvent;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
+use trialog_sim_base::faults::{self, Fault};
+use trialog_sim_base::names::topic_number;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_env::inject::{Active, inject, repair};
+use trialog_sim_env::{Actor, Hook, Signal, Stage};
+use trialog_sim_model::image::METADATA_LOG;
+use trialog_sim_trace::Injection;
 
+use super::TargetedFaults;
 use super::targeted::new_disks::is_dispensable;
 use super::voters::{can_lose_metadata, replace_disks};
-use super::{Active, TargetedFaults, inject, repair};
-use crate::check::image::METADATA_LOG;
-use crate::client::{MILLISECOND, SECOND, topic_number};
-use crate::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
-use crate::faults::{self, Fault};
-use crate::net::MachineId;
 use crate::plan::{NodeTarget, PlannedFault};
-use crate::text::Nanos;
-use crate::trace::Injection;
 use crate::world::actors::operator::Operator;
-use crate::world::env::{Actor, Env, Hook, Signal, Stage};
+use crate::world::host::{Env, Simulation};
 
 /// How often the repair is checked, in nanoseconds.
 const INTERVAL: u64 = 250 * MILLISECOND;
@@ -68,10 +71,10 @@ pub(super) fn begin(env: &mut Env, mut fault: Active) {
 pub fn apply(env: &mut Env, machine: MachineId, root: usize, damage: &Damage) {
     let logs = affected_logs(env, machine, root, damage);
     if logs.iter().any(|log| log == METADATA_LOG) {
-        env.checker.metadata_log_lost(machine, &env.machines);
+        env.host.checker.metadata_log_lost(machine, &env.machines);
     }
     for log in logs {
-        env.checker.replica_damaged(machine, &log, damage);
+        env.host.checker.replica_damaged(machine, &log, damage);
     }
     env.machines[machine].disk.edit(root, &damage.edits);
     env.emit_fault(machine, || Injection::Corruption {
@@ -81,7 +84,7 @@ pub fn apply(env: &mut Env, machine: MachineId, root: usize, damage: &Damage) {
     });
 }
 
-impl Actor for FileDamage {
+impl Actor<Simulation> for FileDamage {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Process, Hook::Event]
     }
@@ -213,7 +216,7 @@ impl FileDamage {
         if self.needs_new_disks && env.machines[victim].runs() {
             env.end_process(victim, Fault::ProcessCrash, SECOND);
         }
-        let has_caught_up = env.checker.audit_damaged(&env.machines);
+        let has_caught_up = env.host.checker.audit_damaged(&env.machines);
         if !has_caught_up || self.needs_new_disks || !env.machines[victim].serves() {
             self.await_repair(env);
         }
@@ -232,7 +235,7 @@ impl FileDamage {
         if let Some(fault) = self.fault.as_mut().filter(|_| is_due) {
             env.emit_fault(machine, || Injection::DisksReplaced);
             replace_disks(env, fault, machine);
-            env.checker.damaged_disks_replaced(machine);
+            env.host.checker.damaged_disks_replaced(machine);
             env.count("rejected-disk");
             self.may_reject_disk = false;
             self.needs_new_disks = false;
@@ -265,7 +268,7 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
             && !machine.has_disk_failure
             && machine.paused_until <= env.now + SECOND
             && (machine.serves() || !machine.has_new_disks())
-            && !env.checker.has_corrupt_replica(at)
+            && !env.host.checker.has_corrupt_replica(at)
     }) && !env.actor::<TargetedFaults>().replaces_disks()
 }
 
@@ -273,7 +276,7 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
 fn is_replaceable(env: &Env, machine: MachineId) -> bool {
     let disk = &env.machines[machine].disk;
     let mut logs = (0..disk.roots()).flat_map(|root| logs(&disk.snapshot(root)));
-    logs.all(|log| log == METADATA_LOG || env.checker.is_protected(machine, &log))
+    logs.all(|log| log == METADATA_LOG || env.host.checker.is_protected(machine, &log))
         && can_lose_metadata(env, machine)
         && env.actor::<Operator>().can_lose_replica(env, machine)
         && env.actor::<Operator>().changes().next().is_none()
@@ -311,16 +314,16 @@ fn is_guaranteed(
             let is_at_end = kind == Kind::Segment
                 && !now.is_closed_segment(&damage.path)
                 && !matches!(how, How::Zeroed | How::Flipped);
-            (is_at_end || kind.is_folder()) && env.checker.is_protected(machine, log)
+            (is_at_end || kind.is_folder()) && env.host.checker.is_protected(machine, log)
         }
-        _ => env.checker.is_protected(machine, log),
+        _ => env.host.checker.is_protected(machine, log),
     }
 }
 
 /// Makes the logs that have no second electable replica independent of the journal.
 fn spare_unprotected(env: &mut Env, machine: MachineId, root: usize, now: &Snapshot) {
     for log in logs(now) {
-        if !env.checker.is_protected(machine, &log) {
+        if !env.host.checker.is_protected(machine, &log) {
             let (disk, folder) = (&mut env.machines[machine].disk, format!("{log}/"));
             disk.write_back(root, &log);
             let markers = now.iter().filter(|(path, _)| {

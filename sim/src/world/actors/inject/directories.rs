@@ -1,13 +1,14 @@
 //! An operator moves replicas between the log directories of a broker.
 
 use trialog_core::metadata::Resource;
+use trialog_sim_base::machine::path;
+use trialog_sim_base::message;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::Active;
+use trialog_sim_trace::Injection;
 
-use super::Active;
-use crate::machine::path;
-use crate::net::MachineId;
-use crate::trace::Injection;
 use crate::world::actors::api_probes::ApiProbes;
-use crate::world::env::Env;
+use crate::world::host::Env;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 

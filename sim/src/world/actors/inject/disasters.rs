@@ -13,16 +13,17 @@ use trialog_core::io::Name;
 use trialog_core::log::LogView;
 use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::Disk;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
-use crate::check::{Invariant, Subject};
-use crate::client::{MILLISECOND, SECOND};
-use crate::disk::Disk;
-use crate::faults::Fault;
-use crate::machine::Machine;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::{Actor, Env, Stage, newest};
+use crate::world::host::{Env, Simulation};
 
 /// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
 const RECOVERS_WITHIN: u64 = 60 * SECOND;
@@ -40,7 +41,7 @@ pub struct Disasters {
     backed_up_voters: Option<Offset>,
 }
 
-impl Actor for Disasters {
+impl Actor<Simulation> for Disasters {
     fn finish(&mut self, env: &mut Env) {
         self.run_disaster(env);
     }
@@ -68,7 +69,11 @@ impl Disasters {
         if is_possible && self.planned.is_none() {
             self.planned = Some((fault, machine));
             if fault != Fault::DisksWiped {
-                let record = env.voters().record_in_force(&env.machines[machine]);
+                let record = env
+                    .host
+                    .checker
+                    .voters()
+                    .record_in_force(&env.machines[machine]);
                 self.backed_up_voters = record.map(|record| record.offset);
                 self.back_up(env, machine);
             }
@@ -99,7 +104,7 @@ impl Disasters {
         fault: Fault,
     ) -> Result<(), &'static str> {
         const INCARNATIONS: &str = "trialog-incarnations";
-        let is_dynamic = env.voters().committed().is_dynamic();
+        let is_dynamic = env.host.checker.voters().committed().is_dynamic();
         if env.machines[machine].runs() {
             return Err("the node is running");
         }
@@ -129,7 +134,7 @@ impl Disasters {
         let Some((fault, victim)) = self.planned.take() else {
             return;
         };
-        if env.stage != Stage::Over || env.checker.violation().is_some() {
+        if env.stage != Stage::Over || env.host.checker.violation().is_some() {
             return;
         }
         let Some(committed) = committed_if_healthy(env) else {
@@ -140,7 +145,7 @@ impl Disasters {
         }
         env.restarts = false;
         // One broker returns late if the quorum can spare it, so that the victim has a chance to be elected.
-        let voters = env.voters().committed();
+        let voters = env.host.checker.voters().committed();
         let late = (0..env.brokers).find(|at| {
             *at != victim && (voters.len() >= 3 || !voters.contains(env.machines[*at].replica()))
         });
@@ -167,8 +172,13 @@ impl Disasters {
     /// A dynamic quorum needs a majority without the victim. A controller that is restored to an earlier voter set could elect itself
     /// with the voters of that time: KIP-853 detects a lost disk by its directory id, which a backup keeps.
     fn quorum_survives(&self, env: &Env, victim: MachineId, fault: Fault) -> bool {
-        let (host, voters) = (&env.machines[victim], env.voters().committed());
-        let current = env.voters().last_committed().map(|record| record.offset);
+        let (host, voters) = (&env.machines[victim], env.host.checker.voters().committed());
+        let current = env
+            .host
+            .checker
+            .voters()
+            .last_committed()
+            .map(|record| record.offset);
         !host.has_dynamic_quorum()
             || !host.roles().controller
             || (voters.len() >= 3 || !voters.contains(host.replica()))
@@ -187,11 +197,15 @@ fn committed_if_healthy(env: &Env) -> Option<BTreeMap<Key, Offset>> {
     let partitions = image.topics.partitions_after(None);
     let committed = partitions.map(|(topic, index, state)| {
         let name = &image.topics.by_id(topic)?.name;
-        let subject = env.checker.subject_of_dir(&format!("{name}-{index}"), None);
-        let is_corrupt = matches!(subject, Subject::Partition(tp, _) if env.checker.is_corrupt(tp));
+        let subject = env
+            .host
+            .checker
+            .subject_of_dir(&format!("{name}-{index}"), None);
+        let is_corrupt =
+            matches!(subject, Subject::Partition(tp, _) if env.host.checker.is_corrupt(tp));
         (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
         let key = (topic, PartitionIndex(index));
-        let rules = env.checker.rules_in(image, topic);
+        let rules = env.host.checker.rules_in(image, topic);
         let may_lose = state.replicas.len() == 1 || rules.loose_flush || rules.unclean;
         let end = env.serving_leader(key)?.0.high_watermark();
         Some((key, if may_lose { Offset(0) } else { end }))
@@ -247,14 +261,14 @@ fn recover(
             victim + 1,
             key.1
         );
-        env.checker.violate(invariant, message);
+        env.host.checker.violate(invariant, message);
     }
 }
 
 /// Runs the nodes until `done`, for at most `timeout` nanoseconds. Of the main run's checks, only those of a node itself still apply.
 fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&Env) -> bool) {
     let deadline = env.now + timeout;
-    while env.checker.violation().is_none() && env.now < deadline && !done(env) {
+    while env.host.checker.violation().is_none() && env.now < deadline && !done(env) {
         let Some((at, event)) = env.queue.pop() else {
             return;
         };
@@ -263,11 +277,13 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&
         }
         env.handle(at, event);
         if !env.queue.is_spinning() {
-            env.checker
+            env.host
+                .checker
                 .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
         }
         if let Err(message) = watch.check(&env.machines) {
-            env.checker
+            env.host
+                .checker
                 .violate(Invariant::HighWatermarkRegressed, message);
         }
     }

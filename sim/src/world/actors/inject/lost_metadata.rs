@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_check_cluster::quorum;
+use trialog_sim_env::{Actor, Hook, Signal};
 
-use crate::check::{Invariant, quorum};
-use crate::machine::Machine;
-use crate::net::MachineId;
-use crate::world::env::{Actor, Env, Hook, Signal};
+use crate::world::host::{Env, Simulation};
 
 /// Observes the brokers after that loss.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +29,7 @@ struct Survivor {
     exits: u32,
 }
 
-impl Actor for LostMetadata {
+impl Actor<Simulation> for LostMetadata {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Process]
     }
@@ -89,7 +91,8 @@ impl LostMetadata {
     /// Drops a violation that the second history explains.
     pub fn excuse_lost_metadata(&mut self, env: &mut Env) {
         if self.survivors.is_some() && !env.queue.is_spinning() {
-            env.checker
+            env.host
+                .checker
                 .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
         }
     }

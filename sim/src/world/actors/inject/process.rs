@@ -1,64 +1,44 @@
-//! Faults of processes: crashes, power losses, restarts, pauses and clock jumps.
+//! Clock jumps, crashes of clients, and the loss of a controller.
+
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::Client;
+use trialog_sim_env::Actor;
+use trialog_sim_env::inject::Active;
+use trialog_sim_trace::Injection;
 
 use super::voters::is_blank;
-use super::{Active, Injector, inject, inject_after};
-use crate::client::{Client, SECOND};
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::Env;
+use crate::plan::Plan;
+use crate::world::host::{Env, Simulation, clients};
 
-pub(super) fn kill(env: &mut Env, mut fault: Active) {
-    let (kind, victim) = (fault.planned.kind, &env.machines[fault.machine]);
-    if victim.runs() || kind == Fault::PowerCut && victim.is_powered() {
-        env.terminate(fault.machine, kind, fault.duration, fault.draws.word());
+#[derive(Clone, Debug, Default)]
+pub struct ProcessFaults {
+    lost_controller: Option<MachineId>,
+    /// The largest error of a wall clock after a jump.
+    skew_ms_max: i64,
+}
+
+impl ProcessFaults {
+    /// A controller that stays down until the end.
+    pub fn lost_controller(&self) -> Option<MachineId> {
+        self.lost_controller
     }
 }
 
-/// All machines lose power at once, or all but one.
-pub(super) fn power_cuts(env: &mut Env, mut fault: Active) {
-    let machines = env.machines.len();
-    let spared = fault.draws.index(2 * machines);
-    for machine in (0..machines).filter(|machine| *machine != spared) {
-        inject(env, &fault.step(Fault::PowerCut, machine));
+impl Actor<Simulation> for ProcessFaults {
+    fn start(&mut self, _: &mut Env, plan: &Plan) {
+        self.skew_ms_max = plan.skew_ms_max();
     }
-    env.count(fault.name());
-}
-
-pub(super) fn restart(env: &mut Env, fault: Active) {
-    let machine = &mut env.machines[fault.machine];
-    if machine.paused_until > env.now {
-        let delay = machine.paused_until - env.now;
-        inject_after(env, delay, fault.immediate());
-    } else if machine.runs() && !machine.stopping {
-        machine.restart_delay = fault.duration;
-        env.request_shutdown(fault.machine);
-    }
-}
-
-pub(super) fn pause(env: &mut Env, fault: Active) {
-    let machine = &mut env.machines[fault.machine];
-    if machine.runs() {
-        machine.paused_until = machine.paused_until.max(env.now + fault.duration);
-        env.emit_fault(fault.machine, || Injection::Pause {
-            duration_ns: fault.duration,
-        });
-        env.count(fault.name());
-    }
-}
-
-pub(super) fn slow_work(env: &mut Env, fault: Active) {
-    env.emit_fault(fault.machine, || Injection::SlowWork {
-        duration_ns: fault.duration,
-    });
-    env.machines[fault.machine].starved_until = env.now + fault.duration;
 }
 
 pub(super) fn set_clock(env: &mut Env, mut fault: Active) {
-    let offset_ms = fault.draws.around_zero(env.actor::<Injector>().skew_ms_max);
+    let offset_ms = fault
+        .draws
+        .around_zero(env.actor::<ProcessFaults>().skew_ms_max);
     env.emit_fault(fault.machine, || Injection::ClockJump { offset_ms });
     env.machines[fault.machine].clock.set(offset_ms);
-    env.checker.clock_is_set();
+    env.host.checker.clock_is_set();
     env.count(fault.name());
 }
 
@@ -67,10 +47,17 @@ pub(super) fn restart_client(env: &mut Env, fault: Active) {
         return;
     };
     env.emit_client_fault(client, || Injection::ClientCrash { permanent: false });
-    if env.clients.slot(client).conns.iter().any(Option::is_some) {
+    if env
+        .host
+        .clients
+        .slot(client)
+        .conns
+        .iter()
+        .any(Option::is_some)
+    {
         env.count(fault.name());
     }
-    env.restart_client(client, true);
+    clients::restart(env, client, true);
 }
 
 /// The member's group is stable, so only its session timeout can free its partitions.
@@ -80,17 +67,17 @@ pub(super) fn kill_member(env: &mut Env, fault: Active) {
     };
     env.count(fault.name());
     env.emit_client_fault(client, || Injection::ClientCrash { permanent: true });
-    let ((), acts) = env.with_client(client, |client, cx| {
+    let ((), acts) = clients::with(env, client, |client, cx| {
         if let Client::Member(member) = client {
             member.die(cx);
         }
     });
-    env.act(client, acts, true);
+    clients::act(env, client, acts, true);
 }
 
 pub(super) fn lose_controller(env: &mut Env, mut fault: Active) {
     if let Some(controller) = spare_controller(env) {
-        env.with(|injector: &mut Injector, _| injector.lost_controller = Some(controller));
+        env.with(|faults: &mut ProcessFaults, _| faults.lost_controller = Some(controller));
         env.count(fault.name());
         env.terminate(
             controller,
@@ -103,10 +90,13 @@ pub(super) fn lose_controller(env: &mut Env, mut fault: Active) {
 
 /// The active controller, if the cluster can do without it for good: it is no broker, and two other voters are up to date.
 fn spare_controller(env: &Env) -> Option<MachineId> {
-    let voters = env
-        .machines
-        .iter()
-        .filter(|machine| env.voters().committed().contains(machine.replica()));
+    let voters = env.machines.iter().filter(|machine| {
+        env.host
+            .checker
+            .voters()
+            .committed()
+            .contains(machine.replica())
+    });
     let all_vote = voters
         .clone()
         .all(|machine| machine.serves() && !is_blank(machine));

@@ -1,10 +1,11 @@
 //! Faults of the object store's contents, and of its operator.
 
-use super::{Active, inject, inject_after};
-use crate::faults::Fault;
-use crate::trace::Injection;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_env::inject::{Active, inject, inject_after};
+use trialog_sim_trace::Injection;
+
 use crate::world::actors::tiering::{ObjectFault, StoreOperator, Tiering, Toggles};
-use crate::world::env::Env;
+use crate::world::host::Env;
 
 pub(super) fn damage(env: &mut Env, fault: Active) {
     let fault = ObjectFault {

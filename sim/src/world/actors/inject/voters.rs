@@ -2,17 +2,18 @@
 
 use trialog_core::ids::LeaderEpoch;
 use trialog_core::quorum::{QuorumState, state_file};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::voter_set::Replica;
+use trialog_sim_env::inject::network::isolate;
+use trialog_sim_env::inject::{Active, inject};
+use trialog_sim_model::image::METADATA_LOG;
+use trialog_sim_model::voters::Change;
+use trialog_sim_trace::Injection;
 
-use super::network::isolate;
-use super::{Active, inject};
-use crate::check::image::METADATA_LOG;
-use crate::check::voters::{Change, Replica};
-use crate::faults::Fault;
-use crate::machine::{Machine, machine_of};
-use crate::net::MachineId;
-use crate::trace::Injection;
 use crate::world::actors::operator::{Operator, Task};
-use crate::world::env::Env;
+use crate::world::host::Env;
 
 /// A fault begins no change while this many are incomplete.
 const CHANGES_MAX: usize = 3;
@@ -35,7 +36,7 @@ pub(super) fn upgrade(env: &mut Env, fault: Active) {
         .actor::<Operator>()
         .changes()
         .any(|change| change == Change::Upgrade);
-    if !has_begun && !env.voters().committed().is_dynamic() {
+    if !has_begun && !env.host.checker.voters().committed().is_dynamic() {
         env.with(|operator: &mut Operator, env| {
             operator.begin_task(env, Task::retrying(&[Change::Upgrade], fault.draws))
         });
@@ -74,7 +75,10 @@ pub(super) fn hide_new_leader(env: &mut Env, mut fault: Active) {
 /// The other voters may lag, be down or have no leader. But they must be a majority that can vote. And none may still run in an epoch
 /// before the machine's: its leader would let the new disk catch up and vote, although that leader lacks what the old disk has committed.
 pub(super) fn can_lose_metadata(env: &Env, machine: MachineId) -> bool {
-    let (voters, victim) = (env.voters().committed(), &env.machines[machine]);
+    let (voters, victim) = (
+        env.host.checker.voters().committed(),
+        &env.machines[machine],
+    );
     if !voters.contains(victim.replica()) {
         return true;
     }
@@ -88,7 +92,7 @@ pub(super) fn can_lose_metadata(env: &Env, machine: MachineId) -> bool {
 /// Whether a majority of the voters can vote without this machine's disks.
 pub(super) fn has_majority_without(env: &Env, machine: MachineId) -> bool {
     let others = other_voters(env, machine).map(Machine::replica);
-    env.voters().committed().is_majority(others)
+    env.host.checker.voters().committed().is_majority(others)
 }
 
 /// The voters that have their disks, except `machine`.
@@ -96,7 +100,12 @@ fn other_voters(env: &Env, machine: MachineId) -> impl Iterator<Item = &Machine>
     let victim = env.machines[machine].replica();
     env.machines.iter().filter(move |other| {
         other.replica() != victim
-            && env.voters().committed().contains(other.replica())
+            && env
+                .host
+                .checker
+                .voters()
+                .committed()
+                .contains(other.replica())
             && !is_blank(other)
     })
 }
@@ -119,11 +128,11 @@ fn saved_epoch(machine: &Machine) -> Option<LeaderEpoch> {
 pub(super) fn replace_disks(env: &mut Env, fault: &mut Active, machine: MachineId) {
     let (old, is_dynamic) = (
         env.machines[machine].replica(),
-        env.voters().committed().is_dynamic(),
+        env.host.checker.voters().committed().is_dynamic(),
     );
-    env.checker.metadata_log_lost(machine, &env.machines);
+    env.host.checker.metadata_log_lost(machine, &env.machines);
     env.machines[machine].replace_disks(is_dynamic);
-    if is_dynamic && env.voters().committed().contains(old) {
+    if is_dynamic && env.host.checker.voters().committed().contains(old) {
         let changes = [
             Change::Remove(old),
             Change::Add(env.machines[machine].replica()),
@@ -158,7 +167,7 @@ fn choose(candidates: Vec<Replica>, fault: &mut Active) -> Option<Replica> {
 pub fn voting_replicas(env: &Env) -> Vec<Replica> {
     let replicas = env.machines.iter().map(|machine| machine.replica());
     replicas
-        .filter(|replica| env.voters().committed().contains(*replica))
+        .filter(|replica| env.host.checker.voters().committed().contains(*replica))
         .collect()
 }
 
@@ -169,7 +178,7 @@ pub fn spare_replicas(env: &Env) -> Vec<Replica> {
         .iter()
         .filter(|machine| machine.roles().controller);
     let is_spare = |replica: &Replica| {
-        !env.voters().committed().contains(*replica)
+        !env.host.checker.voters().committed().contains(*replica)
             && env
                 .actor::<Operator>()
                 .changes()

@@ -2,14 +2,16 @@
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::PartitionIndex;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::probe;
+use trialog_sim_env::{CHAIN, newest};
 
 use super::outage::{SLOW_LINK, removes_node};
 use super::{Goal, PhaseState};
-use crate::client::{MILLISECOND, SECOND, probe};
-use crate::faults::Fault;
-use crate::machine::machine_of;
-use crate::net::MachineId;
-use crate::world::env::{CHAIN, Env, newest};
+use crate::world::host::Env;
 
 /// A slow disk multiplies its latencies by this.
 const SLOW_DISK: u64 = 20;

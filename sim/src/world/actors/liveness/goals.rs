@@ -3,16 +3,19 @@
 use trialog_core::config::{broker_key, topic_key};
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource};
+use trialog_sim_base::Subject;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_check_cluster::replicas::is_beyond_repair;
+use trialog_sim_client::Client;
+use trialog_sim_client::probe::{PartitionId, Probe};
+use trialog_sim_env::newest;
+use trialog_sim_model::topics::TopicState;
 
 use super::outage::removes_node;
 use super::{Goal, PhaseState, all_partitions};
-use crate::check::replicas::is_beyond_repair;
-use crate::check::{Subject, TopicPartition, TopicState};
-use crate::client::Client;
-use crate::client::probe::{PartitionId, Probe};
-use crate::faults::Fault;
-use crate::machine::machine_of;
-use crate::world::env::{Env, newest};
+use crate::world::host::Env;
 
 /// Drops the partitions that have reached the goal, and describes the first demand that is still unmet.
 pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)> {
@@ -29,7 +32,7 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
     let done = pending.filter(|(id, tp)| !is_pending(env, state, image, **id, **tp));
     for id in done.map(|(id, _)| *id).collect::<Vec<_>>() {
         state.pending.remove(&id);
-        for client in env.clients.iter_mut() {
+        for client in env.host.clients.iter_mut() {
             if let Client::Probe(probe) = client {
                 probe.remove(id);
             }
@@ -111,11 +114,11 @@ fn is_pending(
     };
     // A corrupt replica must return by itself if it can. The end of the run checks the other demands on its partition.
     let is_exempt = |tp| match (state.goal, state.outage) {
-        (Goal::Converge, None) => is_beyond_repair(image, partition, tp, &env.checker),
-        _ => env.checker.is_corrupt(tp),
+        (Goal::Converge, None) => is_beyond_repair(image, partition, tp, &env.host.checker),
+        _ => env.host.checker.is_corrupt(tp),
     };
     // Probes commit offsets of the first topic.
-    let exists = env.checker.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
+    let exists = env.host.checker.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
     if !exists || tp.is_some_and(is_exempt) {
         return false;
     }
@@ -160,8 +163,11 @@ fn min_isr(env: &Env, image: &Image, (topic, _): PartitionId) -> usize {
 }
 
 fn probes(env: &Env) -> impl Iterator<Item = &Probe> {
-    env.clients.iter().filter_map(|(_, client)| match client {
-        Client::Probe(probe) => Some(probe),
-        _ => None,
-    })
+    env.host
+        .clients
+        .iter()
+        .filter_map(|(_, client)| match client {
+            Client::Probe(probe) => Some(probe),
+            _ => None,
+        })
 }

@@ -1,17 +1,19 @@
 //! Faults that last until the rest of the cluster has taken over.
 
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::stall::Stall;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Event;
+use trialog_sim_env::inject::network::{add_latency, isolate, mark_unreachable};
+use trialog_sim_env::inject::{draws_of, repair, resolve};
+use trialog_sim_trace::Injection;
+
 use super::PhaseState;
-use crate::client::{MILLISECOND, SECOND};
-use crate::disk::stall::Stall;
-use crate::faults::Fault;
-use crate::machine::node_id;
-use crate::net::MachineId;
 use crate::plan::PlannedFault;
-use crate::trace::Injection;
 use crate::world::actors::handover::Handovers;
-use crate::world::actors::inject::network::{add_latency, isolate, mark_unreachable};
-use crate::world::actors::inject::{draws_of, repair, resolve};
-use crate::world::env::{Env, Event};
+use crate::world::host::Env;
 
 /// Longer than any phase, in nanoseconds.
 const INDEFINITELY: u64 = 36_000 * SECOND;
@@ -82,7 +84,7 @@ fn select_victims(env: &Env, fault: &PlannedFault) -> Vec<MachineId> {
             let stays = |machine: &MachineId| machine != candidate && !victims.contains(machine);
             !victims.contains(candidate)
                 && (0..env.brokers).any(|broker| stays(&broker))
-                && env.voters().committed().is_majority(
+                && env.host.checker.voters().committed().is_majority(
                     all.clone()
                         .filter(stays)
                         .map(|at| env.machines[at].replica()),

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use trialog_core::object::{ObjectOp, ObjectRequest};
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Stage;
+use trialog_sim_trace::Injection;
 
 use super::Tiering;
-use crate::choice::Draws;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::{Env, Stage};
+use crate::world::host::Env;
 
 /// How many of the latest objects count as new.
 const NEW_OBJECTS: usize = 30;
@@ -62,7 +63,7 @@ impl Tiering {
 
     /// Restores from a backup what no replica has to upload again, once its fault is over.
     pub(super) fn restore_objects(&mut self, env: &mut Env) {
-        for objects in self.model.beyond_repair(&env.machines, &env.checker) {
+        for objects in self.model.beyond_repair(&env.machines, &env.host.checker) {
             let mut times = objects
                 .iter()
                 .filter_map(|(key, _)| self.damage.restore_at.get(key));
@@ -112,7 +113,7 @@ impl Tiering {
         };
         self.model.review_object(key, &self.store);
         self.damage.restore_at.insert(key.to_owned(), fault.until);
-        env.checker.store_disturbed(env.now);
+        env.host.checker.store_disturbed(env.now);
         report(env, fault.kind, key, byte);
         Some(())
     }

@@ -1,8 +1,10 @@
 //! Which store the requests of one machine reach.
 
-use crate::net::MachineId;
-use crate::objects::Location;
-use crate::world::env::{Env, Stage};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::objects::Location;
+use trialog_sim_env::Stage;
+
+use crate::world::host::Env;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mount {

@@ -4,15 +4,17 @@
 use trialog_core::config::tiering::REBIND;
 use trialog_core::metadata::Resource;
 use trialog_core::remote::{RebindMode, RebindRequest};
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::message;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::{Actor, newest};
 
 use super::Tiering;
-use crate::choice::Draws;
-use crate::clock::{MILLISECOND, SECOND};
-use crate::machine::node_id;
-use crate::net::MachineId;
 use crate::plan::Plan;
 use crate::world::actors::api_probes::ApiProbes;
-use crate::world::env::{Actor, Env, newest};
+use crate::world::host::{Env, Simulation};
 
 const INTERVAL: u64 = 500 * MILLISECOND;
 /// How long the brokers get to write a lost marker again.
@@ -32,7 +34,7 @@ pub struct StoreOperator {
     has_rebound: bool,
 }
 
-impl Actor for StoreOperator {
+impl Actor<Simulation> for StoreOperator {
     fn start(&mut self, env: &mut Env, _: &Plan) {
         if env.machines[0].config().remote_log_storage_system_enable() {
             env.set_timer::<Self>(INTERVAL);
@@ -46,7 +48,7 @@ impl Actor for StoreOperator {
         self.rebind
             .take_if(|(_, request)| Some(request.id) == bound);
         if self.rebind.is_some() || (bound.is_some() && !tiering.has_marker()) {
-            env.checker.store_disturbed(env.now + INTERVAL);
+            env.host.checker.store_disturbed(env.now + INTERVAL);
             if *self.rebind_at.get_or_insert(env.now + REBIND_AFTER) <= env.now {
                 self.rebind_at = Some(env.now + RETRY);
                 self.request_rebind(env);

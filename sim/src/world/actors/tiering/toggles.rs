@@ -5,15 +5,16 @@
 
 use trialog_core::config::tiering;
 use trialog_core::metadata::Resource;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::names::topic_name;
+use trialog_sim_client::admin::NewTopic;
+use trialog_sim_env::{Actor, Stage};
+use trialog_sim_trace::Injection;
 
 use super::operator::{Configs, RETRY, configure, is_configured};
-use crate::choice::Draws;
-use crate::client::admin::NewTopic;
-use crate::client::topic_name;
-use crate::faults::Fault;
 use crate::plan::Plan;
-use crate::trace::Injection;
-use crate::world::env::{Actor, Env, Stage};
+use crate::world::host::{Env, Simulation};
 
 const DISABLE: &[(&str, &str)] = &[
     ("remote.storage.enable", "false"),
@@ -37,7 +38,7 @@ struct Toggle {
     off_until: Option<u64>,
 }
 
-impl Actor for Toggles {
+impl Actor<Simulation> for Toggles {
     fn start(&mut self, env: &mut Env, plan: &Plan) {
         let admin = &plan.clients.admin;
         let topics = plan.topics.iter().filter(|topic| {
@@ -65,9 +66,10 @@ impl Actor for Toggles {
                 Some(_) => &toggle.on,
             };
             if !is_configured(env, &toggle.topic, configs) {
-                env.checker
+                env.host
+                    .checker
                     .tiering_toggled(&toggle.topic.name, configs.clone());
-                env.checker.store_disturbed(env.now + RETRY);
+                env.host.checker.store_disturbed(env.now + RETRY);
                 configure(env, toggle.topic.clone(), configs);
                 has_sent = true;
             }

@@ -2,15 +2,16 @@
 
 use trialog_core::ids::NodeId;
 use trialog_core::io::Name;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::{Signal, newest};
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::client::SECOND;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
 use crate::world::actors::inject::corruption::has_future;
-use crate::world::actors::inject::inject_after;
-use crate::world::env::{Env, Signal, newest};
+use crate::world::host::{Env, partition_dirs};
 
 /// The synced files of a log.
 #[derive(Clone, Debug)]
@@ -22,7 +23,7 @@ struct Duplicate {
 
 pub fn arm(env: &mut Env, mut fault: Active) {
     let (machine, disk) = (fault.machine, &env.machines[fault.machine].disk);
-    let logs = env.partitions(machine).filter(|(root, dir, _)| {
+    let logs = partition_dirs(env, machine).filter(|(root, dir, _)| {
         disk.roots() == 2 && is_assigned_to(env, machine, *root, dir) == Some(true)
     });
     let Some((root, dir, _)) = fault.draws.choose(logs) else {

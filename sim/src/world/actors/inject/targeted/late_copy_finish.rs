@@ -1,15 +1,16 @@
 //! `late-copy-finish`: repeats the COPY_SEGMENT_FINISHED of a segment that is being deleted. Nothing fences the retries of a former leader.
 
 use trialog_core::config::tiering::METADATA_TOPIC;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::{Signal, newest};
+use trialog_sim_trace::Injection;
 
 use super::diverged_uploads::produce;
 use super::{Active, Done, Targeted};
-use crate::clock::SECOND;
-use crate::machine::machine_of;
-use crate::net::MachineId;
-use crate::trace::Injection;
 use crate::world::actors::tiering::Tiering;
-use crate::world::env::{Env, Signal, newest};
+use crate::world::host::Env;
 
 const ACKS_ALL: i16 = -1;
 

@@ -3,16 +3,17 @@
 
 use trialog_core::ids::ConnId;
 use trialog_core::wire::{ApiKey, Message, Parts, Reader, RequestHeader, WriteTxnMarkersRequest};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::{MachineId, Outcome};
+use trialog_sim_check_cluster::fencing::late_markers;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::inject::network::mark_unreachable;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::check::late_markers;
-use crate::faults::Fault;
-use crate::machine::node_id;
-use crate::net::{MachineId, Outcome};
-use crate::trace::Injection;
-use crate::world::actors::inject::inject_after;
-use crate::world::actors::inject::network::mark_unreachable;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 /// For each API: one in how many of its requests is delayed, and the longest delay in milliseconds.
 ///

@@ -2,12 +2,13 @@
 //! and abort, so the marker overtakes the response (KAFKA-14884).
 
 use trialog_core::wire::{AddPartitionsToTxnRequest, ApiKey, Message, Reader, RequestHeader};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::Client;
+use trialog_sim_env::Signal;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::client::Client;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::{Env, Signal};
+use crate::world::host::{Env, clients};
 
 /// The longest delay. A leader waits at least 2 s for the response.
 const DELAY_MS_MAX: u64 = 1500;
@@ -56,16 +57,16 @@ impl Targeted for LateVerification {
 }
 
 fn time_out(env: &mut Env, producer: (i64, i16)) -> Option<()> {
-    let (id, _) = env.clients.iter().find(
+    let (id, _) = env.host.clients.iter().find(
         |(_, client)| matches!(client, Client::TxnWriter(writer) if writer.is_writing(producer)),
     )?;
     env.emit_client_fault(id, || Injection::ClientTimeout);
-    let ((), acts) = env.with_client(id, |client, cx| {
+    let ((), acts) = clients::with(env, id, |client, cx| {
         if let Client::TxnWriter(writer) = client {
             writer.time_out(cx);
         }
     });
-    env.act(id, acts, false);
-    env.wake_client(id, 0);
+    clients::act(env, id, acts, false);
+    clients::wake(env, id, 0);
     Some(())
 }

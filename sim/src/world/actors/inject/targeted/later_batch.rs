@@ -4,11 +4,12 @@ use bytes::Bytes;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::wire::batch::{HEADER_LEN, PREFIX_LEN};
 use trialog_core::wire::{ApiKey, FetchRequest, decode_response};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct LaterBatch;

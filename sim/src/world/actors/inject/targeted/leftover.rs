@@ -2,14 +2,15 @@
 
 use trialog_core::ids::Uuid;
 use trialog_core::io::DiskOp;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::check::Invariant;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::actors::inject::inject_after;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 const PARTITION_METADATA: &str = "partition.metadata";
 
@@ -45,7 +46,7 @@ impl Targeted for Leftover {
                 log.topic,
                 log.partition
             );
-            env.checker.violate(Invariant::Replay, message);
+            env.host.checker.violate(Invariant::Replay, message);
             return Some(Done);
         }
         let Signal::DiskRequest(DiskOp::Rename { dir, from, to }) = signal else {

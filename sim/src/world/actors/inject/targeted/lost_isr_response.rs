@@ -2,14 +2,16 @@
 //!
 //! The retry is rejected for its partition epoch. If the leader is shutting down meanwhile, it is rejected for its leader epoch.
 
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::{MachineId, Outcome};
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::inject::network::mark_unreachable;
+use trialog_sim_trace::Injection;
+
 use super::late_expansion::expansion;
 use super::{Active, Done, Targeted};
-use crate::faults::Fault;
-use crate::net::{MachineId, Outcome};
-use crate::trace::Injection;
-use crate::world::actors::inject::inject_after;
-use crate::world::actors::inject::network::mark_unreachable;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct LostIsrResponse;

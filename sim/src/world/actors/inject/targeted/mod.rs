@@ -19,10 +19,12 @@ pub mod unsafe_cancellation;
 pub mod voter_changes;
 pub mod worst_majority;
 
-use super::Active;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::world::env::{Actor, Env, Hook, Signal};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::Active;
+use trialog_sim_env::{Actor, Hook, Signal};
+
+use crate::world::host::{Env, Simulation};
 
 /// A targeted fault has finished.
 struct Done;
@@ -85,7 +87,7 @@ impl TargetedFaults {
     }
 }
 
-impl Actor for TargetedFaults {
+impl Actor<Simulation> for TargetedFaults {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Process, Hook::Stepped, Hook::Network, Hook::Disk]
     }

@@ -4,20 +4,22 @@
 
 use trialog_core::config::broker_key;
 use trialog_core::wire::Str;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{machine_of, node_id};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_client::Client;
+use trialog_sim_env::inject::inject;
+use trialog_sim_env::{Signal, newest};
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted, TargetedFaults};
-use crate::client::{Client, SECOND};
-use crate::faults::Fault;
-use crate::machine::{machine_of, node_id};
-use crate::net::MachineId;
 use crate::plan::ADMIN;
-use crate::trace::Injection;
-use crate::world::actors::inject::inject;
 use crate::world::actors::inject::voters::{
     can_lose_metadata, has_majority_without, replace_disks,
 };
 use crate::world::actors::operator::Operator;
-use crate::world::env::{Env, Signal, newest};
+use crate::world::host::{Env, clients};
 
 /// How long the machine waits for the others to take over. Its session ends sooner.
 const WAIT_SECONDS: u64 = 15;
@@ -61,14 +63,17 @@ impl Targeted for NewDisks {
         }
         if is_dispensable(env, machine, fault.planned.force)
             && env.actor::<Operator>().can_lose_replica(env, machine)
-            && env.checker.others_hold_metadata(machine, &env.machines)
+            && env
+                .host
+                .checker
+                .others_hold_metadata(machine, &env.machines)
         {
             env.emit_fault(machine, || Injection::DisksReplaced);
             for (topic, index) in lose_partitions(env, fault) {
-                if let Client::Admin(admin) = &mut env.clients[ADMIN] {
+                if let Client::Admin(admin) = &mut env.host.clients[ADMIN] {
                     admin.elect_uncleanly(env.now, topic, index);
                 }
-                env.wake_client(ADMIN, 0);
+                clients::wake(env, ADMIN, 0);
             }
             replace_disks(env, fault, machine);
             env.count(fault.name());
@@ -96,7 +101,7 @@ fn is_replacing(env: &Env) -> bool {
 fn lose_partitions(env: &mut Env, fault: &Active) -> Vec<(Str, i32)> {
     let image = newest(&env.machines).filter(|_| fault.planned.force);
     image.map_or_else(Vec::new, |image| {
-        env.checker.disks_lost(fault.machine, image)
+        env.host.checker.disks_lost(fault.machine, image)
     })
 }
 
@@ -108,7 +113,7 @@ pub fn is_dispensable(env: &Env, machine: MachineId, force: bool) -> bool {
         return false;
     };
     // The node with the newest image may be down.
-    image.offset == env.monitors.newest
+    image.offset == env.host.newest_metadata
         && can_lose_metadata(env, machine)
         && (!force || others_serve(env, machine))
         && image
@@ -138,8 +143,8 @@ fn others_serve(env: &Env, machine: MachineId) -> bool {
     others.all(|(_, other)| {
         !other.has_disk_failure
             && !other.stopping
-            && other
-                .node()
-                .is_some_and(|node| node.is_ready() && node.image().offset == env.monitors.newest)
+            && other.node().is_some_and(|node| {
+                node.is_ready() && node.image().offset == env.host.newest_metadata
+            })
     })
 }

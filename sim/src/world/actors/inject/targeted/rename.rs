@@ -1,13 +1,14 @@
 //! `death-in-rename`: a node crashes, or its disk fails, right after it begins to replace a log with its copy or to set a corrupt one aside.
 
 use trialog_core::io::DiskOp;
+use trialog_sim_base::faults::Fault::{DiskError, PowerCut, ProcessCrash};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::faults::Fault::{DiskError, PowerCut, ProcessCrash};
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::actors::inject::inject_after;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct InRename;

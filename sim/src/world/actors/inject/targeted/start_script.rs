@@ -1,14 +1,15 @@
 //! `quorum-state-deleted`: nodes crash, and from then on a start script deletes each controller's `quorum-state`.
 
 use trialog_core::quorum::state_file;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject;
+use trialog_sim_model::image::METADATA_LOG;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::check::image::METADATA_LOG;
-use crate::faults::Fault;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::actors::inject::inject;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct StartScript;
@@ -34,7 +35,12 @@ impl Targeted for StartScript {
     ) -> Option<Done> {
         matches!(signal, Signal::Starting { .. }).then_some(())?;
         // The only voter may reuse an epoch of which no record has left it, but the checkers identify a leadership by its epoch.
-        let has_peers = env.voters().possible().all(|voters| voters.len() > 1);
+        let has_peers = env
+            .host
+            .checker
+            .voters()
+            .possible()
+            .all(|voters| voters.len() > 1);
         let is_broker = env.machines[machine].roles().broker;
         let disk = &mut env.machines[machine].disk;
         let has_copy = disk

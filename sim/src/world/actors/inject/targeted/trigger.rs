@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::is_change;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::hardware::Pace;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::{inject, inject_after};
+use trialog_sim_env::{Actor, Hook, Signal};
+use trialog_sim_trace::Injection;
+
 use super::{Active, Done, Targeted};
-use crate::choice::Draws;
-use crate::client::{MILLISECOND, SECOND};
-use crate::disk::is_change;
-use crate::faults::Fault;
-use crate::hardware::Pace;
-use crate::net::MachineId;
 use crate::plan::Trigger;
-use crate::trace::Injection;
-use crate::world::actors::inject::{inject, inject_after};
-use crate::world::env::{Actor, Env, Hook, Signal};
+use crate::world::host::{Env, Simulation};
 
 /// A fault whose trigger has not occurred within this time is dropped.
 const TIMEOUT: u64 = 20 * SECOND;
@@ -24,7 +26,7 @@ pub struct FileChanges {
     seen: BTreeMap<u64, (&'static str, String)>,
 }
 
-impl Actor for FileChanges {
+impl Actor<Simulation> for FileChanges {
     fn hooks(&self) -> &'static [Hook] {
         &[Hook::Disk]
     }

@@ -3,16 +3,17 @@
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::{PartitionIndex, Uuid};
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::inject::network::{block, isolate};
+use trialog_sim_env::{Signal, newest};
+use trialog_sim_trace::Direction;
 
 use super::{Active, Done, Targeted};
-use crate::client::{MILLISECOND, SECOND};
-use crate::faults::Fault;
-use crate::machine::machine_of;
-use crate::net::MachineId;
-use crate::trace::Direction;
-use crate::world::actors::inject::inject_after;
-use crate::world::actors::inject::network::{block, isolate};
-use crate::world::env::{Env, Signal, newest};
+use crate::world::host::Env;
 
 /// How long the successor falls behind before the leader dies.
 const LAG: u64 = 1400 * MILLISECOND;

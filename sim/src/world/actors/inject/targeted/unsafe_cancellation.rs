@@ -3,18 +3,20 @@
 
 use trialog_core::metadata::Partition;
 use trialog_core::wire::Str;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::machine::{machine_of, node_id};
+use trialog_sim_base::message;
+use trialog_sim_base::names::topic_number;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::inject::network::block;
+use trialog_sim_trace::{Direction, Injection};
 
 use super::{Active, Done, Targeted};
-use crate::check::TopicPartition;
-use crate::client::topic_number;
-use crate::faults::Fault;
-use crate::machine::{machine_of, node_id};
-use crate::net::MachineId;
-use crate::trace::{Direction, Injection};
 use crate::world::actors::api_probes::ApiProbes;
-use crate::world::actors::inject::inject_after;
-use crate::world::actors::inject::network::block;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct UnsafeCancellation {
@@ -39,9 +41,10 @@ fn start_reassignment(env: &mut Env, fault: &mut Active) -> Option<UnsafeCancell
     // The checkers expect followers only in topics that were created with some. The admin reduces their partitions to one replica.
     let topics = node.image().topics.iter().filter(|topic| {
         topic_number(&topic.name)
-            .and_then(|name| env.checker.newest_of_name(name))
+            .and_then(|name| env.host.checker.newest_of_name(name))
             .is_some_and(|topic| {
-                env.checker
+                env.host
+                    .checker
                     .is_replicated(TopicPartition { topic, index: 0 })
             })
     });

@@ -2,19 +2,21 @@
 //! for a moment. Accepting it could create two disjoint majorities (Ongaro's correction of 2015; Redpanda b1e1e0298b).
 
 use trialog_core::ids::LeaderEpoch;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::machine_of;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::voter_set::Replica;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::network::{clog, isolate};
+use trialog_sim_env::inject::{inject, inject_after};
+use trialog_sim_model::voters::Change;
+use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
-use crate::check::voters::{Change, Replica};
-use crate::client::SECOND;
-use crate::faults::Fault;
-use crate::machine::machine_of;
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::actors::inject::network::{clog, isolate};
 use crate::world::actors::inject::voters::{begin, spare_replicas, voting_replicas};
-use crate::world::actors::inject::{inject, inject_after};
 use crate::world::actors::operator::{Operator, Task};
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 /// Waits for the leader of a later epoch than this one.
 #[derive(Clone, Debug)]
@@ -29,7 +31,7 @@ pub fn arm_early(env: &mut Env, mut fault: Active) {
         return;
     };
     let epoch = node.quorum().epoch();
-    if env.voters().committed().len() < 3 {
+    if env.host.checker.voters().committed().len() < 3 {
         inject(env, &fault.step(Fault::ProcessCrash, leader));
     } else {
         // The old leader appends a change that its successor truncates.
@@ -76,6 +78,8 @@ impl Targeted for Overlapping {
         let quorum = env.machines[machine].node()?.quorum();
         (matches!(signal, Signal::Stepped) && quorum.is_leading()).then_some(())?;
         let first = env
+            .host
+            .checker
             .voters()
             .pending()
             .find(|record| record.epoch == quorum.epoch())?

@@ -1,14 +1,16 @@
 //! `worst-majority`: only two nodes get the next metadata change. One loses power before its sync, and the other is isolated.
 
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::{Target, node_id};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::Signal;
+use trialog_sim_env::inject::inject_after;
+use trialog_sim_env::inject::network::clog;
+use trialog_sim_trace::Injection;
+
 use super::{Active, Done, Targeted};
-use crate::client::SECOND;
-use crate::faults::Fault;
-use crate::machine::{Target, node_id};
-use crate::net::MachineId;
-use crate::trace::Injection;
-use crate::world::actors::inject::inject_after;
-use crate::world::actors::inject::network::clog;
-use crate::world::env::{Env, Signal};
+use crate::world::host::Env;
 
 #[derive(Clone, Debug)]
 struct WorstMajority;

@@ -1,0 +1,11 @@
+//! The checkers of the quorum, the controller and replication.
+#![forbid(unsafe_code)]
+
+pub mod cluster;
+pub mod expansions;
+pub mod fencing;
+pub mod protection;
+pub mod quorum;
+pub mod registrations;
+pub mod replicas;
+pub mod voter_changes;

@@ -1,0 +1,67 @@
+//! Checks that an unclean start ends a broker's eligibility to lead (KIP-966), and that an intact
+//! broker keeps it. One that gives it up without a cause is no witness for a damaged broker's log.
+
+use std::collections::BTreeSet;
+
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::{Image, features};
+use trialog_core::wire::{ApiKey, BrokerRegistrationRequest};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_model::Model;
+use trialog_sim_model::observation::{Check, PeerRequest};
+use trialog_sim_model::traffic::body;
+
+/// The checker of broker registrations.
+#[derive(Clone, Debug, Default)]
+pub struct Registrations {
+    /// Incarnations that requested a registration without a previous broker epoch.
+    unclean: BTreeSet<Uuid>,
+    /// Incarnations that have appeared in the metadata.
+    registered: BTreeSet<Uuid>,
+    /// The brokers in the previous image.
+    brokers: BTreeSet<i32>,
+    /// A topic has had relaxed flushing, so a power loss may have taken its records.
+    had_relaxed_flush: bool,
+}
+
+impl Check for Registrations {
+    fn on_peer_request(&mut self, request: &PeerRequest<'_>, _: &mut Model) {
+        if request.header.api == ApiKey::BrokerRegistration
+            && let Some(request) =
+                body::<BrokerRegistrationRequest>(&mut request.body.clone(), request.header.version)
+        {
+            match request.previous_broker_epoch {
+                -1 => self.unclean.insert(request.incarnation_id),
+                _ => self.unclean.remove(&request.incarnation_id),
+            };
+        }
+    }
+
+    fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
+        self.had_relaxed_flush |=
+            (image.topics.iter()).any(|topic| model.rules_in(image, topic.id).loose_flush);
+        let known = std::mem::replace(&mut self.brokers, image.brokers.keys().copied().collect());
+        let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
+        for (id, broker) in &image.brokers {
+            let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
+            if !is_new || !self.unclean.contains(&broker.incarnation_id) {
+                continue;
+            }
+            let machine = machine_of(*id).and_then(|at| machines.get(at));
+            let is_intact = machine.is_some_and(|machine| !machine.disk.was_faulty());
+            if is_intact && has_elr && known.contains(id) && !self.had_relaxed_flush {
+                let message = format!(
+                    "broker {id} has all its synced data, but registered as one that may have lost records"
+                );
+                model.violate(Invariant::Isr, message);
+            }
+            let mut partitions = image.topics.partitions_after(None);
+            if partitions.any(|(.., partition)| partition.elr.contains(id)) {
+                let message =
+                    format!("broker {id} registered after an unclean start and is still in an ELR");
+                model.violate(Invariant::Fencing, message);
+            }
+        }
+    }
+}

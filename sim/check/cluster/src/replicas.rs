@@ -1,0 +1,367 @@
+//! The replicas of each partition, compared with each other after every step.
+//!
+//! A client loses a record only if a replica that lacks it is elected, which takes further faults. These rules need none: every member of the ISR
+//! and ELR has synced all committed records, the logs agree below the high watermark, and no replica truncates below its own high watermark.
+//! Two logs agree at an offset if the leader epoch there is the same. Reads the nodes' state; [`stored`](trialog_sim_model::stored) reads their disks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+use trialog_core::log::LogView;
+use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+use trialog_core::wire::Str;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::Model;
+use trialog_sim_model::observation::Check;
+use trialog_sim_model::replica_changes::{ReplicaChange, ReplicaState};
+use trialog_sim_model::rollback::Cause;
+
+/// A broker must remove a replica within this many nanoseconds after its image reassigns it.
+const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
+
+type Key = (Uuid, PartitionIndex);
+
+#[derive(Clone, Debug, Default)]
+struct History {
+    /// The name of the partition.
+    name: String,
+    /// The leader epoch of each committed offset; NONE where the record was deleted before the checker saw it.
+    epochs: Vec<LeaderEpoch>,
+    /// ISR and ELR by the newest metadata.
+    electable: Vec<i32>,
+    /// Its topic sets `flush.ms` or `flush.messages`.
+    loose_flush: bool,
+    /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
+    unflushed: BTreeSet<MachineId>,
+    /// All electable replicas were `unflushed` or destroyed, or an election was unclean. Committed records may be lost, as in Kafka, and the
+    /// replicas are not compared any more.
+    is_rolled_back: bool,
+}
+
+/// The committed history of each partition.
+#[derive(Clone, Debug, Default)]
+pub struct Replicas {
+    histories: BTreeMap<Key, History>,
+    /// A scenario may request unclean elections, so it keeps no histories.
+    is_scenario: bool,
+    /// Since when each machine has held a replica that its own image assigns to other brokers.
+    moved: BTreeMap<(MachineId, Key), u64>,
+}
+
+fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
+    let dir = format!("{}-{}", of.topic, of.index);
+    let subject = model.subject_of_dir(&dir, Some(end.0 - 1));
+    model.violate_of(subject, invariant, format!("{dir}: {what}"));
+}
+
+/// The log of a replica that is open and not being truncated.
+fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
+    let view = node.store().view(replica.log);
+    view.filter(|view| view.online && replica.is_open() && !replica.is_truncating())
+}
+
+impl History {
+    fn end(&self) -> Offset {
+        Offset(self.epochs.len() as i64)
+    }
+
+    /// Whether the replica's last record below `end` is the committed one.
+    fn agrees(&self, node: &Node, replica: &Partition, end: Offset) -> bool {
+        let last = Offset(end.0 - 1);
+        let committed = usize::try_from(last.0)
+            .ok()
+            .and_then(|at| self.epochs.get(at));
+        let actual = node.store().epoch_at(replica.log, last);
+        committed
+            .is_none_or(|epoch| actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE))
+    }
+
+    fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
+        let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
+        if !self.is_rolled_back
+            && self.loose_flush
+            && electable.all(|at| self.unflushed.contains(&at))
+        {
+            self.is_rolled_back = true;
+            model.roll_back(&self.name, Cause::Flush);
+        }
+        if self.is_rolled_back {
+            return;
+        }
+        let end = self.end();
+        for id in &self.electable {
+            // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
+            if let Some(at) = machine_of(*id).filter(|at| !model.is_damaged(*at, &self.name))
+                && let Some(node) = machines.get(at).and_then(Machine::node)
+                && let Some(replica) = node.partitions().find(key.0, key.1)
+                && let Some(view) = log(node, replica)
+                && (view.acknowledged < end || !self.agrees(node, replica, end))
+            {
+                let what = format!(
+                    "the offsets below {end} are committed, but node {id}, which is in the ISR or ELR, {} {}",
+                    if view.acknowledged < end {
+                        "has synced only those below"
+                    } else {
+                        "has different records in its log, which is synced up to"
+                    },
+                    view.acknowledged
+                );
+                violate(model, replica, end, Invariant::Lost, &what);
+            }
+        }
+    }
+}
+
+impl Check for Replicas {
+    fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
+        if !self.is_scenario {
+            self.observe_metadata(image, machines, model);
+        }
+    }
+
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        self.replica_changed(change, model);
+    }
+
+    fn on_power_loss(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
+        self.power_failed(machine, machines, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        self.audit(machines, model);
+    }
+}
+
+impl Replicas {
+    /// Compares no replicas, because the run is a scenario.
+    pub fn exempt_scenario(&mut self) {
+        self.is_scenario = true;
+    }
+
+    /// Updates the electable replicas from `image`, the newest metadata image that any node has.
+    fn observe_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
+        self.histories
+            .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
+        for (topic, index, partition) in image.topics.partitions_after(None) {
+            let key = (topic, PartitionIndex(index));
+            let history = self.histories.entry(key).or_insert_with(|| History {
+                loose_flush: model.rules_in(image, topic).loose_flush,
+                name: image
+                    .topics
+                    .by_id(topic)
+                    .map_or_else(String::new, |topic| format!("{}-{index}", topic.name)),
+                ..History::default()
+            });
+            let electable = [partition.isr.as_slice(), &partition.elr].concat();
+            // An unclean election replaces the entire ISR and ELR. Its winner may be fenced again within the same image.
+            let is_unclean = partition.leader_epoch.0 > 0
+                && !electable.is_empty()
+                && !electable.iter().any(|id| history.electable.contains(id));
+            if is_unclean && model.rules_in(image, topic).unclean {
+                history.is_rolled_back = true;
+                model.roll_back(&history.name, Cause::UncleanElection);
+            }
+            history.electable = electable;
+            history.check_electable(key, machines, model);
+        }
+    }
+
+    /// Rolls back the partitions whose only electable replica was on the destroyed disks of `machine`. Returns those that have other
+    /// replicas, and so need an unclean election.
+    pub fn disks_lost(
+        &mut self,
+        machine: MachineId,
+        image: &Image,
+        model: &mut Model,
+    ) -> Vec<(Str, i32)> {
+        let mut offline = Vec::new();
+        let is_lost = |id: &i32| machine_of(*id) == Some(machine);
+        for (topic, index, partition) in image.topics.partitions_after(None) {
+            if let Some(history) = self.histories.get_mut(&(topic, PartitionIndex(index)))
+                && partition.replicas.iter().any(is_lost)
+                && history.electable.iter().all(is_lost)
+            {
+                history.is_rolled_back = true;
+                let cause = match partition.replicas.len() {
+                    1 => Cause::OneReplica,
+                    _ => Cause::OneInSyncReplica,
+                };
+                model.roll_back(&history.name, cause);
+                let topic = image
+                    .topics
+                    .by_id(topic)
+                    .filter(|_| cause == Cause::OneInSyncReplica);
+                offline.extend(topic.map(|topic| (topic.name.clone(), index)));
+            }
+        }
+        offline
+    }
+
+    /// The power of `machine` has failed.
+    fn power_failed(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
+        for (key, history) in self
+            .histories
+            .iter_mut()
+            .filter(|(_, history)| history.loose_flush)
+        {
+            history.unflushed.insert(machine);
+            history.check_electable(*key, machines, model);
+        }
+    }
+
+    /// Checks that no broker keeps a replica that was reassigned.
+    fn audit(&mut self, machines: &[Machine], model: &mut Model) {
+        let before = std::mem::take(&mut self.moved);
+        for (at, machine) in machines.iter().enumerate() {
+            let Some(node) = machine.node() else { continue };
+            for replica in node.partitions().iter() {
+                let known = node
+                    .image()
+                    .topics
+                    .partition(replica.topic_id, replica.index.0);
+                if known
+                    .is_none_or(|state| state.replicas.iter().any(|id| machine_of(*id) == Some(at)))
+                {
+                    continue;
+                }
+                let key = (at, (replica.topic_id, replica.index));
+                let since = before.get(&key).copied().unwrap_or(model.now);
+                self.moved.insert(key, since);
+                if since + REMOVAL_TIMEOUT <= model.now {
+                    let what = format!("node {} keeps a replica that was reassigned", at + 1);
+                    violate(
+                        model,
+                        replica,
+                        replica.high_watermark(),
+                        Invariant::Replay,
+                        &what,
+                    );
+                }
+            }
+        }
+    }
+
+    fn replica_changed(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        let ReplicaChange {
+            machine,
+            machines,
+            node,
+            replica,
+            before,
+            after,
+        } = *change;
+        let (id, high_watermark, epoch) = (machine + 1, after.high_watermark, after.epoch);
+        let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
+        if before.map(committed) == Some(committed(after)) {
+            return;
+        }
+        let key = (replica.topic_id, replica.index);
+        let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica)) else {
+            return;
+        };
+        if history.is_rolled_back {
+            return;
+        }
+        if high_watermark >= history.end() {
+            history.unflushed.remove(&machine);
+        }
+        // It may have lost the records below its checkpointed high watermark, or have older ones.
+        if model.is_damaged(machine, &history.name) && !replica.leads() {
+            return;
+        }
+        let mut fail =
+            |invariant, what: String| violate(model, replica, high_watermark, invariant, &what);
+        // An empty replica steps back to the start of the batch in which its leader's log begins.
+        if let Some(before) = before.filter(|_| view.log_start < view.end)
+            && before.high_watermark > high_watermark
+        {
+            let before = before.high_watermark;
+            fail(
+                Invariant::HighWatermarkRegressed,
+                format!(
+                    "node {id} truncated to {high_watermark}, below its high watermark {before}"
+                ),
+            );
+        }
+        if !history.agrees(node, replica, high_watermark.min(history.end())) {
+            fail(
+                Invariant::InconsistentOffset,
+                format!(
+                    "the log of node {id} differs from the committed records below its high watermark {high_watermark}"
+                ),
+            );
+        }
+        if replica.leads() {
+            if view.last_epoch != epoch {
+                let last = view.last_epoch;
+                fail(
+                    Invariant::LeaderEpoch,
+                    format!(
+                        "node {id} leads in epoch {epoch}, and the last epoch of its log is {last}"
+                    ),
+                );
+            }
+            let new = (history.end().0..high_watermark.0).map(Offset);
+            history
+                .epochs
+                .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
+        }
+        history.check_electable(key, machines, model);
+    }
+}
+
+/// A partition whose replication has not recovered; one of the clients' topics if there is any.
+///
+/// Every replica must be in sync, unless [`is_beyond_repair`]. Then a leader must serve if an intact replica is in sync.
+#[must_use]
+pub fn under_replicated(image: &Image, machines: &[Machine], model: &Model) -> Option<String> {
+    let stuck = image
+        .topics
+        .partitions_after(None)
+        .filter_map(|(topic, index, state)| {
+            let leader = machine_of(state.leader.0).and_then(|at| machines.get(at)?.node());
+            let replica =
+                leader.and_then(|node| node.partitions().find(topic, PartitionIndex(index)));
+            let is_served = replica.is_some_and(Partition::is_open);
+            if is_served && state.isr.len() == state.replicas.len() {
+                return None;
+            }
+            let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
+            match model.subject_of_dir(&dir, None) {
+                Subject::Partition(tp, _) if is_beyond_repair(image, state, tp, model) => {
+                    let mut isr = state.isr.iter().filter_map(|id| machine_of(*id));
+                    (!is_served && can_report(image) && isr.any(|at| !model.is_corrupt_on(at, tp)))
+                        .then_some(dir)
+                }
+                _ => Some(dir),
+            }
+        });
+    stuck.min_by_key(|dir| dir.starts_with(OFFSETS_TOPIC))
+}
+
+/// Whether a partition has a corrupt replica, and no intact leader from which a broker could repair it.
+#[must_use]
+pub fn is_beyond_repair(
+    image: &Image,
+    state: &metadata::Partition,
+    tp: TopicPartition,
+    model: &Model,
+) -> bool {
+    let has_intact_leader =
+        machine_of(state.leader.0).is_some_and(|at| !model.is_corrupt_on(at, tp));
+    model.is_corrupt(tp) && !(has_intact_leader && can_report(image))
+}
+
+/// Without directory ids a broker cannot report a corrupt replica.
+fn can_report(image: &Image) -> bool {
+    image
+        .brokers
+        .values()
+        .all(|broker| !broker.log_dirs.is_empty())
+}

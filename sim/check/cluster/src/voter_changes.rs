@@ -1,0 +1,46 @@
+//! Keeps the shared [`VoterHistory`](trialog_sim_model::voters::VoterHistory) current, and reports the nodes that break its rules.
+
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::io::Effect;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_model::Model;
+use trialog_sim_model::observation::{Check, Step};
+
+/// The checker of voter sets.
+#[derive(Clone, Debug, Default)]
+pub struct VoterChanges;
+
+impl Check for VoterChanges {
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        _: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        let machine = &step.machines[step.machine];
+        let checked = model.voters.stepped(machine, model.now);
+        report(machine, checked, model);
+    }
+
+    fn on_cluster_audit(&mut self, machines: &[Machine], model: &mut Model) {
+        if model.voters.records().is_empty() {
+            return;
+        }
+        for machine in machines {
+            report(machine, model.voters.check_snapshots(machine), model);
+        }
+    }
+}
+
+/// An error completes "node N …".
+fn report(machine: &Machine, checked: Result<(), String>, model: &mut Model) {
+    if let Err(problem) = checked {
+        model.violate(
+            Invariant::VoterSet,
+            format!("node {} {problem}", machine.replica().id),
+        );
+    }
+}

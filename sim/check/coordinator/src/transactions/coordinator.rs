@@ -1,0 +1,278 @@
+//! The committed records of `__transaction_state`. Each needs a cause: a request, a deadline, or the markers of its transaction. Each marker
+//! and each transactional batch in turn needs such a record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::config::Config;
+use trialog_core::wire::Str;
+use trialog_core::work::{self, Job, JobResult};
+use trialog_sim_model::Model;
+
+use super::history::{Histories, PartitionName};
+use super::replay::{Batch, Marker, Producer};
+use super::state::{self, Shown, State, Status};
+
+/// Wall clocks count whole milliseconds.
+const ROUNDING_MS: i64 = 2;
+/// A node without faults handles a timer within this time.
+const TIMER_SLACK_MS: i64 = 2000;
+
+/// What the rules need to know besides the record.
+pub(super) struct Context<'a> {
+    pub config: &'a Config,
+    /// The partitions whose markers can be checked.
+    pub histories: &'a Histories,
+    /// No fault so far could have delayed a timer of a coordinator, or its write.
+    pub is_prompt: bool,
+}
+
+/// One committed record.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub state: Option<State>,
+    committed_at: u64,
+}
+
+/// The history of one transactional id.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TransactionalId {
+    /// Its partition of `__transaction_state`.
+    pub partition: i32,
+    pub entries: Vec<Entry>,
+    /// The EndTxn requests that nodes have received: their producer, whether they commit, and whether they start a new epoch.
+    pub end_requests: BTreeSet<(Producer, bool, bool)>,
+    /// The number of InitProducerId requests that may still abort a transaction.
+    pub open_inits: u32,
+    /// The producer of the latest transaction, before its end changed the epoch.
+    writer: Producer,
+    /// The leader epoch in which the current timeout or expiry began.
+    deadline_epoch: i32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Coordinator {
+    pub ids: BTreeMap<Str, TransactionalId>,
+    /// The producers for which a client has sent markers itself (KIP-664).
+    pub marked_by_clients: BTreeSet<Producer>,
+    /// The transactional id of each producer id.
+    owners: BTreeMap<i64, Str>,
+    /// The markers that committed decisions call for, each with the first leader epoch that had such a decision.
+    decisions: BTreeMap<(Producer, bool, PartitionName), i32>,
+    /// The producers whose transaction was incomplete at a change of the coordinator. The deposed one still confirms their writes, because
+    /// Kafka's `TransactionCoordinator.handleVerifyPartitionsInTransaction` appends nothing.
+    inherited: BTreeSet<Producer>,
+}
+
+impl TransactionalId {
+    fn latest(&self) -> Option<&State> {
+        self.entries.last()?.state.as_ref()
+    }
+
+    /// Checks the cause of a legal transition. `now_ms` is the wall-clock time of its coordinator.
+    fn check_cause(
+        &self,
+        next: &Entry,
+        now_ms: i64,
+        cx: &Context<'_>,
+        model: &Model,
+    ) -> Result<(), String> {
+        let (Some(entry), Some(before)) = (self.entries.last(), self.latest()) else {
+            return Ok(());
+        };
+        let (since_ms, limit_ms, interval_ms) = match before.status {
+            Status::Prepare(commit) => {
+                return check_markers(entry, before, commit, next, cx.histories);
+            }
+            Status::Ongoing => (
+                before.start_ms,
+                i64::from(before.timeout_ms),
+                cx.config
+                    .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
+            ),
+            Status::Empty | Status::Complete(_) => (
+                before.update_ms,
+                cx.config.transactional_id_expiration_ms(),
+                cx.config
+                    .transaction_remove_expired_transaction_cleanup_interval_ms(),
+            ),
+        };
+        let age_ms = now_ms - since_ms;
+        let has_one_clock = self.deadline_epoch == next.leader_epoch && model.clock_set.is_empty();
+        if has_one_clock && cx.is_prompt && age_ms - TIMER_SLACK_MS - interval_ms > limit_ms {
+            return Err(format!(
+                "only after {age_ms} ms, although its limit of {limit_ms} ms is checked every {interval_ms} ms"
+            ));
+        }
+        let is_due = !has_one_clock || age_ms + ROUNDING_MS >= limit_ms;
+        let has_cause = match next
+            .state
+            .as_ref()
+            .map(|state| (state.status, state.producer))
+        {
+            None => is_due,
+            Some((Status::Prepare(commit), producer)) => {
+                let bumps_epoch = producer != before.producer || before.status.is_idle();
+                let is_fence = before.status == Status::Ongoing && bumps_epoch && !commit;
+                self.end_requests
+                    .contains(&(before.producer, commit, bumps_epoch))
+                    || (is_fence && (is_due || self.open_inits > 0))
+            }
+            Some(_) => true,
+        };
+        match has_cause {
+            true => Ok(()),
+            false => Err(format!(
+                "without a request for that, after {age_ms} of {limit_ms} ms"
+            )),
+        }
+    }
+}
+
+/// Checks that every partition has committed the marker of a decision before its `completion`.
+fn check_markers(
+    decision: &Entry,
+    state: &State,
+    commit: bool,
+    completion: &Entry,
+    histories: &Histories,
+) -> Result<(), String> {
+    let epochs = decision.leader_epoch..=completion.leader_epoch;
+    let unmarked = state.partitions.iter().find(|partition| {
+        histories.get(*partition).is_some_and(|history| {
+            let mut markers = history.markers_since(decision.committed_at, state.producer);
+            !markers
+                .any(|marker| marker.commit == commit && epochs.contains(&marker.coordinator_epoch))
+        })
+    });
+    unmarked.map_or(Ok(()), |(topic, index)| {
+        Err(format!("before {topic}-{index} has committed its marker, with a coordinator epoch in {epochs:?}"))
+    })
+}
+
+impl Coordinator {
+    /// Applies a batch that a `partition` of `__transaction_state` has committed.
+    pub fn commit(
+        &mut self,
+        partition: i32,
+        batch: &Batch,
+        cx: &Context<'_>,
+        model: &mut Model,
+    ) -> Result<(), String> {
+        let invalid = || "is not a state of a transactional id".to_owned();
+        let JobResult::Unpacked(Ok(unpacked)) = work::run(Job::Unpack {
+            block: batch.bytes.clone(),
+        }) else {
+            return Err(invalid());
+        };
+        for record in unpacked.into_iter().flat_map(|batch| batch.records) {
+            let decoded = record.key.and_then(|key| state::decode(key, record.value));
+            let (name, state) = decoded.ok_or_else(invalid)?;
+            let next = Entry {
+                offset: batch.offset(),
+                leader_epoch: batch.header.leader_epoch.0,
+                state,
+                committed_at: model.now,
+            };
+            let id = self.ids.entry(name.clone()).or_default();
+            id.partition = partition;
+            let now_ms = batch.header.max_timestamp;
+            let checked = match &next.state {
+                Some(state) if state.update_ms != now_ms => {
+                    Err(format!("at time {now_ms}, but records {}", state.update_ms))
+                }
+                state if state::is_legal(id.latest(), state.as_ref()) => {
+                    id.check_cause(&next, now_ms, cx, model)
+                }
+                _ => Err("although Kafka has no such transition".to_owned()),
+            };
+            checked.map_err(|why| {
+                format!(
+                    "changes {name} from {} to {} {why}",
+                    Shown(id.latest()),
+                    Shown(next.state.as_ref())
+                )
+            })?;
+            self.apply(name, next, model);
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, name: Str, next: Entry, model: &mut Model) {
+        let id = self.ids.entry(name.clone()).or_default();
+        let before = id.latest().map(|state| (state.status, state.producer.0));
+        let is_new_coordinator = id
+            .entries
+            .last()
+            .is_some_and(|last| last.leader_epoch != next.leader_epoch);
+        if is_new_coordinator && before.is_some_and(|(status, _)| !status.is_idle()) {
+            self.inherited.insert(id.writer);
+        }
+        if let Some(state) = &next.state {
+            if before.is_none_or(|(_, producer_id)| producer_id != state.producer.0) {
+                model.producer_id(state.producer.0);
+                self.owners.insert(state.producer.0, name);
+            }
+            if state.status != Status::Ongoing
+                || before.is_none_or(|(status, _)| status != Status::Ongoing)
+            {
+                id.deadline_epoch = next.leader_epoch;
+            }
+            match state.status {
+                Status::Ongoing => id.writer = state.producer,
+                Status::Prepare(commit) => {
+                    for partition in &state.partitions {
+                        let marker = (state.producer, commit, partition.clone());
+                        self.decisions.entry(marker).or_insert(next.leader_epoch);
+                    }
+                }
+                Status::Empty | Status::Complete(_) => {}
+            }
+        }
+        id.entries.push(next);
+    }
+
+    fn owner(&self, producer_id: i64) -> Option<&TransactionalId> {
+        self.ids.get(self.owners.get(&producer_id)?)
+    }
+
+    /// Whether the producer has a transaction whose end is not decided.
+    pub fn is_undecided(&self, producer_id: i64) -> bool {
+        let state = self.owner(producer_id).and_then(TransactionalId::latest);
+        state
+            .is_some_and(|state| state.status == Status::Ongoing && state.producer.0 == producer_id)
+    }
+
+    /// Describes a marker that no committed decision calls for.
+    pub fn undecided_marker(
+        &self,
+        partition: &PartitionName,
+        producer: Producer,
+        marker: Marker,
+    ) -> Option<String> {
+        let Marker {
+            commit,
+            coordinator_epoch,
+        } = marker;
+        let decided_in = self.decisions.get(&(producer, commit, partition.clone()));
+        let is_decided = decided_in.is_some_and(|epoch| *epoch <= coordinator_epoch);
+        (!is_decided && !self.marked_by_clients.contains(&producer)).then(|| {
+            let ((id, epoch), kind) = (producer, if commit { "a commit" } else { "an abort" });
+            let state = Shown(self.owner(id).and_then(TransactionalId::latest));
+            format!("{kind} marker for epoch {epoch} of producer {id} from coordinator epoch {coordinator_epoch}, but the committed state of its transactional id is {state}")
+        })
+    }
+
+    /// Describes a transactional batch that is committed outside a transaction with its partition. No marker would ever end it (KIP-890).
+    pub fn stray_batch(&self, partition: &PartitionName, producer: Producer) -> Option<String> {
+        let owner = self.owner(producer.0);
+        let state = owner.and_then(TransactionalId::latest);
+        let is_inside = owner.is_some_and(|owner| owner.writer == producer)
+            && state.is_some_and(|state| state.partitions.contains(partition));
+        (!is_inside && !self.inherited.contains(&producer)).then(|| {
+            let (id, epoch) = producer;
+            format!("a transactional batch of epoch {epoch} of producer {id}, but the committed state of its transactional id is {}", Shown(state))
+        })
+    }
+}

@@ -1,0 +1,427 @@
+//! Checks transactions by their causes: the logs of the replicas, the records of the coordinator, and the responses on the wire.
+//!
+//! It reads each batch from the disk when a replica has written it, and applies the rules when the first replica has committed it. It runs
+//! only if a client has declared a transactional topic. Such a plan permits no loss of committed records, and no fault corrupts that topic.
+
+mod coordinator;
+mod history;
+mod replay;
+mod replica;
+mod responses;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::ids::{ConnId, LogId};
+use trialog_core::io::{Effect, Input};
+use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+use trialog_core::wire::{
+    ApiKey, DeleteRecordsRequest, Parts, Reader, RequestHeader, Str, batch, response_correlation_id,
+};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::{Machine, node_id};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
+use trialog_sim_model::Model;
+use trialog_sim_model::observation::{Check, NodeAudit, Step};
+use trialog_sim_model::replica_changes::ReplicaChange;
+use trialog_sim_model::traffic::{LENGTH, body};
+
+use coordinator::{Context, Coordinator};
+use history::{Histories, PartitionName};
+pub use replay::AbortedTransaction;
+use replay::Batch;
+use replica::{OpenReplica, ReplicaLog};
+use responses::{APIS, Exchange, InFlight};
+
+/// The checker of transaction coordinators, markers and transactional replicas.
+#[derive(Clone, Debug, Default)]
+pub struct TransactionModel {
+    /// The topics that it follows. Empty while it does not run.
+    topics: BTreeSet<Str>,
+    /// Idle producers expire during the run, and partitions then accept any epoch.
+    producers_expire: bool,
+    /// A process has ended, or a partition of `__transaction_state` has had a replica outside its ISR.
+    is_disturbed: bool,
+    logs: BTreeMap<(MachineId, LogId), ReplicaLog>,
+    histories: Histories,
+    coordinator: Coordinator,
+    /// By connection and correlation id.
+    requests: BTreeMap<(ConnId, i32), InFlight>,
+}
+
+impl Check for TransactionModel {
+    fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
+        let Input::Frame { conn, frame } = input else {
+            return;
+        };
+        if self.topics.is_empty() || conn_role(*conn) == ConnRole::Outbound {
+            return;
+        }
+        let is_api = |api: &ApiKey| frame.starts_with(&api.code().to_be_bytes());
+        if APIS.iter().any(is_api) {
+            self.request_received(step, *conn, frame);
+        } else if is_api(&ApiKey::DeleteRecords) {
+            self.deletion_received(frame);
+        }
+    }
+
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        // A single node reports no changes of replicas.
+        if step.machines.len() == 1 {
+            self.update_node(step.machine, step.machines, model);
+        }
+        if self.requests.is_empty() {
+            return;
+        }
+        for effect in effects {
+            if let Effect::Send { conn, parts } = effect
+                && self
+                    .requests
+                    .range((*conn, i32::MIN)..=(*conn, i32::MAX))
+                    .next()
+                    .is_some()
+            {
+                self.update_node(step.machine, step.machines, model);
+                self.response_sent(step, *conn, parts, model);
+            }
+        }
+    }
+
+    fn on_metadata(&mut self, image: &Image, _: &[Machine], _: &mut Model) {
+        let topic = image.topics.by_name(TRANSACTIONS_TOPIC);
+        let mut partitions = topic
+            .into_iter()
+            .flat_map(|topic| topic.partitions.values());
+        self.is_disturbed |=
+            partitions.any(|partition| partition.isr.len() < partition.replicas.len());
+    }
+
+    fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
+        if change.before.is_none() {
+            self.logs.remove(&(change.machine, change.replica.log));
+        }
+        self.update_replica(
+            change.machine,
+            change.machines,
+            change.node,
+            change.replica,
+            model,
+        );
+    }
+
+    fn on_close(&mut self, conn: ConnId, _: &mut Model) {
+        self.requests.retain(|(of, _), _| *of != conn);
+    }
+
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        self.is_disturbed = true;
+        self.logs.retain(|(of, _), _| *of != machine);
+        self.requests
+            .retain(|_, request| request.machine != machine);
+    }
+
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        let (machine, disk) = (audit.view.machine, audit.view.disk);
+        let Some(node) = audit.view.node() else {
+            return;
+        };
+        self.update_node(machine, audit.view.machines, model);
+        for replica in node.partitions().iter() {
+            if let Some(log) = self.logs.get_mut(&(machine, replica.log))
+                && let Some(open) = OpenReplica::new(disk, node, replica)
+            {
+                check_replica(
+                    machine,
+                    log,
+                    &open,
+                    ReplicaLog::wrong_aborted_transactions,
+                    model,
+                );
+            }
+        }
+    }
+
+    /// The faults after the final read destroy committed records.
+    fn on_finish(&mut self, _: &mut Model) {
+        *self = TransactionModel::default();
+    }
+}
+
+fn check_replica(
+    machine: MachineId,
+    log: &mut ReplicaLog,
+    open: &OpenReplica<'_>,
+    rule: fn(&ReplicaLog, &OpenReplica<'_>) -> Option<String>,
+    model: &mut Model,
+) {
+    if let Some(wrong) = log.check(open, rule) {
+        let message = format!("{}: node {} {wrong}", open.name(), node_id(machine));
+        model.violate(Invariant::Atomicity, message);
+    }
+}
+
+/// Whether a fault may have delayed the timers or the writes of the current process.
+fn was_delayed(machine: &Machine) -> bool {
+    machine
+        .paused_until
+        .max(machine.slow_until)
+        .max(machine.starved_until)
+        > 0
+        || machine.has_disk_failure
+        || machine.has_stalled
+}
+
+impl TransactionModel {
+    /// Follows a topic that is never deleted, from its creation on.
+    pub fn follow(&mut self, topic: String, producers_expire: bool) {
+        self.topics.extend([
+            topic.into(),
+            OFFSETS_TOPIC.into(),
+            TRANSACTIONS_TOPIC.into(),
+        ]);
+        self.producers_expire |= producers_expire;
+    }
+
+    /// A client has received the last stable offset of a partition.
+    pub fn stable_offset_received(
+        &self,
+        partition: &PartitionName,
+        stable: i64,
+        model: &mut Model,
+    ) {
+        let history = self
+            .histories
+            .get(partition)
+            .filter(|history| !history.is_trimmed);
+        let mut open = history
+            .into_iter()
+            .flat_map(|history| history.replay.open_spans());
+        if let Some(span) =
+            open.find(|span| span.first < stable && self.coordinator.is_undecided(span.producer_id))
+        {
+            let message = format!(
+                "{}-{}: a client received the last stable offset {stable}, but the transaction of producer {} at offset {} is open",
+                partition.0, partition.1, span.producer_id, span.first
+            );
+            model.violate(Invariant::Atomicity, message);
+        }
+    }
+
+    /// A `read_committed` fetch has returned `records` and the list `aborted`.
+    pub fn batches_received(
+        &self,
+        partition: &PartitionName,
+        records: &Bytes,
+        aborted: Vec<AbortedTransaction>,
+        model: &mut Model,
+    ) {
+        let batches = Vec::from_iter(
+            batch::batches(records)
+                .map_while(Result::ok)
+                .map(Batch::new),
+        );
+        let history = self.histories.get(partition);
+        if let Some(misread) =
+            history.and_then(|history| history.replay.misread(batches.iter(), aborted))
+        {
+            let (topic, index) = partition;
+            let message =
+                format!("{topic}-{index}: the aborted transactions of a fetch response {misread}");
+            model.violate(Invariant::Atomicity, message);
+        }
+        if let Some(last) = batches.last() {
+            self.stable_offset_received(partition, last.end(), model);
+        }
+    }
+
+    fn deletion_received(&mut self, frame: &Bytes) -> Option<()> {
+        let mut reader = Reader::new(frame.clone());
+        let version = RequestHeader::decode(&mut reader).ok()?.version;
+        let topics = body::<DeleteRecordsRequest>(&mut reader, version)?.topics;
+        for topic in topics
+            .iter()
+            .filter(|topic| self.topics.contains(&topic.name))
+        {
+            for partition in &topic.partitions {
+                let partition = (topic.name.clone(), partition.partition_index);
+                self.histories.entry(partition).or_default().is_trimmed = true;
+            }
+        }
+        Some(())
+    }
+
+    fn request_received(&mut self, step: &Step<'_>, conn: ConnId, frame: &Bytes) -> Option<()> {
+        let mut body = Reader::new(frame.clone());
+        let header = RequestHeader::decode(&mut body).ok()?;
+        let request = InFlight {
+            machine: step.machine,
+            api: header.api,
+            version: header.version,
+            body,
+            arrived: step.now,
+            is_restricted: is_probe(conn),
+            high_watermarks: responses::high_watermarks(step.machines[step.machine].node()?),
+        };
+        request.note_cause(
+            conn_role(conn) == ConnRole::ServesClient,
+            &mut self.coordinator,
+        );
+        self.requests.insert((conn, header.correlation_id), request);
+        Some(())
+    }
+
+    fn response_sent(
+        &mut self,
+        step: &Step<'_>,
+        conn: ConnId,
+        parts: &Parts,
+        model: &mut Model,
+    ) -> Option<()> {
+        let (frame, host) = (
+            parts.to_bytes().slice(LENGTH..),
+            &step.machines[step.machine],
+        );
+        let request = self
+            .requests
+            .remove(&(conn, response_correlation_id(&frame).ok()?))?;
+        let exchange = Exchange {
+            request: &request,
+            frame,
+            node: host.node()?,
+            is_stopping: host.stopping,
+            coordinator: &self.coordinator,
+            histories: &self.histories,
+        };
+        if let Some(mismatch) = exchange.mismatch() {
+            let (node, api, version) = (node_id(step.machine), request.api.name(), request.version);
+            let message = format!("node {node} responded to {api} v{version} with {mismatch}");
+            model.violate(Invariant::TransactionModel, message);
+        }
+        let id = exchange.settled_init()?;
+        self.coordinator.ids.get_mut(&id)?.open_inits -= 1;
+        Some(())
+    }
+
+    fn update_node(&mut self, machine: MachineId, machines: &[Machine], model: &mut Model) {
+        if let Some(node) = machines[machine].node().filter(|_| !self.topics.is_empty()) {
+            for replica in node.partitions().iter() {
+                self.update_replica(machine, machines, node, replica, model);
+            }
+        }
+    }
+
+    /// Reads what a replica has written, checks its state, and applies what it is the first to commit.
+    fn update_replica(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        node: &Node,
+        replica: &Partition,
+        model: &mut Model,
+    ) {
+        if !self.topics.contains(&replica.topic) {
+            return;
+        }
+        let key = (machine, replica.log);
+        let Some(open) = OpenReplica::new(&machines[machine].disk, node, replica) else {
+            self.logs.remove(&key);
+            return;
+        };
+        let offsets = (open.view.written, replica.high_watermark());
+        let log = match self.logs.get_mut(&key) {
+            Some(log) if log.offsets == offsets => return,
+            Some(log) if log.offsets.0 <= offsets.0 => {
+                log.update(&open);
+                log
+            }
+            _ => {
+                self.logs.remove(&key);
+                let log = self.logs.entry(key).or_insert(ReplicaLog::load(&open));
+                check_replica(
+                    machine,
+                    log,
+                    &open,
+                    ReplicaLog::wrong_aborted_transactions,
+                    model,
+                );
+                log
+            }
+        };
+        check_replica(machine, log, &open, ReplicaLog::wrong_stable_offset, model);
+
+        let partition = (replica.topic.clone(), replica.index.0);
+        let history = self.histories.entry(partition.clone()).or_default();
+        history.is_compacted |= open.view.config.compact;
+        let (mut end, high_watermark) = (history.replay.end(), offsets.1.0);
+        let committed = log
+            .replay
+            .batches_from(end)
+            .take_while(|batch| batch.end() <= high_watermark);
+        for batch in Vec::from_iter(committed.cloned()) {
+            if batch.offset() != end {
+                break;
+            }
+            end = batch.end();
+            if let Err((invariant, what)) = self.commit(&partition, &batch, machines, node, model) {
+                model.violate(
+                    invariant,
+                    format!("{}: offset {} {what}", open.name(), batch.offset()),
+                );
+            }
+        }
+        // A corrupt file of an internal topic hides committed batches, and no rule holds without them.
+        if end < high_watermark {
+            *self = TransactionModel::default();
+        }
+    }
+
+    fn commit(
+        &mut self,
+        partition: &PartitionName,
+        batch: &Batch,
+        machines: &[Machine],
+        node: &Node,
+        model: &mut Model,
+    ) -> Result<(), (Invariant, String)> {
+        let history = self.histories.entry(partition.clone()).or_default();
+        if let Some(broken) = history
+            .push(batch, model.now)
+            .filter(|_| !self.producers_expire)
+        {
+            return Err(broken);
+        }
+        let stray = match batch.marker {
+            Some(marker) => self
+                .coordinator
+                .undecided_marker(partition, batch.producer(), marker),
+            None if batch.is_transactional_data() && !self.producers_expire => {
+                self.coordinator.stray_batch(partition, batch.producer())
+            }
+            None => None,
+        };
+        let checked = match stray {
+            Some(what) => Err(format!("is {what}")),
+            None if partition.0 == TRANSACTIONS_TOPIC && batch.marker.is_none() => {
+                let cx = Context {
+                    config: node.config(),
+                    histories: &self.histories,
+                    is_prompt: !self.is_disturbed && !machines.iter().any(was_delayed),
+                };
+                self.coordinator.commit(partition.1, batch, &cx, model)
+            }
+            None => Ok(()),
+        };
+        checked.map_err(|what| (Invariant::TransactionModel, what))
+    }
+}

@@ -1,0 +1,219 @@
+//! Compares the last stable offset and the aborted transactions of one replica with a replay of the batches on its disk.
+
+use bytes::Bytes;
+use trialog_core::ids::Offset;
+use trialog_core::log::LogView;
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+use trialog_core::wire::batch;
+use trialog_sim_base::disk::Disk;
+
+use super::replay::{Batch, Replay, Span};
+
+/// A replica that is open, and not being truncated.
+#[derive(Clone, Copy)]
+pub(super) struct OpenReplica<'a> {
+    pub disk: &'a Disk,
+    pub node: &'a Node,
+    pub replica: &'a Partition,
+    pub view: LogView<'a>,
+}
+
+/// The batches that a replica has written since it was opened or truncated, and those that it had then.
+#[derive(Clone, Debug)]
+pub(super) struct ReplicaLog {
+    /// It may still have batches that compaction has removed.
+    pub replay: Replay,
+    /// The written offset and the high watermark at the last update.
+    pub offsets: (Offset, Offset),
+    /// The written offset when the replica was opened or truncated.
+    recovered_end: i64,
+    /// The name of the last segment that was read, and the position after its last batch.
+    cursor: (String, usize),
+    /// False if a file was corrupt or missing.
+    is_complete: bool,
+}
+
+impl<'a> OpenReplica<'a> {
+    pub fn new(disk: &'a Disk, node: &'a Node, replica: &'a Partition) -> Option<OpenReplica<'a>> {
+        let view = node.store().view(replica.log)?;
+        (view.online && replica.is_open() && !replica.is_truncating()).then_some(OpenReplica {
+            disk,
+            node,
+            replica,
+            view,
+        })
+    }
+
+    /// The name of its directory.
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.view.topic, self.view.partition)
+    }
+
+    fn aborted(&self, from: i64, below: i64) -> impl Iterator<Item = (i64, i64)> {
+        let aborted = self
+            .node
+            .store()
+            .aborted(self.replica.log, Offset(from), Offset(below));
+        aborted.map(|(producer, first)| (producer.0, first.0))
+    }
+}
+
+impl ReplicaLog {
+    pub fn load(open: &OpenReplica<'_>) -> ReplicaLog {
+        let mut log = ReplicaLog {
+            replay: Replay::default(),
+            offsets: (open.view.written, open.replica.high_watermark()),
+            recovered_end: open.view.written.0,
+            cursor: (String::new(), 0),
+            is_complete: false,
+        };
+        log.reload(open);
+        log
+    }
+
+    /// Reads the batches that were written since the last call.
+    pub fn update(&mut self, open: &OpenReplica<'_>) {
+        let written = open.view.written;
+        let has_grown = self.offsets.0 < written;
+        self.offsets = (written, open.replica.high_watermark());
+        if !has_grown {
+            return;
+        }
+        let (segment, position) = self.cursor.clone();
+        self.read(open, segment, position, true);
+        while self.replay.end() < written.0 {
+            let end = self.replay.end();
+            self.read(open, format!("{end:020}.log"), 0, true);
+            // Compaction has replaced the segment, or has left a gap in the leader's log.
+            if self.replay.end() == end {
+                return self.reload(open);
+            }
+        }
+    }
+
+    fn reload(&mut self, open: &OpenReplica<'_>) {
+        self.replay = Replay::default();
+        let mut names = open
+            .disk
+            .list(open.view.dir, &[&open.name()])
+            .unwrap_or_default();
+        names.retain(|name| name.ends_with(".log"));
+        names.sort_unstable();
+        for name in names {
+            self.read(open, name, 0, false);
+        }
+        let LogView { start, written, .. } = open.view;
+        self.is_complete =
+            !open.disk.needs_repair() && (self.replay.end() == written.0 || written <= start);
+    }
+
+    fn read(
+        &mut self,
+        open: &OpenReplica<'_>,
+        segment: String,
+        position: usize,
+        is_contiguous: bool,
+    ) {
+        let content = open.disk.content(open.view.dir, &[&open.name()], &segment);
+        let block = Bytes::copy_from_slice(
+            content
+                .and_then(|content| content.get(position..))
+                .unwrap_or_default(),
+        );
+        let mut len = 0;
+        for view in batch::batches(&block).map_while(Result::ok) {
+            let (base, end) = (view.header.base_offset.0, self.replay.end());
+            if view.header.next_offset() > open.view.written
+                || (is_contiguous && base != end)
+                || !view.crc_holds()
+            {
+                break;
+            }
+            // A swap may not have removed the old segments yet.
+            if base >= end {
+                len = view.at + view.bytes.len();
+                self.replay.push(Batch::new(view));
+            }
+        }
+        if len > 0 {
+            self.cursor = (segment, position + len);
+        }
+    }
+
+    /// Applies `rule`. Only a difference from the current files counts.
+    pub fn check(
+        &mut self,
+        open: &OpenReplica<'_>,
+        rule: fn(&ReplicaLog, &OpenReplica<'_>) -> Option<String>,
+    ) -> Option<String> {
+        self.is_complete.then(|| rule(self, open))??;
+        self.reload(open);
+        self.is_complete.then(|| rule(self, open))?
+    }
+
+    pub fn wrong_stable_offset(&self, open: &OpenReplica<'_>) -> Option<String> {
+        let (start, committed) = (open.view.start.0, open.replica.high_watermark());
+        let actual = open
+            .node
+            .store()
+            .last_stable_offset(open.replica.log, committed)
+            .0;
+        // The first batches of an open transaction may have been deleted.
+        if start > 0 && actual <= start {
+            return None;
+        }
+        let first_open = |below: i64, from: i64| {
+            let is_open = |span: &&Span| {
+                span.first >= from && span.end.is_none_or(|(marker, _)| marker >= below)
+            };
+            let first = self.replay.spans().iter().find(is_open);
+            first.map_or(committed.0, |span| span.first.min(committed.0))
+        };
+        let min = first_open(committed.0, 0);
+        if actual == min {
+            return None;
+        }
+        // A producer snapshot does not record which markers are uncommitted (Kafka's `ProducerStateManager.unreplicatedTxns`).
+        let max = first_open(committed.0.max(self.recovered_end), start);
+        // So the cleaner, which stops at the last stable offset (`LogCleanerManager.cleanableOffsets`), may remove the first batches of such
+        // a transaction. A later recovery from an older snapshot knows its first offset again.
+        let next = self.replay.batches_from(actual).next();
+        let has_uncommitted_marker = |span: &Span| {
+            span.first < committed.0
+                && span
+                    .end
+                    .is_some_and(|(marker, _)| (committed.0..self.recovered_end).contains(&marker))
+        };
+        if actual < min
+            && next.is_some_and(|batch| batch.offset() > actual)
+            && self.replay.spans().iter().any(has_uncommitted_marker)
+        {
+            return None;
+        }
+        (!(min..=max).contains(&actual)).then(|| {
+            format!("has the last stable offset {actual} at high watermark {committed}, but its batches give {min}")
+        })
+    }
+
+    pub fn wrong_aborted_transactions(&self, open: &OpenReplica<'_>) -> Option<String> {
+        let start = open.view.start.0;
+        let all = open.aborted(start, i64::MAX).collect();
+        if let Some(misread) = self.replay.misread(self.replay.batches_from(start), all) {
+            return Some(format!("has aborted transactions that {misread}"));
+        }
+        let spans = self.replay.spans().iter();
+        let mut aborted =
+            spans.filter(|span| span.first >= start && matches!(span.end, Some((_, false))));
+        let Span {
+            producer_id, first, ..
+        } = aborted.find(|span| {
+            !open
+                .aborted(span.first, span.first + 1)
+                .any(|(producer_id, _)| producer_id == span.producer_id)
+        })?;
+        Some(format!(
+            "does not find the aborted transaction of producer {producer_id} for a read of offset {first} alone"
+        ))
+    }
+}

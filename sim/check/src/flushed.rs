@@ -1,0 +1,75 @@
+//! A topic with `flush.ms` or `flush.messages` commits records before it syncs them. Checks that the syncs lag by no more than these settings
+//! allow.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LeaderEpoch, LogId};
+use trialog_core::node::Node;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_model::medium::Cursor;
+use trialog_sim_model::observation::{Check, NodeAudit};
+use trialog_sim_model::{Model, NodeView};
+
+/// The checker of delayed flushes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flushes {
+    /// For each replica in a leader epoch: a time, and its high watermark at that time.
+    unflushed: BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>,
+}
+
+impl Check for Flushes {
+    fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
+        if let Some(node) = audit.view.node() {
+            self.audit_flushes(node, audit.view, model);
+        }
+    }
+}
+
+impl Flushes {
+    /// Checks that the broker has synced the records that were committed at an earlier audit.
+    fn audit_flushes(&mut self, node: &Node, node_view: &NodeView<'_>, model: &mut Model) {
+        for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
+            let properties = model.admin.properties(replica.topic_id);
+            let value = |name| properties?.get(name)?.parse::<u32>().ok();
+            let (ms, records) = match (value("flush.ms"), value("flush.messages")) {
+                (Some(ms), _) => (ms, 0),
+                (None, Some(records)) => (0, records),
+                (None, None) => continue,
+            };
+            let key = (
+                node_view.machine,
+                replica.log,
+                replica.assignment().leader_epoch,
+            );
+            let now = (model.now, replica.high_watermark().0);
+            let (since, end) = *self.unflushed.entry(key).or_insert(now);
+            let is_fault_free = since >= node_view.fault_free_since;
+            if is_fault_free
+                && model.now < since + u64::from(ms) * MILLISECOND + node_view.response_timeout
+            {
+                continue;
+            }
+            self.unflushed.insert(key, now);
+            let dir = format!("{}-{}", replica.topic, replica.index);
+            let due = end.min(now.1) - i64::from(records);
+            if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
+                && !model.is_dir_corrupt(node_view.machine, &dir)
+                && let Err(why) = match view.config.compact || model.was_compacted(&dir) {
+                    true => {
+                        Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)
+                    }
+                    false => Cursor::default().reach(node_view.disk, (view.dir, &dir), due),
+                }
+            {
+                let ago = (model.now - since) / MILLISECOND;
+                model.violate_of(
+                    model.subject_of_dir(&dir, Some(due - 1)),
+                    Invariant::Unsynced,
+                    format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::ids::NodeId;
+use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_model::{Model, NodeView};
+
+use super::followers::Fetched;
+use super::{InFlight, Log, Responses, TopicRef};
+
+/// No batch of a run is larger.
+const BATCH_MAX: i64 = 64 << 10;
+
+/// The fetch offset and size limit of one partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PartitionParams {
+    offset: i64,
+    max_bytes: i32,
+    /// The last request named it; otherwise only its session has it.
+    is_named: bool,
+}
+
+/// The fields of a Fetch request that the checks use.
+#[derive(Clone, Debug)]
+pub(super) struct FetchParams {
+    /// The node id and broker epoch of a follower.
+    follower: Option<(i32, i64)>,
+    /// `read_committed`: an open transaction may hold back committed records.
+    is_isolated: bool,
+    rack: Str,
+    session: i32,
+    epoch: i32,
+    max_wait: i32,
+    min_bytes: i32,
+    max_bytes: i32,
+    partitions: Vec<(TopicRef, i32, PartitionParams)>,
+    forgotten: Vec<(TopicRef, i32)>,
+}
+
+/// The totals of one response.
+#[derive(Debug, Default)]
+struct Totals<'a> {
+    bytes: i64,
+    /// The sum of the size limits of the partitions that returned records, or of their sizes where those are greater.
+    reserved: i64,
+    /// Some partition returned an error, or records that match no known request.
+    failed: bool,
+    records: Vec<&'a Parts>,
+}
+
+/// The partitions of each fetch session on one node, by session id.
+pub(super) type Sessions = BTreeMap<i32, BTreeMap<Log, PartitionParams>>;
+
+impl FetchParams {
+    pub(super) fn of(body: &FetchRequest) -> FetchParams {
+        let requested = body.topics.iter().flat_map(|topic| {
+            let named = (topic.topic.clone(), topic.topic_id);
+            topic.partitions.iter().map(move |fetch| {
+                let partition = PartitionParams {
+                    offset: fetch.fetch_offset,
+                    max_bytes: fetch.partition_max_bytes,
+                    is_named: true,
+                };
+                (named.clone(), fetch.partition, partition)
+            })
+        });
+        let forgotten = body.forgotten_topics_data.iter().flat_map(|topic| {
+            let named = (topic.topic.clone(), topic.topic_id);
+            let partitions = topic.partitions.iter();
+            partitions.map(move |index| (named.clone(), *index))
+        });
+        let node = body.replica_id.max(body.replica_state.replica_id);
+        FetchParams {
+            follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
+            is_isolated: body.isolation_level == 1,
+            rack: body.rack_id.clone(),
+            session: body.session_id,
+            epoch: body.session_epoch,
+            max_wait: body.max_wait_ms,
+            min_bytes: body.min_bytes,
+            max_bytes: body.max_bytes,
+            partitions: requested.collect(),
+            forgotten: forgotten.collect(),
+        }
+    }
+
+    /// `max_wait_ms`, in nanoseconds.
+    pub(super) fn max_wait(&self) -> u64 {
+        u64::try_from(self.max_wait).unwrap_or(0) * MILLISECOND
+    }
+
+    /// Whether a consumer names an offset that has a copy, or may have one in its session or in a deleted topic.
+    pub(super) fn may_read_remote(&self, node_view: &NodeView<'_>, model: &Model) -> bool {
+        let is_copied = |((name, id), index, partition): &(TopicRef, i32, PartitionParams)| {
+            let name = node_view
+                .image
+                .topics
+                .by_id(*id)
+                .map_or(name, |topic| &topic.name);
+            name.is_empty() || partition.offset < model.tiers.copied_end(&format!("{name}-{index}"))
+        };
+        self.follower.is_none()
+            && !model.tiers.copied_ends.is_empty()
+            && (self.epoch > 0 || self.partitions.iter().any(is_copied))
+    }
+
+    /// All requested partitions, including those that only the session has.
+    fn all(
+        &self,
+        sessions: &mut Sessions,
+        log: impl Fn(&TopicRef, i32) -> Option<Log>,
+    ) -> BTreeMap<Log, PartitionParams> {
+        let mut all = match self.epoch > 0 {
+            true => sessions.remove(&self.session).unwrap_or_default(),
+            false => BTreeMap::new(),
+        };
+        for partition in all.values_mut() {
+            partition.is_named = false;
+        }
+        let requested = self.partitions.iter();
+        all.extend(
+            requested
+                .filter_map(|(named, index, partition)| Some((log(named, *index)?, *partition))),
+        );
+        // As in Kafka, a partition that one request both lists and forgets is forgotten.
+        for (named, index) in &self.forgotten {
+            if let Some(log) = log(named, *index) {
+                all.remove(&log);
+            }
+        }
+        all
+    }
+}
+
+/// The size of the first batch, which is returned even if it exceeds the limits. KIP-74.
+fn first_batch(records: &Parts) -> i64 {
+    let first = batch::batches(&records.to_bytes()).next();
+    first
+        .and_then(Result::ok)
+        .map_or(0, |first| first.bytes.len() as i64)
+}
+
+impl Responses {
+    /// The node of `machine` has switched the partition directory `dir` to its copy in another log directory.
+    pub fn log_moved(&mut self, now: u64, machine: MachineId, dir: &str) {
+        let key = (machine, dir.to_owned());
+        self.moved_at.insert(key, now);
+    }
+
+    pub(super) fn check_fetch(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        response: &FetchResponse,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        if response.error_code != ErrorCode::NONE {
+            return;
+        }
+        let mut sessions = self.sessions.remove(&node_view.machine).unwrap_or_default();
+        let log = |named: &TopicRef, index| self.log(request.arrived, named, index, node_view);
+        let all = params.all(&mut sessions, log);
+        let mut served_logs = BTreeSet::new();
+        let mut rejected = BTreeSet::new();
+        let mut totals = Totals::default();
+        let moved_at = self.last_move(request, response, node_view);
+        for topic in &response.responses {
+            let named = (topic.topic.clone(), topic.topic_id);
+            for data in &topic.partitions {
+                let log = self.log(request.arrived, &named, data.partition_index, node_view);
+                let preferred = NodeId(data.preferred_read_replica);
+                if let Some(log) = log.filter(|_| preferred.0 >= 0) {
+                    self.check_redirect(request, log, (&params.rack, preferred), node_view, model);
+                }
+                let has_failed = data.error_code != ErrorCode::NONE
+                    || data.diverging_epoch.epoch >= 0
+                    || preferred.0 >= 0;
+                match log {
+                    Some(log) if has_failed => {
+                        rejected.insert(log);
+                    }
+                    Some(log) => {
+                        self.check_high_watermark(
+                            request,
+                            log,
+                            data.high_watermark,
+                            node_view,
+                            model,
+                        );
+                        if params.follower.is_none() {
+                            self.check_committed(
+                                "a high watermark",
+                                Some(log),
+                                data.high_watermark,
+                                node_view,
+                                model,
+                            );
+                            let known = self.logs.entry(log).or_default();
+                            known.stable.advance(model.now, data.last_stable_offset);
+                        }
+                    }
+                    None => {}
+                }
+                let records = data.records.as_ref().filter(|records| !records.is_empty());
+                let is_served = has_failed || records.is_some();
+                totals.failed |= data.error_code != ErrorCode::NONE;
+                let served = log.filter(|_| is_served);
+                let requested = served.and_then(|log| Some((log, *all.get(&log)?)));
+                let Some((log, partition)) = requested.filter(|(log, _)| served_logs.insert(*log))
+                else {
+                    // Its topic was recreated meanwhile, so the requested offset and limit are unknown.
+                    totals.failed |= is_served;
+                    continue;
+                };
+                if let Some(records) = records {
+                    self.check_wakeup(request, params, log, partition, moved_at, node_view, model);
+                    self.check_no_redirect(
+                        request,
+                        log,
+                        (&params.rack, partition.offset),
+                        node_view,
+                        model,
+                    );
+                    let (bytes, max_bytes) = (records.len() as i64, i64::from(partition.max_bytes));
+                    if bytes > max_bytes && bytes > first_batch(records) {
+                        self.report_oversized("one partition", bytes, max_bytes, model);
+                    }
+                    totals.bytes += bytes;
+                    totals.reserved += bytes.max(max_bytes);
+                    totals.records.push(records);
+                }
+            }
+        }
+        let max_bytes = i64::from(params.max_bytes).min(node_view.fetch_max_bytes);
+        if totals.bytes > max_bytes {
+            let first = totals.records.iter().map(|records| first_batch(records));
+            if totals.bytes - first.max().unwrap_or(0) > max_bytes {
+                self.report_oversized("a fetch", totals.bytes, max_bytes, model);
+            }
+        }
+        // A disk read reserves the partition's size limit, and may return less, or nothing if it fails.
+        let has_quota = params.follower.is_none() && self.quotas.may_limit(request);
+        let is_throttled =
+            has_quota && response.throttle_time_ms > 0 && response.responses.is_empty();
+        totals.failed |= is_throttled;
+        let bytes_left = match totals.failed || has_quota {
+            true => 0,
+            false => max_bytes - totals.reserved,
+        };
+        let fits = |partition: &PartitionParams| {
+            (totals.bytes == 0 && !totals.failed)
+                || bytes_left.min(i64::from(partition.max_bytes)) >= BATCH_MAX
+        };
+        for (log, partition) in &all {
+            let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
+            if fits(partition) && !served_logs.contains(log) && topic_exists() {
+                self.check_wakeup(
+                    request, params, *log, *partition, moved_at, node_view, model,
+                );
+                self.check_omission(request, params, *log, *partition, node_view, model);
+            }
+            if params.follower.is_some() {
+                let waits = fits(partition) && !partition.is_named && !served_logs.contains(log);
+                self.check_throttle_resumes(
+                    request,
+                    *log,
+                    waits.then_some(partition.offset),
+                    node_view,
+                    model,
+                );
+            }
+            if let Some((node, broker_epoch)) = params.follower.filter(|_| !rejected.contains(log))
+            {
+                let fetched = Fetched {
+                    node,
+                    broker_epoch,
+                    offset: partition.offset,
+                    is_named: partition.is_named,
+                };
+                if params.epoch > 0 && totals.bytes == 0 && node_view.selects_by_rack() {
+                    self.check_high_watermark_is_prompt(request, *log, node, node_view, model);
+                }
+                self.follower_fetched(request, *log, fetched, node_view, model);
+            }
+        }
+        if response.session_id != 0 {
+            sessions.insert(response.session_id, all);
+        }
+        self.sessions.insert(node_view.machine, sessions);
+    }
+
+    fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64, model: &mut Model) {
+        model.violate(
+            Invariant::Oversized,
+            format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {max_bytes}"),
+        );
+    }
+
+    /// When the node last moved a log of which `response` has records; 0 if never. The whole fetch may have waited for the syncs of that
+    /// switch. In Kafka too: `Partition.maybeReplaceCurrentWithFutureReplica` syncs the renames and two checkpoint files under the write lock
+    /// of `leaderIsrUpdateLock`, and `Partition.fetchRecords` takes its read lock.
+    fn last_move(
+        &self,
+        request: &InFlight,
+        response: &FetchResponse,
+        node_view: &NodeView<'_>,
+    ) -> u64 {
+        if self.moved_at.is_empty() {
+            return 0;
+        }
+        let mut last = 0;
+        for topic in &response.responses {
+            let named = (topic.topic.clone(), topic.topic_id);
+            for data in &topic.partitions {
+                if data
+                    .records
+                    .as_ref()
+                    .is_some_and(|records| !records.is_empty())
+                    && let Some(log) =
+                        self.log(request.arrived, &named, data.partition_index, node_view)
+                    && let Some(at) = self.moved_at.get(&(node_view.machine, node_view.name(log)))
+                {
+                    last = last.max(*at);
+                }
+            }
+        }
+        last
+    }
+
+    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available, or at `moved_at` if that is later.
+    fn check_wakeup(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        moved_at: u64,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        let Some(since) = self
+            .available_since(request, params, log, partition, node_view, model)
+            .filter(|_| params.min_bytes <= 1)
+        else {
+            return;
+        };
+        // Records that were available before the request may have to be read from disk.
+        let waited = model
+            .now
+            .saturating_sub(since.max(moved_at).max(node_view.local_fault_free_since));
+        if since > request.arrived && waited > node_view.local_latency_max() {
+            let (name, from) = (node_view.name(log), partition.offset);
+            model.violate_of(
+                model.subject_of_dir(&name, Some(from)),
+                Invariant::Late,
+                format!(
+                    "a fetch of {name} from {from} waited another {} ms after a record became available",
+                    waited / MILLISECOND
+                ),
+            );
+        }
+    }
+
+    /// Checks a partition for which the response has no records, although they would have fit.
+    fn check_omission(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        let since = self.available_since(request, params, log, partition, node_view, model);
+        if since.is_some_and(|since| since < request.arrived) {
+            let (name, from) = (node_view.name(log), partition.offset);
+            model.violate_of(
+                model.subject_of_dir(&name, Some(from)),
+                Invariant::Late,
+                format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
+            );
+        }
+    }
+
+    /// A remote record must also be in the cache. Kafka's `DelayedRemoteFetch.onComplete` returns nothing for a read that has not ended.
+    fn available_since(
+        &self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+        model: &Model,
+    ) -> Option<u64> {
+        let (since, offset) = (
+            self.readable_since(request, params, log, partition, node_view)?,
+            trialog_core::ids::Offset(partition.offset),
+        );
+        match node_view.node().zip(node_view.replica(log)) {
+            Some((node, replica)) if node.store().is_remote(replica.log, offset) => {
+                let loaded_at = model.tiers.loaded_at.get(&node_view.machine)?;
+                // That load may be of another block, while the fetch waits for the disk. A lost wake-up lasts until the timeout.
+                if *loaded_at > request.arrived
+                    && model.now - request.arrived < params.max_wait() / 10 * 9
+                {
+                    return None;
+                }
+                (params.follower.is_none() && !node.store().awaits_remote(replica.log, offset))
+                    .then_some(since.max(*loaded_at))
+            }
+            _ => Some(since),
+        }
+    }
+
+    /// Since when a record at the fetch offset is known to be readable.
+    fn readable_since(
+        &self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+    ) -> Option<u64> {
+        if let Some(term) = self.term(request, log, node_view) {
+            return match params.follower {
+                Some(_) if self.may_be_held(request, log, partition.offset, node_view) => None,
+                Some(_) => term.written.passed(partition.offset),
+                None if params.is_isolated => term.stable.passed(partition.offset),
+                None => term.committed.passed(partition.offset),
+            };
+        }
+        // A new leader starts from the high watermark that it had as a follower (Kafka's `Partition.makeLeader`).
+        if self.replicated.contains(&log.topic) {
+            return None;
+        }
+        let known = self.logs.get(&log)?;
+        let committed = known.ends.passed(partition.offset)?;
+        match params.is_isolated && self.has_transactions(log.topic, node_view.image) {
+            true => Some(committed.max(known.stable.passed(partition.offset)?)),
+            false => Some(committed),
+        }
+    }
+}

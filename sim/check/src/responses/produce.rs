@@ -1,0 +1,195 @@
+//! Checks Produce responses: when they come, and what `acks=1` guarantees within a leader epoch.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_core::wire::batch::BatchHeader;
+use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, records};
+use trialog_sim_model::{Model, NodeView};
+
+use super::deadlines::nanos;
+use super::timeline::Timeline;
+use super::{InFlight, Log, Responses, TopicRef};
+
+/// A Produce request that gets a response.
+#[derive(Clone, Debug)]
+pub(super) struct Produce {
+    /// `acks=all`.
+    pub(super) awaits_commit: bool,
+    /// It may have to wait for the transaction coordinator.
+    pub(super) is_transactional: bool,
+    /// In nanoseconds.
+    pub(super) timeout: u64,
+    batches: BTreeMap<(TopicRef, i32), Bytes>,
+}
+
+/// The writes that sole replicas have acknowledged with `acks=1`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LeaderAcks {
+    /// The acknowledged end offset of each sole replica, by partition epoch.
+    sole: BTreeMap<(MachineId, Log, i32), Timeline>,
+}
+
+impl Produce {
+    pub(super) fn of(request: ProduceRequest) -> Produce {
+        let batches = request.topic_data.into_iter().flat_map(|topic| {
+            let named = (topic.name, topic.topic_id);
+            let partitions = topic.partition_data.into_iter();
+            partitions.filter_map(move |data| Some(((named.clone(), data.index), data.records?)))
+        });
+        Produce {
+            awaits_commit: request.acks == -1,
+            is_transactional: request.transactional_id.is_some(),
+            timeout: nanos(request.timeout_ms),
+            batches: batches.collect(),
+        }
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = &TopicRef> {
+        self.batches.keys().map(|(topic, _)| topic)
+    }
+}
+
+impl LeaderAcks {
+    pub(super) fn process_ended(&mut self, ended: MachineId) {
+        self.sole.retain(|(machine, ..), _| *machine != ended);
+    }
+
+    /// The end offset that the responding broker had acknowledged as the sole replica of `log` when `request` arrived.
+    pub(super) fn sole_end(&self, request: &InFlight, log: Log, node_view: &NodeView<'_>) -> i64 {
+        let acks = node_view.replica(log).and_then(|replica| {
+            self.sole
+                .get(&(node_view.machine, log, replica.assignment().partition_epoch))
+        });
+        acks.map_or(0, |acks| acks.before(request.arrived))
+    }
+}
+
+impl Responses {
+    pub(super) fn check_produce(
+        &mut self,
+        request: &InFlight,
+        produce: &Produce,
+        response: &ProduceResponse,
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        // When all batches were written or committed, if that is known.
+        let mut ready = Some(self.unblocked_since(request, node_view));
+        let mut last = None;
+        for topic in &response.responses {
+            let named = (topic.name.clone(), topic.topic_id);
+            for result in &topic.partition_responses {
+                let log = self.log(request.arrived, &named, result.index, node_view);
+                let batch = produce.batches.get(&(named.clone(), result.index));
+                let header = batch.and_then(|batch| BatchHeader::decode(batch).ok());
+                let (Some(log), Some(batch), Some(header)) = (log, batch, header) else {
+                    ready = None;
+                    continue;
+                };
+                let (base, end) = (
+                    result.base_offset,
+                    result.base_offset + i64::from(header.count),
+                );
+                let term = self.term(request, log, node_view).filter(|_| base >= 0);
+                let reached = term.and_then(|term| match produce.awaits_commit {
+                    true => term.committed.passed(end - 1),
+                    false => term.written.passed(end - 1),
+                });
+                ready = ready
+                    .zip(reached)
+                    .map(|(ready, reached)| ready.max(reached));
+                last = Some((log, base));
+                match result.error_code {
+                    ErrorCode::NONE if base < 0 => {}
+                    ErrorCode::NONE if produce.awaits_commit => {
+                        self.check_committed("an acknowledgement", Some(log), end, node_view, model)
+                    }
+                    ErrorCode::NONE => {
+                        self.leader_acknowledged(request, log, batch, (base, end), node_view, model)
+                    }
+                    // Clocks drift by less than a thousandth.
+                    ErrorCode::REQUEST_TIMED_OUT
+                        if model.now - request.arrived < produce.timeout / 1000 * 999 =>
+                    {
+                        self.violate_at(
+                            log,
+                            base,
+                            Invariant::Protocol,
+                            "a Produce timed out before its timeout",
+                            node_view,
+                            model,
+                        );
+                    }
+                    _ => self.record_log_start(log, node_view, model),
+                }
+                self.check_commit_is_not_overdue(request, log, node_view, model);
+            }
+        }
+        if let Some((ready, (log, base))) = ready.zip(last)
+            && model.now > ready.saturating_add(node_view.local_slack())
+        {
+            let late = (model.now - ready) / MILLISECOND;
+            let message = format!(
+                "the response to the Produce at offset {base} came {late} ms after its acks were satisfied"
+            );
+            self.violate_at(log, base, Invariant::Late, &message, node_view, model);
+        }
+    }
+
+    fn leader_acknowledged(
+        &mut self,
+        request: &InFlight,
+        log: Log,
+        batch: &Bytes,
+        (base, end): (i64, i64),
+        node_view: &NodeView<'_>,
+        model: &mut Model,
+    ) {
+        if let Some(assignment) = node_view.replica(log).map(|replica| replica.assignment())
+            && assignment.replicas.len() == 1
+        {
+            let key = (node_view.machine, log, assignment.partition_epoch);
+            self.acks
+                .sole
+                .entry(key)
+                .or_default()
+                .advance(model.now, end);
+        }
+        let Some(epoch) = self.term(request, log, node_view).map(|term| term.epoch.0) else {
+            return;
+        };
+        if let Some(view) = node_view
+            .view(log)
+            .filter(|view| view.online && view.written.0 < end)
+        {
+            let message = format!(
+                "acks=1 acknowledged offsets below {end}, but the leader has written only up to {}",
+                view.written
+            );
+            self.violate_at(log, base, Invariant::Lost, &message, node_view, model);
+        }
+        if let Some(tp) = model
+            .partition_of(log.topic, log.index)
+            .filter(|tp| model.is_replicated(*tp))
+        {
+            let sent = (base..).zip(records::read(batch, 0).unwrap_or_default());
+            let acknowledged =
+                sent.filter_map(|(offset, record)| Some(((tp, epoch, offset), record.id?)));
+            model.leader_acks.extend(acknowledged);
+        }
+    }
+
+    /// Records the log start offset of a leader that rejects a batch: it may not know the producers of deleted batches.
+    fn record_log_start(&mut self, log: Log, node_view: &NodeView<'_>, model: &mut Model) {
+        if let Some(tp) = model.partition_of(log.topic, log.index)
+            && let Some(partition) = model.partitions.get_mut(&tp)
+            && let Some(view) = node_view.view(log)
+        {
+            partition.start_at_rejection = partition.start_at_rejection.max(view.log_start.0);
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Compares what a share group has received with the contents of its partitions and of its dead-letter topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, Bytes};
+use trialog_core::wire::fetch_response::PartitionData;
+use trialog_core::wire::{Str, batch};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::records::uncompressed;
+
+use super::ShareRules;
+use crate::checker::Checker;
+
+/// The partitions of a group, by topic name and index.
+type Logs = BTreeMap<(Str, i32), LogContents>;
+
+/// The committed records of a partition, as a `read_committed` Fetch returns them.
+#[derive(Clone, Debug, Default)]
+pub struct LogContents {
+    records: BTreeMap<i64, Content>,
+    end: i64,
+}
+
+#[derive(Clone, Debug)]
+struct Content {
+    value: Option<Bytes>,
+    headers: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl LogContents {
+    /// The next offset to fetch.
+    #[must_use]
+    pub fn end(&self) -> i64 {
+        self.end
+    }
+
+    /// Adds the response to a fetch from [`LogContents::end`].
+    pub fn append(&mut self, fetched: &PartitionData) {
+        let mut aborted = fetched.aborted_transactions.clone().unwrap_or_default();
+        for view in
+            batch::batches(&fetched.records.clone().unwrap_or_default().to_bytes()).flatten()
+        {
+            let header = view.header;
+            self.end = header.next_offset().0;
+            let open = aborted.iter().position(|open| {
+                open.producer_id == header.producer_id.0 && open.first_offset < self.end
+            });
+            match open.filter(|_| header.is_transactional()) {
+                Some(index) if header.is_control() => drop(aborted.remove(index)),
+                None if !header.is_control() => {
+                    let mut bytes = uncompressed(&header, &view.records()).unwrap_or_default();
+                    self.records.extend(std::iter::from_fn(|| {
+                        next_record(&mut bytes, header.base_offset.0)
+                    }));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Content {
+    fn header(&self, name: &str) -> Option<&str> {
+        str::from_utf8(
+            self.headers
+                .get(format!("__dlq.errors.{name}").as_bytes())?
+                .as_ref()?,
+        )
+        .ok()
+    }
+
+    /// The partition and the offset that a dead letter of `group` names, if it has all six headers.
+    fn origin(&self, group: &str) -> Option<((Str, i32), i64)> {
+        self.header("delivery.count")
+            .and(self.header("message"))
+            .and(self.header("group"))
+            .filter(|id| *id == group)?;
+        Some((
+            (
+                self.header("topic")?.to_owned().into(),
+                self.header("partition")?.parse().ok()?,
+            ),
+            self.header("offset")?.parse().ok()?,
+        ))
+    }
+}
+
+fn next_record(bytes: &mut Bytes, base_offset: i64) -> Option<(i64, Content)> {
+    fn number(bytes: &mut Bytes) -> Option<i64> {
+        let (value, len) = batch::varlong(bytes)?;
+        bytes.advance(len);
+        Some(value)
+    }
+    fn field(bytes: &mut Bytes) -> Option<Bytes> {
+        let len = usize::try_from(number(bytes)?).ok()?;
+        (len <= bytes.len()).then(|| bytes.split_to(len))
+    }
+    let record = &mut field(bytes)?;
+    let (_attributes, _timestamp, delta) = (number(record)?, number(record)?, number(record)?);
+    let (_key, value) = (field(record), field(record));
+    let headers = (0..number(record)?).filter_map(|_| Some((field(record)?, field(record))));
+    Some((
+        base_offset + delta,
+        Content {
+            value,
+            headers: headers.collect(),
+        },
+    ))
+}
+
+impl Checker {
+    /// Has the model follow a share group whose offsets are never reset.
+    pub fn follow_share_group(&mut self, group: Str, rules: ShareRules) {
+        self.shares.groups.entry(group).or_default().rules = rules;
+    }
+
+    /// Whether a member of the group has fetched from `topic`, so that the group has state for it.
+    #[must_use]
+    pub fn share_group_knows(&self, id: &Str, topic: &Str) -> bool {
+        let group = self.shares.groups.get(id);
+        let mut partitions = group.into_iter().flat_map(|group| &group.partitions);
+        partitions.any(|((name, _), partition)| name == topic && partition.first_end.is_some())
+    }
+
+    /// A topic that the group knows is about to get this partition. The group must receive all its
+    /// records, whatever `share.auto.offset.reset` is.
+    pub fn share_partition_added(&mut self, id: &Str, partition: (Str, i32)) {
+        if let Some(group) = self.shares.groups.get_mut(id) {
+            group.added.insert(partition);
+        }
+    }
+
+    /// The start offsets of a group have passed all of `logs`.
+    pub fn share_group_finished(&mut self, id: &Str, logs: &Logs) {
+        let Some(group) = self.shares.groups.get_mut(id) else {
+            return;
+        };
+        for (name @ (topic, index), log) in logs {
+            let partition = group.partitions.entry(name.clone()).or_default();
+            let known_starts = partition
+                .records
+                .keys()
+                .next()
+                .copied()
+                .into_iter()
+                .chain(partition.first_end);
+            let is_added = group.added.contains(name);
+            let start = if group.rules.from_earliest || is_added {
+                0
+            } else {
+                known_starts.min().unwrap_or(log.end)
+            };
+            let is_complete = |offset| {
+                partition.records.get(offset).is_some_and(|record| {
+                    record.accepts + record.rejects > 0 || record.is_exhausted
+                })
+            };
+            if let Some((offset, _)) = log
+                .records
+                .range(start..)
+                .find(|(offset, _)| !is_complete(offset))
+            {
+                let message = format!(
+                    "{id} has passed offset {offset} of {topic}-{index}, which was neither accepted nor rejected, and has attempts left"
+                );
+                self.model.violate(Invariant::ShareDelivery, message);
+            }
+            let mut delivered = partition.records.range(..log.end).map(|(offset, _)| offset);
+            if let Some(offset) = delivered
+                .find(|offset| group.rules.read_committed && !log.records.contains_key(offset))
+            {
+                let message = format!(
+                    "{id} reads committed records, but has received the aborted offset {offset} of {topic}-{index}"
+                );
+                self.model.violate(Invariant::ShareDelivery, message);
+            }
+        }
+    }
+
+    /// Describes a dead letter that is wrong, or missing although the group has passed all of `logs`.
+    pub fn compare_dead_letters(
+        &self,
+        id: &Str,
+        logs: &Logs,
+        letters: &LogContents,
+    ) -> Result<(), String> {
+        let Some(group) = self
+            .shares
+            .groups
+            .get(id)
+            .filter(|group| group.rules.dead_letters)
+        else {
+            return Ok(());
+        };
+        let mut found = BTreeSet::new();
+        for letter in letters.records.values() {
+            let (name, offset) = letter.origin(id).ok_or_else(|| {
+                format!("a dead letter of {id} has the headers {:?}", letter.headers)
+            })?;
+            let subject = format!(
+                "the dead letter of {id} for offset {offset} of {}-{}",
+                name.0, name.1
+            );
+            let record = group
+                .partitions
+                .get(&name)
+                .and_then(|partition| partition.records.get(&offset));
+            if !record.is_some_and(|record| record.rejects > 0 || record.is_exhausted) {
+                return Err(format!("{subject} has no cause"));
+            }
+            let original = logs.get(&name).and_then(|log| log.records.get(&offset));
+            if original.is_some_and(|original| {
+                letter.value
+                    != original
+                        .value
+                        .clone()
+                        .filter(|_| group.rules.copies_records)
+            }) {
+                return Err(format!("{subject} has the wrong value {:?}", letter.value));
+            }
+            found.insert((name, offset));
+        }
+        for (name, partition) in &group.partitions {
+            let is_committed = |offset| {
+                logs.get(name)
+                    .is_some_and(|log| log.records.contains_key(offset))
+            };
+            let mut failed = partition
+                .records
+                .iter()
+                .filter(|(offset, record)| record.accepts == 0 && is_committed(offset));
+            if let Some((offset, _)) =
+                failed.find(|(offset, _)| !found.contains(&(name.clone(), **offset)))
+            {
+                return Err(format!(
+                    "{id} has passed offset {offset} of {}-{}, which was never accepted and has no dead letter",
+                    name.0, name.1
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,237 @@
+//! Checks retention across both tiers: a log start moves neither too far nor too late, and uploads and deletions end.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LogId, Offset, PartitionIndex};
+use trialog_core::log::LogView;
+use trialog_core::wire::batch::BatchHeader;
+use trialog_sim_base::Subject;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_model::{Model, NodeView, medium};
+
+use super::repairs::Condition;
+use super::{
+    COPY_STARTED, DELETE_FINISHED, DELETE_STARTED, Segment, TieredModel, exists, key_of, replicas,
+};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Deadlines {
+    /// For each leader: since when its log start has been due to move.
+    starts: BTreeMap<MachineId, BTreeMap<(LogId, Offset), u64>>,
+    has_marked_obsolete: bool,
+}
+
+impl TieredModel {
+    /// The leader may drop a remote batch only if it was deleted, is old, or has `retention.bytes` behind it.
+    pub(super) fn check_new_start(&self, view: &LogView<'_>, model: &Model) -> Result<(), String> {
+        let (key, start, config) = (key_of(view), view.log_start, view.config);
+        if start.0 <= self.partitions[&key].log_start {
+            return Ok(());
+        }
+        let name = format!("{}-{}", view.topic, view.partition);
+        let Subject::Partition(tp, _) = model.subject_of_dir(&name, None) else {
+            return Ok(());
+        };
+        let batches = self.finished(key).flat_map(|segment| &segment.batches);
+        let batches = BTreeMap::from_iter(batches.map(|header| (header.next_offset(), header)));
+        let is_young = |last: &&BatchHeader| {
+            !(0..model.broker_wall_ms - last.max_timestamp).contains(&config.retention_ms)
+        };
+        let kept = batches
+            .values()
+            .filter(|header| (start..view.start).contains(&header.base_offset));
+        let bytes = view.size_bytes() + kept.map(|header| header.size() as u64).sum::<u64>();
+        if start.0 > model.kept_from(tp)
+            && !model.is_rolled_back(tp)
+            && batches.get(&start).is_some_and(is_young)
+            && !(0..=bytes.cast_signed()).contains(&config.retention_bytes)
+        {
+            return Err(format!(
+                "{name} now starts at {start}, although the last dropped batch has not expired, and only {bytes} of {} bytes remain in both tiers",
+                config.retention_bytes
+            ));
+        }
+        Ok(())
+    }
+
+    /// A leader with current remote metadata must move its log starts within a few periodic checks. That needs no object store.
+    pub fn audit_starts(&mut self, node_view: &NodeView<'_>, now: u64) -> Result<(), String> {
+        let (at, machine) = (node_view.machine, &node_view.machines[node_view.machine]);
+        let before = self.deadlines.starts.remove(&at).unwrap_or_default();
+        let Some(remote) = node_view
+            .node()
+            .and_then(|node| node.remote())
+            .filter(|remote| remote.gauges().lagging_metadata_partitions == 0 && !machine.stopping)
+        else {
+            return Ok(());
+        };
+        for (node, replica, view) in replicas(machine).filter(|(_, replica, view)| {
+            replica.usable(None).is_ok() && view.log_start < view.start
+        }) {
+            let position = (replica.log, view.log_start);
+            let since = before
+                .get(&position)
+                .copied()
+                .or(self.is_current(remote).then_some(now));
+            let Some((since, reason)) = since
+                .zip(self.reason_to_move(&view, machine.clock.now(now).wall.0))
+                .filter(|_| !node.store().is_full(view.dir))
+            else {
+                continue;
+            };
+            let interval = node
+                .config()
+                .remote_log_manager_task_interval_ms()
+                .unsigned_abs()
+                .saturating_mul(MILLISECOND);
+            if now.saturating_sub(since.max(node_view.local_fault_free_since) + 2 * SECOND) / 2
+                > interval
+            {
+                return Err(format!(
+                    "{}-{} still starts at {} on its leader, although that offset is {reason}",
+                    view.topic, view.partition, view.log_start
+                ));
+            }
+            self.deadlines
+                .starts
+                .entry(at)
+                .or_default()
+                .insert(position, since);
+        }
+        Ok(())
+    }
+
+    fn reason_to_move(&self, view: &LogView<'_>, wall_ms: i64) -> Option<&'static str> {
+        let (start, config) = (view.log_start.0, view.config);
+        let remote =
+            Vec::from_iter(self.finished(key_of(view)).filter(|segment| {
+                start < segment.offsets.end && segment.offsets.start < view.start.0
+            }));
+        let (first, later) =
+            remote.split_at(remote.partition_point(|segment| segment.offsets.start <= start));
+        let Some(oldest) = first.first() else {
+            return Some("in neither tier");
+        };
+        let is_old = |header: &BatchHeader| {
+            (0..wall_ms.saturating_sub(config.retention_ms)).contains(&header.max_timestamp)
+        };
+        if config.delete
+            && config.retention_ms >= 0
+            && first
+                .iter()
+                .flat_map(|segment| &segment.batches)
+                .all(is_old)
+        {
+            return Some("past retention.ms");
+        }
+        // The metadata does not give the size of an overlap.
+        let end = later.iter().try_fold(oldest.offsets.end, |end, next| {
+            (next.offsets.start == end).then_some(next.offsets.end)
+        });
+        let bytes =
+            view.size_bytes() + later.iter().map(|segment| segment.size as u64).sum::<u64>();
+        (config.delete
+            && first.len() == 1
+            && end == Some(view.start.0)
+            && (0..=bytes.cast_signed()).contains(&config.retention_bytes))
+        .then_some("past retention.bytes")
+    }
+
+    /// Notes, once, the segments whose deletion the run waits for. Others keep expiring, so there may never be a time without a deletion.
+    pub fn mark_obsolete(&mut self, machines: &[Machine]) {
+        if std::mem::replace(&mut self.deadlines.has_marked_obsolete, true) {
+            return;
+        }
+        let obsolete = Vec::from_iter(
+            self.segments
+                .values()
+                .map(|segment| self.is_obsolete(segment, machines)),
+        );
+        for (segment, is_obsolete) in self.segments.values_mut().zip(obsolete) {
+            segment.was_obsolete = is_obsolete;
+        }
+    }
+
+    /// Whether the partition's leader has to delete a segment.
+    fn is_obsolete(&self, segment: &Segment, machines: &[Machine]) -> bool {
+        let (topic, index) = segment.partition;
+        let mut leaders = machines
+            .iter()
+            .filter_map(Machine::node)
+            .filter_map(|node| {
+                let replica = node.partitions().find(topic, PartitionIndex(index))?;
+                node.store()
+                    .view(replica.log)
+                    .filter(|_| replica.usable(None).is_ok())
+            });
+        let is_replaced = || {
+            self.finished(segment.partition)
+                .filter(|other| other.condition == Condition::Intact)
+                .any(|other| other.offsets == segment.offsets && other.epochs == segment.epochs)
+        };
+        leaders.any(|view| {
+            segment.state == DELETE_STARTED
+                || segment.offsets.end <= view.log_start.0
+                || (segment.state == COPY_STARTED && is_replaced())
+        })
+    }
+
+    /// An upload, a repair or a deletion that is due.
+    pub fn unfinished(&self, machines: &[Machine]) -> Option<String> {
+        for machine in machines {
+            for (node, replica, view) in replicas(machine)
+                .filter(|(_, replica, _)| replica.leads() && replica.has_enough_replicas())
+            {
+                let Some(tiering) = view
+                    .config
+                    .tiering
+                    .filter(|tiering| !tiering.is_copy_disabled)
+                else {
+                    continue;
+                };
+                let dir = format!("{}-{}", view.topic, view.partition);
+                let files = machine.disk.durable_files(view.dir, &dir);
+                let later: usize = medium::segments(&files)
+                    .values()
+                    .skip(1)
+                    .map(|segment| segment.len())
+                    .sum();
+                let is_stable = node
+                    .store()
+                    .last_stable_offset(replica.log, replica.high_watermark())
+                    == view.end;
+                if is_stable && (0..later as i64).contains(&tiering.local_retention_bytes) {
+                    return Some(format!("the local retention of {dir}"));
+                }
+                if let Some(offset) =
+                    self.first_missing(key_of(&view), view.log_start.0..view.start.0, |_| true)
+                {
+                    return Some(format!(
+                        "the move of the start of {dir} past the deleted offset {offset}"
+                    ));
+                }
+            }
+        }
+        let is_due = |segment: &Segment| {
+            let observed = &self.partitions[&segment.partition];
+            match exists(machines, segment.partition.0) {
+                true => segment.was_obsolete && self.is_obsolete(segment, machines),
+                // Only a broker that has seen the deletion of a topic deletes its objects.
+                false => {
+                    observed.is_deleted
+                        || observed
+                            .hosts
+                            .iter()
+                            .any(|(at, incarnation)| machines[*at].incarnation == *incarnation)
+                }
+            }
+        };
+        self.segments
+            .iter()
+            .find(|(_, segment)| segment.state != DELETE_FINISHED && is_due(segment))
+            .map(|(name, _)| format!("the deletion of {name}"))
+            .or_else(|| self.unfinished_repair(machines))
+    }
+}

@@ -1,0 +1,296 @@
+//! The admin client: creates the plan's topics, then creates, grows, lists and deletes topics, and deletes records.
+//!
+//! Owns a queue of tasks, and sends one request at a time. It reports results to the checker. After a lost response the checker treats the
+//! outcome as unknown, and the admin retries.
+
+mod draw;
+mod requests;
+mod responses;
+mod settings;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use trialog_core::wire::Str;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::ids::{TopicNo, TopicPartition, next_of_name};
+use trialog_sim_base::net::ToClient;
+use trialog_sim_model::admin::FORWARDED;
+
+use crate::Cx;
+use crate::leaders::Leaders;
+use crate::session::{Session, SessionEvent};
+pub use settings::{NewTopic, Settings, TaskKind};
+
+/// One admin operation.
+#[derive(Clone, Debug)]
+enum Task {
+    Create(NewTopic),
+    Grow(TopicNo, i32),
+    Delete(TopicNo),
+    DeleteRecords(TopicPartition, i64),
+    /// Sets a topic property that no invariant depends on, or (`None`) removes it.
+    Configure(TopicNo, &'static str, Option<&'static str>),
+    /// Gives the offsets topic segments so small that coordinators rewrite their state during the run.
+    ShrinkOffsets,
+    /// Reassigns a partition.
+    Move(&'static str, TopicNo, i32, Vec<i32>),
+    /// Gives an offline partition a leader by an unclean election.
+    Elect(Str, i32),
+    /// A topic creation that must be rejected and have no effect.
+    Wrong(NewTopic),
+    List,
+}
+
+/// The topic properties that list throttled replicas.
+const THROTTLED_REPLICAS: [&str; 2] = [
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+];
+
+/// The topics that the admin adds during a run have numbers above this.
+pub const EXTRA_TOPICS: TopicNo = 100;
+
+impl Task {
+    fn kind(&self) -> Option<TaskKind> {
+        Some(match self {
+            Task::Create(_) | Task::Elect(..) | Task::List => return None,
+            Task::Grow(..) => TaskKind::AddPartitions,
+            Task::Delete(_) => TaskKind::DeleteTopics,
+            Task::DeleteRecords(..) => TaskKind::DeleteRecords,
+            Task::Configure(..) => TaskKind::AlterConfigs,
+            Task::ShrinkOffsets => TaskKind::RollOffsets,
+            Task::Move(..) => TaskKind::Reassign,
+            Task::Wrong(_) => TaskKind::InvalidRequests,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+struct SentTask {
+    task: Task,
+    expected: Vec<(TopicNo, bool, i32)>,
+}
+
+/// An admin.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    settings: Settings,
+    /// The topics of the plan, which it creates first.
+    topics: Vec<NewTopic>,
+    /// The partitions whose records it may delete.
+    trims: Vec<TopicPartition>,
+    /// Whether it still has to give the coordinators' topics small segments.
+    shrinks_offsets: bool,
+    /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
+    throttles: bool,
+    session: Session<SentTask>,
+    tasks: VecDeque<Task>,
+    /// How often the first task was sent. An earlier attempt may already have taken effect.
+    attempts: u32,
+    /// Until this time, an abandoned DeleteTopics may still delete a new topic of the same name.
+    late_delete_until: u64,
+    partitions: BTreeMap<TopicNo, i32>,
+    leaders: Leaders,
+    created: u32,
+    busy: bool,
+    next: u64,
+    stopped: bool,
+    has_final_listing: bool,
+}
+
+impl Admin {
+    /// An admin that starts at once.
+    #[must_use]
+    pub fn new(settings: Settings, mut topics: Vec<NewTopic>, throttles: bool) -> Admin {
+        // Every third topic stays unthrottled.
+        for topic in topics
+            .iter_mut()
+            .filter(|topic| throttles && topic.id % 3 != 2)
+        {
+            let lists = THROTTLED_REPLICAS.map(|name| (name.to_owned(), "*".to_owned()));
+            topic.configs.extend(lists);
+        }
+        let is_trimmed = |topic: &&NewTopic| {
+            settings.does(TaskKind::DeleteRecords) && settings.trimmed_topics.contains(&topic.id)
+        };
+        Admin {
+            tasks: topics.iter().cloned().map(Task::Create).collect(),
+            trims: topics
+                .iter()
+                .filter(is_trimmed)
+                .flat_map(NewTopic::all_partitions)
+                .collect(),
+            shrinks_offsets: settings.does(TaskKind::RollOffsets),
+            throttles,
+            session: Session::new(settings.connection),
+            settings,
+            topics,
+            attempts: 0,
+            late_delete_until: 0,
+            partitions: BTreeMap::new(),
+            leaders: Leaders::default(),
+            created: 0,
+            busy: false,
+            next: 0,
+            stopped: false,
+            has_final_listing: false,
+        }
+    }
+
+    /// Recovers a partition whose last electable replica is lost, as an operator would.
+    pub fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
+        self.tasks.push_back(Task::Elect(topic, index));
+        self.next = self.next.min(now);
+    }
+
+    pub fn name(&self) -> String {
+        "the admin".to_owned()
+    }
+
+    pub fn describe_wait(&self) -> String {
+        format!(
+            "connected: {}, still to do: {:?}",
+            self.session.is_up(),
+            self.tasks
+        )
+    }
+
+    pub fn wind_down(&mut self, now: u64) {
+        self.stopped = true;
+        self.next = now;
+        // Groups must discover new partitions even when nothing else triggers a rebalance.
+        let lasting = self.topics.iter().map(|new| new.id);
+        let is_growing = |topic: TopicNo| {
+            let mut tasks = self.tasks.iter();
+            tasks.any(|task| matches!(task, Task::Grow(of, _) if *of == topic))
+        };
+        let lasting = lasting
+            .filter(|topic| !self.settings.deleted_topics.contains(topic) && !is_growing(*topic));
+        let grown = lasting.filter_map(|topic| Some((topic, self.partitions.get(&topic)? + 1)));
+        let grown: Vec<Task> = grown
+            .map(|(topic, count)| Task::Grow(topic, count))
+            .collect();
+        if self.settings.does(TaskKind::AddPartitions) {
+            self.tasks.extend(grown);
+        }
+        self.tasks.push_back(Task::List);
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.stopped && self.tasks.is_empty() && self.has_final_listing
+    }
+
+    /// The response to the request in flight is lost. In a cluster, the broker may keep forwarding the request to the controller.
+    fn on_lost(&mut self, cx: &Cx<'_>) {
+        let deletes = matches!(self.tasks.front(), Some(Task::Delete(_)));
+        if cx.nodes > 1 && self.busy && deletes {
+            self.late_delete_until = cx.now + FORWARDED;
+        }
+        self.busy = false;
+    }
+
+    /// A deleted topic to create again under the same name, possibly with other properties.
+    fn recreation(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
+        if self.late_delete_until > cx.now {
+            return None;
+        }
+        let deletable = self.settings.deleted_topics.iter().find_map(|deletable| {
+            let newest = cx.checker.newest_of_name(*deletable)?;
+            cx.checker
+                .stays_deleted(newest)
+                .then_some((*deletable, newest))
+        });
+        let (first, newest) = deletable?;
+        let old = self.topics.iter().find(|new| new.id == first)?;
+        let configs = match cx.below(2, 8) {
+            0 => old.configs.clone(),
+            _ => BTreeMap::new(),
+        };
+        Some(NewTopic {
+            id: next_of_name(newest),
+            partitions: old.partitions,
+            replication_factor: old.replication_factor,
+            configs,
+        })
+    }
+
+    pub fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+        self.on_lost(cx);
+        // The last request may still be in transit, and would affect any topic that has the name when it arrives.
+        self.next = self.next.max(cx.now + SECOND);
+    }
+
+    pub fn next_wake(&self) -> u64 {
+        let wake = self.session.next_wake();
+        match self.session.is_up() && !self.busy && !(self.stopped && self.tasks.is_empty()) {
+            true => wake.min(self.next),
+            false => wake,
+        }
+    }
+
+    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    self.busy = false;
+                    self.on_response(cx, &tag, version, frame);
+                }
+                SessionEvent::Lost(_) => self.on_lost(cx),
+            }
+        }
+        if self.session.is_up() && !self.busy && self.next <= cx.now {
+            self.send_next(cx);
+        }
+    }
+
+    fn send_next(&mut self, cx: &mut Cx<'_>) {
+        // An old metadata.version cannot record a corrupt replica as offline, so a deletion waits for it, perhaps beyond this client's
+        // timeout. Kafka's `Partition.lowWatermarkIfLeader` waits for every replica on a live broker.
+        if self.attempts > 0
+            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.is_corrupt(*tp))
+        {
+            self.tasks.pop_front();
+            self.attempts = 0;
+        }
+        if self.tasks.is_empty() && !self.stopped {
+            let task = self.choose(cx);
+            let is_enabled = task.kind().is_none_or(|kind| self.settings.does(kind));
+            self.tasks
+                .push_back(if is_enabled { task } else { Task::List });
+        }
+        let Some(mut task) = self.tasks.front().cloned() else {
+            return;
+        };
+        if let Task::DeleteRecords(tp, _) = task
+            && !self.leaders.is_at(cx, &self.session, tp)
+        {
+            match self.leaders.of(tp) {
+                Some(leader) => {
+                    self.session.connect_to(cx, leader);
+                    return;
+                }
+                None => {
+                    // A corrupt partition may never have a leader again.
+                    if cx.checker.may_be_unavailable(tp) {
+                        self.tasks.pop_front();
+                    }
+                    task = Task::List;
+                    self.tasks.push_front(Task::List);
+                }
+            }
+        }
+        let spread = cx.below(self.settings.interval, 1);
+        self.next = match matches!(task, Task::Create(_)) {
+            true => cx.now + MILLISECOND,
+            false => cx.now + cx.paced(self.settings.interval / 2 + spread),
+        };
+        self.attempts += 1;
+        self.send(cx, task);
+    }
+}

@@ -1,0 +1,203 @@
+//! Builds the request of each admin task, and reports to the checker what it may change.
+
+use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use trialog_core::wire::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use trialog_core::wire::create_partitions_request::CreatePartitionsTopic;
+use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_core::wire::delete_topics_request::DeleteTopicState;
+use trialog_core::wire::elect_leaders_request::TopicPartitions;
+use trialog_core::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use trialog_core::wire::{
+    AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    MetadataRequest,
+};
+use trialog_sim_base::names::topic_name;
+use trialog_sim_model::topics::TopicRules;
+
+use super::{Admin, SentTask, Task};
+use crate::Cx;
+
+/// The resource type of a topic in the config APIs.
+const TOPIC_RESOURCE: i8 = 2;
+/// An election type of ElectLeaders.
+const UNCLEAN_ELECTION: i8 = 1;
+
+impl Admin {
+    pub(super) fn send(&mut self, cx: &mut Cx<'_>, task: Task) {
+        let sent = SentTask {
+            task: task.clone(),
+            expected: cx.checker.expected_topics(),
+        };
+        self.busy = match task {
+            Task::Configure(topic, name, value) => {
+                let body = alteration(topic_name(topic), name, value);
+                self.session.request(cx, &body, sent)
+            }
+            Task::ShrinkOffsets => {
+                let small = |topic: &str| {
+                    alteration(topic.to_owned(), "internal.segment.bytes", Some("5000"))
+                };
+                let mut body = small(OFFSETS_TOPIC);
+                // Only the first result counts, because most runs have no transaction log.
+                body.resources.extend(small(TRANSACTIONS_TOPIC).resources);
+                self.session.request(cx, &body, sent)
+            }
+            Task::Move(name, topic, index, replicas) => {
+                let name = match name.is_empty() {
+                    true => topic_name(topic).into(),
+                    false => name.into(),
+                };
+                let partition = ReassignablePartition {
+                    partition_index: index,
+                    replicas: Some(replicas),
+                    ..Default::default()
+                };
+                let body = AlterPartitionReassignmentsRequest {
+                    timeout_ms: 10_000,
+                    topics: vec![ReassignableTopic {
+                        name,
+                        partitions: vec![partition],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, sent)
+            }
+            Task::Elect(topic, index) => {
+                let body = ElectLeadersRequest {
+                    election_type: UNCLEAN_ELECTION,
+                    topic_partitions: Some(vec![TopicPartitions {
+                        topic,
+                        partitions: vec![index],
+                        ..Default::default()
+                    }]),
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                // Version 0 has no election type.
+                let version = ApiKey::ElectLeaders.latest_stable_version();
+                self.session.request_in(cx, version, &body, sent)
+            }
+            Task::Create(new) | Task::Wrong(new) => {
+                cx.checker.name_topic(new.id, &topic_name(new.id));
+                if matches!(sent.task, Task::Create(_)) {
+                    let rules = TopicRules {
+                        replicated: new.replication_factor > 1,
+                        ..cx.checker.rules_with(&new.configs)
+                    };
+                    cx.checker
+                        .creating(new.id, &topic_name(new.id), new.partitions, rules);
+                }
+                let body = CreateTopicsRequest {
+                    topics: vec![CreatableTopic {
+                        name: topic_name(new.id).into(),
+                        num_partitions: new.partitions,
+                        replication_factor: new.replication_factor,
+                        configs: new
+                            .configs
+                            .iter()
+                            .map(|(name, value)| CreatableTopicConfig {
+                                name: name.clone().into(),
+                                value: Some(value.clone().into()),
+                                ..Default::default()
+                            })
+                            .collect(),
+                        ..Default::default()
+                    }],
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, sent)
+            }
+            Task::Grow(topic, count) => {
+                cx.checker.growing(topic, count);
+                let body = CreatePartitionsRequest {
+                    topics: vec![CreatePartitionsTopic {
+                        name: topic_name(topic).into(),
+                        count,
+                        assignments: None,
+                        ..Default::default()
+                    }],
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, sent)
+            }
+            Task::Delete(topic) => {
+                cx.checker.deleting(topic);
+                let by_state = self
+                    .session
+                    .version(ApiKey::DeleteTopics)
+                    .is_some_and(|version| version >= 6);
+                let mut body = DeleteTopicsRequest {
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                match by_state {
+                    true => body.topics.push(DeleteTopicState {
+                        name: Some(topic_name(topic).into()),
+                        ..Default::default()
+                    }),
+                    false => body.topic_names.push(topic_name(topic).into()),
+                }
+                self.session.request(cx, &body, sent)
+            }
+            Task::DeleteRecords(tp, offset) => {
+                cx.checker.may_delete(tp, offset);
+                let body = DeleteRecordsRequest {
+                    topics: vec![DeleteRecordsTopic {
+                        name: topic_name(tp.topic).into(),
+                        partitions: vec![DeleteRecordsPartition {
+                            partition_index: tp.index,
+                            offset,
+                            ..Default::default()
+                        }],
+                        ..Default::default()
+                    }],
+                    timeout_ms: 10_000,
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, sent)
+            }
+            Task::List => {
+                let body = MetadataRequest {
+                    topics: None,
+                    allow_auto_topic_creation: self
+                        .session
+                        .version(ApiKey::Metadata)
+                        .is_some_and(|version| version < 4),
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, sent)
+            }
+        };
+    }
+}
+
+fn alteration(
+    topic: String,
+    name: &'static str,
+    value: Option<&'static str>,
+) -> IncrementalAlterConfigsRequest {
+    let config = AlterableConfig {
+        name: name.into(),
+        config_operation: i8::from(value.is_none()),
+        value: value.map(Into::into),
+        ..Default::default()
+    };
+    IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: topic.into(),
+            configs: vec![config],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}

@@ -1,0 +1,167 @@
+//! A client's view of the partition leaders in a cluster, from Metadata, and its choice of the next node to contact.
+//!
+//! A client has one connection at a time. It rotates among the nodes that lead its partitions, so a node that is down does not keep it from the
+//! others. With a single node it never moves.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::Uuid;
+use trialog_core::wire::metadata_response::MetadataResponseTopic;
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::ids::{TopicNo, TopicPartition};
+
+use crate::Cx;
+use crate::session::Session;
+
+/// Nanoseconds that a client stays with one node while it has work for others.
+const VISIT_DURATION: u64 = 400 * MILLISECOND;
+
+/// Nanoseconds that a consumer reads its preferred replica before it returns to the leader (`metadata.max.age.ms`).
+const PREFERENCE_DURATION: u64 = 4000 * MILLISECOND;
+
+/// A client's cache of partition leaders.
+#[derive(Clone, Debug, Default)]
+pub struct Leaders {
+    /// The leader and leader epoch of each partition.
+    known: BTreeMap<TopicPartition, (i32, i32)>,
+    /// The topic id and the highest leader epoch seen for each partition. An isolated node reports older epochs, and may still consider itself
+    /// the leader. Empty for Metadata versions that lack either field.
+    newest: BTreeMap<TopicPartition, (Uuid, i32)>,
+    /// The preferred read replica of each partition, and when the preference expires. It overrides the leader.
+    preferred: BTreeMap<TopicPartition, (i32, u64)>,
+    /// The last node that it tried to connect to.
+    last: i32,
+    /// The time from which it may move to the next node.
+    stays_until: u64,
+}
+
+impl Leaders {
+    /// Applies a topic's metadata. Leaderless partitions are forgotten, and older leader epochs are ignored, as in the Java client.
+    pub fn learn(&mut self, topic: TopicNo, metadata: &MetadataResponseTopic) {
+        let has_ids = metadata.topic_id != Uuid::default();
+        for partition in &metadata.partitions {
+            let index = partition.partition_index;
+            let tp = TopicPartition { topic, index };
+            if has_ids {
+                let this = (metadata.topic_id, partition.leader_epoch);
+                let newest = self.newest.entry(tp).or_insert(this);
+                if newest.0 == this.0 && newest.1 > this.1 {
+                    continue;
+                }
+                *newest = this;
+            }
+            match partition.leader_id >= 0 {
+                true => self
+                    .known
+                    .insert(tp, (partition.leader_id, partition.leader_epoch)),
+                false => self.known.remove(&tp),
+            };
+        }
+    }
+
+    /// Whether the client tracks the partition's leader epoch, so that it cannot mistake an isolated node for the leader.
+    #[must_use]
+    pub fn tracks_epoch(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
+        cx.nodes == 1 || self.newest.contains_key(&tp)
+    }
+
+    /// The node that leads a partition, or its preferred replica.
+    #[must_use]
+    pub fn of(&self, tp: TopicPartition) -> Option<i32> {
+        let leader = self.known.get(&tp)?.0;
+        Some(self.preferred.get(&tp).map_or(leader, |(node, _)| *node))
+    }
+
+    /// The leader has sent the consumer to the replica on `node` (KIP-392).
+    pub fn prefer(&mut self, cx: &Cx<'_>, tp: TopicPartition, node: i32) {
+        self.preferred
+            .insert(tp, (node, cx.now + PREFERENCE_DURATION));
+    }
+
+    /// Whether the client reads the partition from a follower.
+    #[must_use]
+    pub fn has_preferred(&self, tp: TopicPartition) -> bool {
+        self.preferred.contains_key(&tp)
+    }
+
+    /// Returns to the leader of a partition. False if it was reading the leader.
+    pub fn drop_preferred(&mut self, tp: TopicPartition) -> bool {
+        self.preferred.remove(&tp).is_some()
+    }
+
+    /// Returns to the leaders of the partitions whose preference ends by `time`.
+    pub fn expire_preferred(&mut self, time: u64) {
+        self.preferred.retain(|_, (_, until)| *until > time);
+    }
+
+    /// A consumer's `current_leader_epoch`. It makes a node in another epoch reject the request, where a follower would return fewer records.
+    #[must_use]
+    pub fn epoch_of(&self, cx: &Cx<'_>, tp: TopicPartition) -> i32 {
+        let known = self.known.get(&tp).filter(|_| cx.nodes > 1);
+        known.map_or(-1, |(_, epoch)| *epoch)
+    }
+
+    /// Forgets a partition's leader, after that node failed a request for it.
+    pub fn forget(&mut self, tp: TopicPartition) {
+        self.known.remove(&tp);
+    }
+
+    /// Whether the partition's leader is known.
+    #[must_use]
+    pub fn knows(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
+        cx.nodes == 1 || self.known.contains_key(&tp)
+    }
+
+    /// Whether `session` is connected to the node that serves the partition.
+    #[must_use]
+    pub fn is_at<T>(&self, cx: &Cx<'_>, session: &Session<T>, tp: TopicPartition) -> bool {
+        cx.nodes == 1 || (session.node().is_some() && self.of(tp) == session.node())
+    }
+
+    /// Whether the visit to the current node is over, and one of `partitions` needs another node.
+    #[must_use]
+    pub fn should_move<T>(
+        &self,
+        cx: &Cx<'_>,
+        session: &Session<T>,
+        partitions: &[TopicPartition],
+    ) -> bool {
+        let here = session.node();
+        let mut others = partitions.iter().filter(|tp| self.of(**tp) != here);
+        cx.now >= self.stays_until && others.next().is_some()
+    }
+
+    /// After the producers have stopped: stays with a node while its fetches return records, and otherwise leaves it early.
+    pub fn on_final_fetch(&mut self, cx: &Cx<'_>, has_records: bool) {
+        self.stays_until = match has_records {
+            true => u64::MAX,
+            false => self.stays_until.min(cx.now + VISIT_DURATION / 8),
+        };
+    }
+
+    /// Moves to the next node among the leaders of `partitions`; true if it leaves the current one. It stays with a node that leads one of them
+    /// until the visit is over.
+    pub fn rotate<T>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        session: &mut Session<T>,
+        partitions: impl Iterator<Item = TopicPartition>,
+    ) -> bool {
+        if cx.nodes == 1 {
+            return false;
+        }
+        let mut nodes: Vec<i32> = partitions.filter_map(|tp| self.of(tp)).collect();
+        nodes.sort_unstable();
+        let here = session.node().filter(|node| nodes.contains(node));
+        if here.is_some() && cx.now < self.stays_until {
+            return false;
+        }
+        let next = nodes.iter().find(|node| **node > self.last);
+        let Some(next) = next.or(nodes.first()).copied() else {
+            return false;
+        };
+        self.last = next;
+        self.stays_until = cx.now + VISIT_DURATION;
+        session.connect_to(cx, next)
+    }
+}

@@ -1,0 +1,102 @@
+//! The clients of a transactional pipeline. Sources write to its input topic, copiers consume that and produce to its output topic, and
+//! readers read both with `read_committed`.
+//!
+//! All copiers of a pipeline share one transactional id, so each is a zombie to the others.
+
+pub mod fuzzer;
+mod link;
+pub mod reader;
+mod records;
+mod requests;
+pub mod writer;
+
+use serde::{Deserialize, Serialize};
+use trialog_sim_base::net::ClientId;
+use trialog_sim_base::text::Nanos;
+use trialog_sim_check::{Checker, Stream};
+
+use crate::Profile;
+
+/// Two topics named `pipeline-<id>-input` and `pipeline-<id>-output`, and their clients, which create them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Pipeline {
+    /// Its number.
+    pub id: u32,
+    /// The partition count of each topic.
+    pub partitions: i32,
+    /// The replication factor of each topic.
+    pub replication_factor: i16,
+    /// The topics are compacted. Keys are unique, so the cleaner removes only aborted records and markers.
+    pub compacted: bool,
+    /// The topics are tiered.
+    pub tiered: bool,
+    /// Its clients.
+    pub members: Vec<Member>,
+}
+
+/// The role of a pipeline's client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Writes new records to the input.
+    Source,
+    /// Copies the input to the output, and commits its offsets in the same transaction.
+    Copier,
+    /// Reads both topics.
+    Reader,
+    /// Sends the transaction APIs in any order, on topics of its own.
+    Fuzzer,
+}
+
+/// A client of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Member {
+    /// Its client id in the plan.
+    pub id: ClientId,
+    /// Its role.
+    pub role: Role,
+    /// 2 for the protocol of KIP-890, and 1 for the earlier one. With 2, a fuzzer uses both.
+    pub transaction_version: i16,
+    /// `transaction.timeout.ms`.
+    pub transaction_timeout_ms: i32,
+    /// The mean pause between two transactions or fetches.
+    pub interval: Nanos,
+    /// Aborts, stalls and delayed requests each occur about once in this many opportunities; 0 for none.
+    pub rarity: u64,
+    /// How it connects. It chooses the version of each request itself.
+    pub connection: Profile,
+}
+
+impl Pipeline {
+    /// Has the transaction model follow both topics.
+    fn declare(&self, producers_expire: bool, checker: &mut Checker) {
+        for is_output in [false, true] {
+            checker.follow_transactions(self.stream(is_output, 0).topic(), producers_expire);
+        }
+    }
+
+    /// The partitions of the input or of the output.
+    fn streams(&self, is_output: bool) -> impl Iterator<Item = Stream> + use<> {
+        let pipeline = self.id;
+        (0..self.partitions).map(move |index| Stream {
+            pipeline,
+            is_output,
+            index,
+        })
+    }
+
+    fn stream(&self, is_output: bool, index: u64) -> Stream {
+        Stream {
+            pipeline: self.id,
+            is_output,
+            index: (index % u64::from(self.partitions.unsigned_abs())) as i32,
+        }
+    }
+
+    /// The group that holds the copiers' offsets. It has no members.
+    fn group(&self) -> String {
+        format!("pipeline-{}", self.id)
+    }
+}

@@ -1,0 +1,23 @@
+//! What the checkers share: the [`Model`] of a run's guarantees, the trait of a checker, and the
+//! decoders of disks and messages.
+#![forbid(unsafe_code)]
+
+pub mod coverage;
+pub mod derived;
+pub mod image;
+mod leadership;
+pub mod lookup;
+pub mod medium;
+mod model;
+pub mod moves;
+mod names;
+pub mod observation;
+pub mod replica_changes;
+pub mod stored;
+pub mod traffic;
+mod view;
+pub mod voters;
+
+pub use model::{Model, admin, history, partition, rollback, topics};
+pub use names::Names;
+pub use view::{Log, NodeView};

@@ -1,0 +1,159 @@
+//! Tracks the leader of each partition in the newest metadata. An isolated node may still act as the leader, and its responses are stale.
+
+use std::collections::BTreeMap;
+
+use trialog_core::coordinator::partition_for;
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::{Image, OFFSETS_TOPIC};
+use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition, name_of};
+use trialog_sim_base::net::MachineId;
+
+use crate::{Model, Names};
+
+/// The partition leaders in the newest metadata.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Leaders {
+    partitions: BTreeMap<TopicPartition, i32>,
+    topics: BTreeMap<Uuid, TopicNo>,
+    /// The eligible leader replicas, where there are any.
+    eligible: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The ISR and ELR of each partition. Empty if a broker cannot report a corrupt replica, so that none of them would take over.
+    pub(super) successors: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The leaders of the offsets topic, by partition index. They are the group coordinators.
+    coordinators: Vec<i32>,
+}
+
+impl Model {
+    /// Updates the leaders from `image`, the newest metadata image that any node has.
+    pub fn observe_metadata(&mut self, image: &Image) {
+        let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
+        let (mut topics, mut successors) = (BTreeMap::new(), BTreeMap::new());
+        // Without directory ids (KIP-858), there is no way to report one.
+        let can_report = image
+            .brokers
+            .values()
+            .all(|broker| !broker.log_dirs.is_empty());
+        for topic in image.topics.iter() {
+            let Some(number) = self.topic_named(&topic.name) else {
+                continue;
+            };
+            topics.insert(topic.id, number);
+            partitions.extend(topic.partitions.iter().map(|(index, partition)| {
+                let tp = TopicPartition {
+                    topic: number,
+                    index: *index,
+                };
+                if can_report {
+                    successors.insert(tp, [partition.isr.as_slice(), &partition.elr].concat());
+                }
+                if !partition.elr.is_empty() {
+                    eligible.insert(tp, partition.elr.clone());
+                }
+                if let Some(model) = self.partitions.get_mut(&tp) {
+                    if let Some(start) = model.missed_deletions.get(&partition.leader.0) {
+                        model.deleted_end = model.deleted_end.min(*start);
+                    }
+                    model
+                        .missed_deletions
+                        .retain(|node, _| partition.elr.contains(node));
+                }
+                (tp, partition.leader.0)
+            }));
+        }
+        let offsets = image.topics.by_name(OFFSETS_TOPIC);
+        let offsets = offsets
+            .into_iter()
+            .flat_map(|topic| topic.partitions.values());
+        self.leaders = Leaders {
+            partitions,
+            successors,
+            topics,
+            eligible,
+            coordinators: offsets.map(|partition| partition.leader.0).collect(),
+        };
+    }
+
+    /// The bounds that `node` must respect in its response to a request sent now. `None` stands for the node of a single-node run.
+    #[must_use]
+    pub fn bounds_at(&self, tp: TopicPartition, node: Option<i32>) -> Bounds {
+        match self.leads(tp, node) {
+            true => self.bounds(tp),
+            false => Bounds::default(),
+        }
+    }
+
+    /// Whether `node`, which responds as the leader of a partition, is still its leader.
+    #[must_use]
+    pub fn leads(&self, tp: TopicPartition, node: Option<i32>) -> bool {
+        !self.is_replicated(tp) || self.leaders.partitions.get(&tp).copied() == node
+    }
+
+    /// The leader confirms that the `live` replicas have deleted the records below `start`.
+    ///
+    /// The records may return only if a replica that was fenced is elected from the ELR: Kafka's `Partition.lowWatermarkIfLeader` skips fenced
+    /// brokers, and `PartitionChangeBuilder.isValidNewLeader` elects them later. `elr` is the leader's view, which may have changed in this very step.
+    pub fn deletion_confirmed(
+        &mut self,
+        tp: TopicPartition,
+        start: i64,
+        live: &[i32],
+        elr: &[i32],
+    ) {
+        let model = self.partitions.entry(tp).or_default();
+        let eligible = self.leaders.eligible.get(&tp).into_iter().flatten();
+        for node in eligible.chain(elr).filter(|node| !live.contains(node)) {
+            model
+                .missed_deletions
+                .entry(*node)
+                .or_insert(model.deleted_end);
+        }
+        self.records_deleted(tp, start);
+    }
+
+    /// Whether `node` coordinates the group. An isolated coordinator keeps responding to members that its successor has evicted. `None` stands
+    /// for the node of a single-node run.
+    #[must_use]
+    pub fn coordinates(&self, group: GroupNo, node: Option<i32>) -> bool {
+        let leaders = &self.leaders.coordinators;
+        let at = partition_for(self.names.group(group), leaders.len().max(1)).0;
+        let leader = usize::try_from(at).ok().and_then(|at| leaders.get(at));
+        leader.is_none_or(|leader| Some(*leader) == node)
+    }
+
+    /// The number of a partition, if a simulated client has created its topic and the topic still exists.
+    pub fn partition_of(&self, topic: Uuid, index: i32) -> Option<TopicPartition> {
+        self.leaders
+            .topics
+            .get(&topic)
+            .map(|&topic| TopicPartition { topic, index })
+    }
+
+    /// Learns the machine of each single-replica partition, unless `image` is outdated.
+    pub fn observe_hosts(&mut self, image: &Image) {
+        if self.hosts_offset < Some(image.offset) {
+            self.hosts_offset = Some(image.offset);
+            self.hosts = hosts(image, &self.names);
+        }
+    }
+
+    /// Whether the partition is on this machine, or not known to be on another one.
+    pub(super) fn is_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
+        let host = self.hosts.get(&(name_of(tp.topic), tp.index));
+        host.is_none_or(|home| *home == machine)
+    }
+}
+
+/// The machine of each single-replica partition. Node ids count from 1, machines from 0.
+fn hosts(image: &Image, names: &Names) -> BTreeMap<(TopicNo, i32), MachineId> {
+    let topics = image.topics.iter();
+    let numbered = topics.filter_map(|topic| Some((names.topic_number(&topic.name)?, topic)));
+    let hosts = numbered.flat_map(|(number, topic)| {
+        let partitions = topic.partitions.iter();
+        let single = partitions.filter(|(_, partition)| partition.replicas.len() == 1);
+        single.filter_map(move |(index, partition)| {
+            let node = usize::try_from(*partition.replicas.first()?).ok()?;
+            Some(((number, *index), node.checked_sub(1)?))
+        })
+    });
+    hosts.collect()
+}

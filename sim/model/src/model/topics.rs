@@ -1,0 +1,432 @@
+//! The model of the topics: the admin's acknowledged changes, and what Metadata responses must therefore list.
+//!
+//! Owns `Invariant::Replay` as far as clients can observe it. A topic that reuses the name of a deleted one is a different topic, with a
+//! different number.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::config::{Config, log, table};
+use trialog_core::ids::{Offset, Uuid};
+use trialog_core::metadata::{Image, Resource};
+use trialog_core::wire::batch::Compression;
+use trialog_sim_base::ids::{TopicNo, TopicPartition, name_of};
+use trialog_sim_base::{Invariant, Subject};
+
+use crate::Model;
+
+/// No record of a run gets this old, even on a skewed clock.
+const RETENTION_MS_MAX: i64 = 48 * 3_600_000;
+
+/// The topic settings that affect its records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicRules {
+    /// `compression.type`; `None`: as the producer sent it.
+    pub compression: Option<Compression>,
+    /// `message.timestamp.type=LogAppendTime`.
+    pub log_append_time: bool,
+    /// `max.message.bytes`, if it is set.
+    pub max_message_bytes: Option<usize>,
+    /// `retention.ms`, if it is set.
+    pub retention_ms: Option<i64>,
+    /// `retention.bytes`, if it is set.
+    pub retention_bytes: Option<u64>,
+    /// `cleanup.policy` had `compact` when the topic was created.
+    pub compact: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
+    /// Its partitions have several replicas, so their leaders may change at any time.
+    pub replicated: bool,
+    /// `flush.ms` or `flush.messages` is set: a power loss may lose committed records.
+    pub loose_flush: bool,
+    /// `unclean.leader.election.enable`.
+    pub unclean: bool,
+    /// `remote.storage.enable`.
+    pub tiered: bool,
+}
+
+impl TopicRules {
+    /// The rules that follow from a topic's properties.
+    #[must_use]
+    pub fn of(configs: &[(String, String)]) -> TopicRules {
+        TopicRules::from_lookup(|name| {
+            configs
+                .iter()
+                .find(|(known, _)| known == name)
+                .map(|(_, value)| value.as_str())
+        })
+    }
+
+    fn from_lookup<'a>(value: impl Fn(&str) -> Option<&'a str>) -> TopicRules {
+        let number = |name: &str| {
+            value(name)?
+                .parse::<i64>()
+                .ok()
+                .filter(|number| *number < i64::MAX)
+        };
+        let policy = value("cleanup.policy").unwrap_or("delete");
+        let deletes = policy.contains("delete");
+        TopicRules {
+            compact: policy.contains("compact"),
+            delete_retention_ms: number("delete.retention.ms").unwrap_or(86_400_000),
+            min_compaction_lag_ms: number("min.compaction.lag.ms").unwrap_or(0),
+            compression: value("compression.type").and_then(|name| match name {
+                "uncompressed" => Some(Compression::None),
+                "gzip" => Some(Compression::Gzip),
+                "snappy" => Some(Compression::Snappy),
+                "lz4" => Some(Compression::Lz4),
+                "zstd" => Some(Compression::Zstd),
+                _ => None,
+            }),
+            log_append_time: value("message.timestamp.type") == Some("LogAppendTime"),
+            max_message_bytes: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
+            retention_ms: number("retention.ms")
+                .filter(|ms| deletes && (0..RETENTION_MS_MAX).contains(ms)),
+            retention_bytes: value("retention.bytes")
+                .filter(|_| deletes)
+                .and_then(|bytes| bytes.parse().ok()),
+            replicated: false,
+            tiered: value("remote.storage.enable") == Some("true"),
+            loose_flush: number("flush.ms").is_some()
+                || number("flush.messages").is_some_and(|count| count > 1),
+            unclean: value("unclean.leader.election.enable")
+                .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
+        }
+    }
+
+    /// Whether retention may delete records.
+    #[must_use]
+    pub fn has_retention(self) -> bool {
+        self.retention_ms.is_some() || self.retention_bytes.is_some()
+    }
+}
+
+/// The state of a topic, as far as clients know it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicState {
+    /// Its creation was requested.
+    Creating,
+    /// Its creation was acknowledged, or a response listed it.
+    Exists,
+    /// Its deletion was requested.
+    Deleting,
+    /// Its deletion was acknowledged.
+    Gone,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TopicModel {
+    pub(super) state: TopicState,
+    /// The acknowledged partition count.
+    pub(super) partitions: i32,
+    /// The requested partition counts. A request creates all its partitions or none.
+    requested: BTreeSet<i32>,
+    pub(super) rules: TopicRules,
+    /// An image that reaches this metadata offset includes the last acknowledged change.
+    changed_at: Offset,
+    /// It was deleted while a broker could still forward an abandoned request to create it.
+    may_return: bool,
+}
+
+/// How far the metadata has propagated: some node's image reaches `newest`, and every node's reaches `everywhere`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Propagation {
+    newest: Offset,
+    everywhere: Offset,
+}
+
+impl Model {
+    /// Takes the defaults of topic properties from the brokers' configuration.
+    pub fn set_topic_defaults(&mut self, config: &Config) {
+        let inherited = table::TOPIC.iter().filter(|row| {
+            row.fallbacks
+                .iter()
+                .any(|fallback| config.set().contains_key(fallback.name))
+        });
+        self.topic_defaults = inherited
+            .map(|row| (row.name.to_owned(), log::inherited(config, row).to_string()))
+            .collect();
+    }
+
+    /// The value that topics inherit for the property `name`, if the brokers set one.
+    pub fn topic_default(&self, name: &str) -> Option<&String> {
+        self.topic_defaults.get(name)
+    }
+
+    /// The rules of a topic that sets `configs`.
+    #[must_use]
+    pub fn rules_with(&self, configs: &BTreeMap<String, String>) -> TopicRules {
+        TopicRules::from_lookup(|name| {
+            configs
+                .get(name)
+                .or(self.topic_defaults.get(name))
+                .map(String::as_str)
+        })
+    }
+
+    /// The rules of any topic in `image`, including internal ones.
+    #[must_use]
+    pub fn rules_in(&self, image: &Image, topic: Uuid) -> TopicRules {
+        image
+            .topics
+            .by_id(topic)
+            .map_or_else(TopicRules::default, |topic| {
+                self.rules_with(image.config(&Resource::topic(topic.name.clone())))
+            })
+    }
+
+    /// The image of some node of a cluster goes up to `newest`, and those of all nodes go up to `everywhere`.
+    pub fn metadata_propagated(&mut self, newest: Offset, everywhere: Offset) {
+        self.spread = Some(Propagation { newest, everywhere });
+    }
+
+    /// A response has reported a change of a topic. Other nodes may apply it later.
+    fn note_change(&mut self, topic: TopicNo) {
+        let newest = self.spread.map_or(Offset(0), |spread| spread.newest);
+        if let Some(model) = self.topics.get_mut(&topic) {
+            model.changed_at = newest;
+        }
+    }
+
+    /// Whether every node has applied the topic's acknowledged changes, and no abandoned request can still create or delete it.
+    fn is_known(&self, topic: TopicNo, model: &TopicModel) -> bool {
+        let spread = self.spread.as_ref();
+        spread.is_none_or(|spread| {
+            let name = self.names.topic(topic);
+            model.changed_at <= spread.everywhere
+                && !self.admin.may_be_created(name)
+                && !self.admin.may_be_deleted(name)
+        })
+    }
+
+    /// The admin requests the creation of a topic.
+    pub fn creating(&mut self, topic: TopicNo, name: &str, partitions: i32, rules: TopicRules) {
+        self.name_topic(topic, name);
+        let mut requested = BTreeSet::from([partitions]);
+        // CreatePartitions has no topic id, so a forwarded request for a deleted topic may reach the next topic of that name.
+        if self.spread.is_some() {
+            let late = self.admin.may_grow_to(name);
+            requested.extend(late.into_iter().filter(|count| *count > partitions));
+        }
+        self.topics.entry(topic).or_insert(TopicModel {
+            state: TopicState::Creating,
+            partitions: 0,
+            requested,
+            rules,
+            changed_at: Offset(0),
+            may_return: false,
+        });
+    }
+
+    /// A response shows that a topic exists with at least this many partitions.
+    pub fn created(&mut self, topic: TopicNo, partitions: i32) {
+        if let Some(model) = self.topics.get_mut(&topic) {
+            let before = (model.state, model.partitions);
+            if model.state == TopicState::Creating {
+                model.state = TopicState::Exists;
+            }
+            model.partitions = model.partitions.max(partitions);
+            if before != (model.state, model.partitions) {
+                self.note_change(topic);
+            }
+        }
+    }
+
+    /// The admin requests more partitions.
+    pub fn growing(&mut self, topic: TopicNo, partitions: i32) {
+        if let Some(model) = self.topics.get_mut(&topic) {
+            model.requested.insert(partitions);
+        }
+    }
+
+    /// The admin requests the deletion of a topic.
+    pub fn deleting(&mut self, topic: TopicNo) {
+        if let Some(model) = self.topics.get_mut(&topic) {
+            model.state = TopicState::Deleting;
+        }
+    }
+
+    /// The deletion was acknowledged.
+    pub fn deleted(&mut self, topic: TopicNo) {
+        let may_return =
+            self.spread.is_some() && self.admin.may_be_created(self.names.topic(topic));
+        if let Some(model) = self.topics.get_mut(&topic) {
+            model.may_return = may_return;
+            model.state = TopicState::Gone;
+        }
+        self.note_change(topic);
+    }
+
+    /// A deleted topic must stay deleted once the newest `image` lacks it and no abandoned request can create it any more.
+    pub fn settle_deleted_topics(&mut self, image: &Image) {
+        let doubtful = self.topics.iter().filter(|(_, model)| model.may_return);
+        for topic in doubtful.map(|(topic, _)| *topic).collect::<Vec<_>>() {
+            let name = self.names.topic(topic);
+            if image.topics.id(name).is_none()
+                && !self.admin.may_be_created(name)
+                && let Some(model) = self.topics.get_mut(&topic)
+            {
+                model.may_return = false;
+            }
+        }
+    }
+
+    /// Whether the topic is deleted, and no abandoned request has created it again or still can. Otherwise the next topic of that name
+    /// could be the product of that request, with the previous properties.
+    #[must_use]
+    pub fn stays_deleted(&self, topic: TopicNo) -> bool {
+        let model = self.topics.get(&topic);
+        model.is_some_and(|model| model.state == TopicState::Gone && !model.may_return)
+    }
+
+    /// The state of a topic; `None` if its creation was never requested.
+    #[must_use]
+    pub fn topic(&self, topic: TopicNo) -> Option<TopicState> {
+        self.topics.get(&topic).map(|model| model.state)
+    }
+
+    /// The rules of a topic; Kafka's defaults if it is not known.
+    #[must_use]
+    pub fn rules(&self, topic: TopicNo) -> TopicRules {
+        self.topics
+            .get(&topic)
+            .map_or_else(TopicRules::default, |model| model.rules)
+    }
+
+    /// The newest topic of this name whose creation was requested.
+    #[must_use]
+    pub fn newest_of_name(&self, name: TopicNo) -> Option<TopicNo> {
+        let mut same = self.topics.keys().filter(|topic| name_of(**topic) == name);
+        same.next_back().copied()
+    }
+
+    /// The topic that has the name of the deleted `topic` now.
+    #[must_use]
+    pub fn successor(&self, topic: TopicNo) -> Option<TopicNo> {
+        let newest = self.newest_of_name(name_of(topic))?;
+        // A node that has not applied the change yet would route requests for the new topic to the old one.
+        let is_known = |model| self.is_known(newest, model);
+        let succeeds = self.topic(topic) == Some(TopicState::Gone)
+            && self.topics.get(&newest).is_some_and(is_known)
+            && newest > topic
+            && self.topic(newest) == Some(TopicState::Exists);
+        succeeds.then_some(newest)
+    }
+
+    /// Whether a record sent to `from` by name may have reached `to`, which has that name now.
+    pub fn may_reach_successor(&self, from: TopicPartition, to: TopicPartition) -> bool {
+        from.index == to.index
+            && name_of(from.topic) == name_of(to.topic)
+            && from.topic < to.topic
+            && self.topic(from.topic) == Some(TopicState::Gone)
+    }
+
+    /// Whether the topic was deleted. A response that names it may then refer to its successor.
+    pub fn is_gone(&self, topic: TopicNo) -> bool {
+        self.topic(topic) == Some(TopicState::Gone)
+    }
+
+    pub fn topic_exists(&self, topic: TopicNo) -> bool {
+        self.topic(topic)
+            .is_none_or(|state| state == TopicState::Exists)
+    }
+
+    /// The entries that a full Metadata response must match if it is requested now: the topic, whether it exists, and its minimum partition
+    /// count.
+    #[must_use]
+    pub fn expected_topics(&self) -> Vec<(TopicNo, bool, i32)> {
+        self.topics
+            .iter()
+            .filter(|(topic, model)| self.is_known(**topic, model))
+            .filter_map(|(topic, model)| match model.state {
+                TopicState::Exists => Some((*topic, true, model.partitions)),
+                TopicState::Gone => (!model.may_return).then_some((*topic, false, 0)),
+                TopicState::Creating | TopicState::Deleting => None,
+            })
+            .collect()
+    }
+
+    /// Checks a list of all topics with their partition counts. `expected` is [`Model::expected_topics`] at the time of the request.
+    pub fn listed(
+        &mut self,
+        reader: &str,
+        listed: &BTreeMap<TopicNo, i32>,
+        expected: &[(TopicNo, bool, i32)],
+    ) {
+        self.operations += 1;
+        for (topic, exists, partitions) in expected {
+            let found = listed.get(topic).copied();
+            let now = self.topic(*topic);
+            match found {
+                None if *exists && now == Some(TopicState::Exists) => self.violate_of(
+                    Subject::Topic(*topic),
+                    Invariant::Replay,
+                    format!(
+                        "{reader} listed all topics without {}, which was created",
+                        self.names.topic(*topic)
+                    ),
+                ),
+                Some(count) if *exists && count < *partitions => self.violate_of(
+                    Subject::Topic(*topic),
+                    Invariant::Replay,
+                    format!(
+                        "{reader} listed {} with {count} partitions, it had {partitions}",
+                        self.names.topic(*topic)
+                    ),
+                ),
+                Some(_) if !exists => self.violate_of(
+                    Subject::Topic(*topic),
+                    Invariant::Replay,
+                    format!(
+                        "{reader} listed {}, which was deleted",
+                        self.names.topic(*topic)
+                    ),
+                ),
+                Some(_) | None => {}
+            }
+        }
+        // A node that has not applied the latest changes yet may list the previous topic of that name.
+        let is_sure = |topic: TopicNo| expected.iter().any(|(known, ..)| *known == topic);
+        let alone = self.spread.is_none();
+        for (topic, count) in listed.iter().filter(|(topic, _)| alone || is_sure(**topic)) {
+            let requested = self.topics.get(topic).map(|model| &model.requested);
+            match requested.map(|requested| requested.contains(count)) {
+                None => self.violate_of(
+                    Subject::Topic(*topic),
+                    Invariant::Replay,
+                    format!(
+                        "{reader} listed {}, which no client created",
+                        self.names.topic(*topic)
+                    ),
+                ),
+                Some(false) => self.violate_of(
+                    Subject::Topic(*topic),
+                    Invariant::Replay,
+                    format!(
+                        "{reader} listed {} with {count} partitions, more than any client requested",
+                        self.names.topic(*topic)
+                    ),
+                ),
+                Some(true) => self.created(*topic, *count),
+            }
+        }
+    }
+
+    /// The newest topic with this name whose creation was requested.
+    pub fn topic_named(&self, name: &str) -> Option<TopicNo> {
+        self.newest_of_name(self.names.topic_number(name)?)
+    }
+
+    /// The acknowledged partition count of a topic that exists.
+    pub fn partition_count(&self, topic: TopicNo) -> Option<i32> {
+        let known = self.topics.get(&topic)?;
+        (known.state == TopicState::Exists).then_some(known.partitions)
+    }
+
+    /// Whether the partition has several replicas.
+    #[must_use]
+    pub fn is_replicated(&self, tp: TopicPartition) -> bool {
+        self.rules(tp.topic).replicated
+    }
+}

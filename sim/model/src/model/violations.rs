@@ -1,0 +1,64 @@
+//! The violation sink. It keeps the first violation of a run that no permitted rollback explains.
+
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::{Invariant, Subject, Violation};
+
+use crate::Model;
+
+impl Model {
+    /// The first violation of the run.
+    #[must_use]
+    pub fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    /// Records a violation that concerns the node, or the client that reports it. Only the first violation of a run is kept.
+    pub fn violate(&mut self, invariant: Invariant, message: String) {
+        self.violate_of(Subject::Node, invariant, message);
+    }
+
+    /// Records a violation that concerns `subject`. Only the first violation of a run is kept.
+    pub fn violate_of(
+        &mut self,
+        subject: impl Into<Subject>,
+        invariant: Invariant,
+        message: String,
+    ) {
+        let subject = subject.into();
+        if self.violation.is_none() && !self.rollbacks.exempt(subject, invariant) {
+            self.violation = Some(Violation {
+                invariant,
+                at: self.now,
+                message,
+                subject,
+            });
+        }
+    }
+
+    /// Sets the subject of the violation that was just recorded, unless it already has a specific one.
+    pub fn set_subject(&mut self, subject: Subject) {
+        if let Some(violation) = &mut self.violation
+            && violation.subject == Subject::Node
+        {
+            violation.subject = subject;
+        }
+    }
+
+    /// Discards the violation unless it is of one of these invariants. For faults after the final read, which destroy records on purpose.
+    pub fn retain_violation(&mut self, invariants: &[Invariant]) {
+        self.violation
+            .take_if(|violation| !invariants.contains(&violation.invariant));
+    }
+
+    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Node`] if no simulated client has created its topic.
+    pub fn subject_of_dir(&self, dir: &str, offset: Option<i64>) -> Subject {
+        let tp = dir.rsplit_once('-').and_then(|(name, index)| {
+            let topic = self.topic_named(name)?;
+            let index = index.parse().ok()?;
+            Some(TopicPartition { topic, index })
+        });
+        tp.map_or(Subject::Node, |tp| {
+            Subject::Partition(tp, offset.map(|offset| [offset; 2]))
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds the replicas that a step has changed, so that no checker needs to scan all of them.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+
+/// The last observed state of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaState {
+    incarnation: u64,
+    pub high_watermark: Offset,
+    pub written: Offset,
+    pub durable: Offset,
+    pub epoch: LeaderEpoch,
+    pub is_truncating: bool,
+}
+
+/// An open replica whose offsets or leader epoch a step has changed.
+pub struct ReplicaChange<'a> {
+    pub machine: MachineId,
+    pub machines: &'a [Machine],
+    pub node: &'a Node,
+    pub replica: &'a Partition,
+    /// `None` if this process has just opened the replica.
+    pub before: Option<ReplicaState>,
+    pub after: ReplicaState,
+}
+
+/// The last observed state of every replica, by machine and log.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaStates(BTreeMap<MachineId, Vec<Option<ReplicaState>>>);
+
+impl ReplicaStates {
+    /// The changes on the node of `machine` since the last call.
+    pub fn changes<'a>(
+        &'a mut self,
+        machine: MachineId,
+        machines: &'a [Machine],
+        node: &'a Node,
+    ) -> impl Iterator<Item = ReplicaChange<'a>> {
+        let incarnation = machines[machine].incarnation;
+        let seen = self.0.entry(machine).or_default();
+        let open = node.partitions().iter().filter(|replica| replica.is_open());
+        open.filter_map(move |replica| {
+            let after = ReplicaState {
+                incarnation,
+                high_watermark: replica.high_watermark(),
+                written: replica.written(),
+                durable: replica.acknowledged(),
+                epoch: replica.assignment().leader_epoch,
+                is_truncating: replica.is_truncating(),
+            };
+            let at = replica.log.0 as usize;
+            seen.resize(seen.len().max(at + 1), None);
+            let before = seen[at]
+                .replace(after)
+                .filter(|before| before.incarnation == incarnation);
+            (before != Some(after)).then_some(ReplicaChange {
+                machine,
+                machines,
+                node,
+                replica,
+                before,
+                after,
+            })
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! The state of a node that checkers read, with the bounds on its delays.
+
+use trialog_core::config::BrokerKey;
+use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
+use trialog_core::log::LogView;
+use trialog_core::metadata::Image;
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::disk::Disk;
+use trialog_sim_base::machine::Machine;
+use trialog_sim_base::net::MachineId;
+
+/// The state of a node when it sends a response, or is audited.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeView<'a> {
+    /// The disk of the node.
+    pub disk: &'a Disk,
+    /// The node's metadata image, which maps topic names to ids.
+    pub image: &'a Image,
+    /// The newest image of any node.
+    pub newest: &'a Image,
+    /// The machine of the node.
+    pub machine: MachineId,
+    /// All machines.
+    pub machines: &'a [Machine],
+    /// No fault of this node's own process or disk has delayed it since this time.
+    pub local_fault_free_since: u64,
+    /// No fault on any node has delayed this node since this time.
+    pub fault_free_since: u64,
+    /// The most nanoseconds that the node needs for work without a sync.
+    pub latency_max: u64,
+    /// The most nanoseconds that the node needs for a request that waits for no other client.
+    pub response_timeout: u64,
+    /// `fetch.max.bytes`: no Fetch response has more bytes, apart from its first batch.
+    pub fetch_max_bytes: i64,
+}
+
+/// A partition by topic id, because a recreated topic reuses the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Log {
+    pub topic: Uuid,
+    pub index: i32,
+}
+
+impl<'a> NodeView<'a> {
+    pub fn node(&self) -> Option<&'a Node> {
+        self.machines.get(self.machine)?.node()
+    }
+
+    pub fn replica(&self, log: Log) -> Option<&'a Partition> {
+        self.node()?
+            .partitions()
+            .find(log.topic, PartitionIndex(log.index))
+    }
+
+    pub fn view(&self, log: Log) -> Option<LogView<'a>> {
+        self.node()?.store().view(self.replica(log)?.log)
+    }
+
+    pub fn property(&self, key: BrokerKey<i64>) -> i64 {
+        self.machines
+            .get(self.machine)
+            .map_or(0, |machine| machine.property(key))
+    }
+
+    /// The most nanoseconds that this node needs for work without a sync.
+    pub fn local_latency_max(&self) -> u64 {
+        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
+        30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.chunk))
+    }
+
+    /// The most nanoseconds that this node needs for a request that waits for no other node or client.
+    pub fn local_slack(&self) -> u64 {
+        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
+        2 * SECOND
+            + pace.map_or(0, |pace| {
+                100 * (pace.disk + pace.sync + pace.work + pace.chunk)
+            })
+    }
+
+    pub fn name(&self, log: Log) -> String {
+        let topic = self.image.topics.by_id(log.topic);
+        let name = topic.map_or_else(|| log.topic.to_string(), |topic| topic.name.to_string());
+        format!("{name}-{}", log.index)
+    }
+
+    /// The index of the log directory that holds a log, and the name of its partition directory.
+    pub fn location(&self, log: Log) -> Option<(usize, String)> {
+        let topic = self.image.topics.by_id(log.topic)?;
+        let (dir, id) = (
+            format!("{}-{}", topic.name, log.index),
+            topic.id.to_string(),
+        );
+        let holds = |root: &usize| {
+            let metadata = self.disk.content(*root, &[&dir], "partition.metadata");
+            metadata.is_some_and(|metadata| metadata.ends_with(id.as_bytes()))
+        };
+        // During a move, the original counts until the copy durably has its name.
+        let is_durable = |root: &usize| {
+            let metadata = self.disk.durable_content(*root, &dir, "partition.metadata");
+            metadata.is_some()
+        };
+        let (serving, all) = (self.view(log).map(|view| view.dir), 0..self.disk.roots());
+        let durable = serving.into_iter().chain(all.clone()).filter(is_durable);
+        let root = durable.chain(all).find(holds)?;
+        Some((root, dir))
+    }
+
+    pub fn selects_by_rack(&self) -> bool {
+        let machine = self.machines.get(self.machine);
+        machine.is_some_and(|machine| machine.properties().contains_key("replica.selector.class"))
+    }
+
+    pub fn is_in_rack(&self, node: NodeId, rack: &str) -> bool {
+        let broker = self.image.brokers.get(&node.0);
+        broker.is_some_and(|broker| !broker.fenced && broker.rack.as_deref() == Some(rack))
+    }
+}

@@ -1,0 +1,274 @@
+//! The simulated clients: their timers, their connections, and the events that they receive.
+
+use std::ops::{Index, IndexMut};
+
+use trialog_core::ids::ConnId;
+use trialog_sim_base::Subject;
+use trialog_sim_base::choice::{Choices, Subsystem};
+use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
+use trialog_sim_base::net::{ClientId, MachineId, Outcome, ToClient};
+use trialog_sim_client::{Client, Cx, Line, NetAction};
+use trialog_sim_env::Event;
+
+use super::Env;
+use crate::plan::{CLIENT_IDS, NODES_MAX};
+
+const LINES: [Line; 2] = [Line::First, Line::Second];
+/// Separates the choice of a broker from a client's other draws.
+const BROKER_CHOICE: u64 = 1 << 32;
+/// The client id of the first broker's liveness probe.
+pub const FIRST_PROBE: ClientId = CLIENT_IDS;
+/// The client id of the consumer that reads everything at the end.
+pub const FINAL_READER: ClientId = FIRST_PROBE + NODES_MAX;
+/// All client ids are below this.
+pub const SLOTS: usize = FINAL_READER + 1;
+
+/// The clients by id, with their timers and connections.
+#[derive(Clone, Debug)]
+pub struct Clients {
+    slots: Vec<Option<Box<Slot>>>,
+    /// See [`Cx::slowdown`].
+    pub slowdown: u64,
+}
+
+impl Default for Clients {
+    fn default() -> Clients {
+        Clients {
+            slots: Vec::new(),
+            slowdown: 1,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Slot {
+    client: Client,
+    /// The time of its scheduled timer event, or `u64::MAX`.
+    timer: u64,
+    /// Its open connections, by [`Line`].
+    pub conns: [Option<ConnId>; 2],
+    /// The broker that it connected to last.
+    pub broker: MachineId,
+}
+
+impl Clients {
+    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
+        self.slots
+            .iter()
+            .enumerate()
+            .filter_map(|(id, slot)| Some((id, &slot.as_ref()?.client)))
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Client> {
+        self.slots.iter_mut().flatten().map(|slot| &mut slot.client)
+    }
+
+    /// The client that a connection belongs to.
+    pub fn owner_of(&self, conn: ConnId) -> Option<ClientId> {
+        self.slots.iter().position(|slot| {
+            slot.as_ref()
+                .is_some_and(|slot| slot.conns.contains(&Some(conn)))
+        })
+    }
+
+    pub fn slot(&self, id: ClientId) -> &Slot {
+        self.slots[id].as_ref().expect("a client of this run")
+    }
+
+    fn slot_mut(&mut self, id: ClientId) -> &mut Slot {
+        self.slots[id].as_mut().expect("a client of this run")
+    }
+}
+
+impl Slot {
+    /// Selects the broker `node`, or else any but the previous one.
+    fn route(
+        &mut self,
+        id: ClientId,
+        node: Option<i32>,
+        brokers: usize,
+        choices: &mut Choices,
+    ) -> MachineId {
+        let named = node
+            .and_then(trialog_sim_base::machine::machine_of)
+            .filter(|machine| *machine < brokers);
+        self.broker = named.unwrap_or_else(|| {
+            let skipped = choices.below(
+                brokers as u64 - 1,
+                Subsystem::Client,
+                BROKER_CHOICE | id as u64,
+            );
+            (self.broker + 1 + skipped as usize) % brokers
+        });
+        self.broker
+    }
+}
+
+impl Index<ClientId> for Clients {
+    type Output = Client;
+    fn index(&self, id: ClientId) -> &Client {
+        &self.slot(id).client
+    }
+}
+
+impl IndexMut<ClientId> for Clients {
+    fn index_mut(&mut self, id: ClientId) -> &mut Client {
+        &mut self.slot_mut(id).client
+    }
+}
+
+/// An event arrives on a connection of a client.
+pub fn on_event(env: &mut Env, client: ClientId, conn: ConnId, event: ToClient) {
+    // A client that has replaced this connection meanwhile does not get the event.
+    let mut lines = LINES.into_iter();
+    let line =
+        lines.find(|line| env.host.clients.slot_mut(client).conns[*line as usize] == Some(conn));
+    if let Some(line) = line {
+        step(env, client, Some((line, event)));
+    }
+}
+
+pub fn with<T>(
+    env: &mut Env,
+    client: ClientId,
+    act: impl FnOnce(&mut Client, &mut Cx<'_>) -> T,
+) -> (T, Vec<NetAction>) {
+    let mut acts = Vec::new();
+    let mut cx = Cx {
+        now: env.now,
+        wall_ms: EPOCH_MS + i64::try_from(env.now / MILLISECOND).unwrap_or(i64::MAX),
+        me: client,
+        nodes: env.brokers,
+        slowdown: env.host.clients.slowdown,
+        line: Line::First,
+        choices: &mut env.choices,
+        checker: &mut env.host.checker,
+        actions: &mut acts,
+    };
+    let done = act(&mut env.host.clients[client], &mut cx);
+    (done, acts)
+}
+
+/// Something reaches a client on one of its connections, or its own time has come.
+fn step(env: &mut Env, client: ClientId, event: Option<(Line, ToClient)>) {
+    let (line, event) = event.unzip();
+    if let Some(event) = &event {
+        env.emit_io(None, |env| {
+            let name = env.host.clients[client].name();
+            match event {
+                ToClient::Bytes(bytes) => format!("{name} gets {} bytes", bytes.len()),
+                ToClient::Connected | ToClient::Failed | ToClient::Closed => {
+                    format!("{name}: {event:?}")
+                }
+            }
+        });
+    }
+    if matches!(event, Some(ToClient::Failed)) {
+        env.count("refused-connect");
+    }
+    if let Some(line) = line
+        && matches!(event, Some(ToClient::Failed | ToClient::Closed))
+    {
+        env.host.clients.slot_mut(client).conns[line as usize] = None;
+    }
+    let slack = match event {
+        None => MILLISECOND / 5,
+        Some(_) => 0,
+    };
+    let innocent = env.host.checker.violation().is_none();
+    let ((), acts) = with(env, client, |client, cx| {
+        cx.line = line.unwrap_or(cx.line);
+        client.on_event(cx, event);
+    });
+    if innocent {
+        env.host.checker.set_subject(Subject::Client(client));
+    }
+    if let Client::Member(_) = &env.host.clients[client] {
+        env.emit_io(None, |env| {
+            format!(
+                "{}: {}",
+                env.host.clients[client].name(),
+                env.host.clients[client].describe_wait()
+            )
+        });
+    }
+    act(env, client, acts, false);
+    wake(env, client, slack);
+}
+
+pub fn act(env: &mut Env, client: ClientId, acts: Vec<NetAction>, silently: bool) {
+    let mut out = Outcome::default();
+    for act in acts {
+        match act {
+            NetAction::Connect(line, node) => {
+                let to = env.host.clients.slot_mut(client).route(
+                    client,
+                    node,
+                    env.brokers,
+                    &mut env.choices,
+                );
+                let conn = env
+                    .net
+                    .connect(env.now, client, to, &mut env.choices, &mut out);
+                env.host.clients.slot_mut(client).conns[line as usize] = Some(conn);
+            }
+            NetAction::Send(line, bytes) => {
+                env.add_to_hash(&bytes);
+                if let Some(conn) = env.host.clients.slot_mut(client).conns[line as usize] {
+                    env.net
+                        .client_sends(env.now, conn, &bytes, &mut env.choices, &mut out);
+                }
+            }
+            NetAction::Close(line) => {
+                if let Some(conn) = env.host.clients.slot_mut(client).conns[line as usize].take() {
+                    env.net
+                        .client_closes(env.now, conn, silently, &mut env.choices, &mut out);
+                }
+            }
+        }
+    }
+    env.deliver(out);
+}
+
+pub fn add(env: &mut Env, id: ClientId, client: Client) {
+    let slots = &mut env.host.clients.slots;
+    slots.resize_with(slots.len().max(id + 1), || None);
+    slots[id] = Some(Box::new(Slot {
+        client,
+        timer: u64::MAX,
+        conns: [None; 2],
+        broker: 0,
+    }));
+    wake(env, id, MILLISECOND);
+}
+
+/// Restarts the process of a client. `silently`: its connections stay half open.
+pub fn restart(env: &mut Env, client: ClientId, silently: bool) {
+    let ((), acts) = with(env, client, |client, cx| client.restart(cx));
+    act(env, client, acts, silently);
+    wake(env, client, 0);
+}
+
+pub fn on_timer(env: &mut Env, client: ClientId, at: u64) {
+    let slot = env.host.clients.slot_mut(client);
+    if slot.timer == at {
+        slot.timer = u64::MAX;
+        match slot.client.next_wake() <= env.now {
+            true => step(env, client, None),
+            false => wake(env, client, 0),
+        }
+    }
+}
+
+/// Schedules a client's next wake, at least `slack` from now.
+pub fn wake(env: &mut Env, client: ClientId, slack: u64) {
+    let wants = env.host.clients[client].next_wake();
+    if wants == u64::MAX {
+        return;
+    }
+    let at = wants.max(env.now + slack);
+    if at < env.host.clients.slot_mut(client).timer {
+        env.host.clients.slot_mut(client).timer = at;
+        env.schedule(at, Event::Client { client, at });
+    }
+}

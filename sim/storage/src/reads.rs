@@ -1,0 +1,327 @@
+//! Compares what the store serves with the model: batches, timestamp lookups, leader epochs, producers and transactions.
+
+use std::time::Duration;
+
+use trialog_core::ids::{LeaderEpoch, LogId, Offset};
+use trialog_core::io::Component;
+use trialog_core::log::{
+    FoundTimestamp, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+};
+use trialog_core::wire::batch::{self, PREFIX_LEN};
+use trialog_core::work::TimestampTarget;
+use trialog_sim_base::Invariant;
+use trialog_sim_base::damage::Outcome;
+
+use crate::actions::PRODUCERS;
+use crate::model::{Batch, Content};
+use crate::setup::RETENTION_MS;
+use crate::world::{Phase, World};
+use crate::{Checked, require};
+
+#[derive(Clone, Copy, Debug)]
+pub enum Request {
+    Read(Read),
+    Lookup(TimestampQuery),
+}
+
+impl World {
+    /// Checks everything that the logs serve.
+    pub fn check_logs(&mut self) -> Checked {
+        self.process.call(|store, _| store.check())?;
+        for index in 0..self.partitions.len() {
+            if let Some((id, view)) = self.serving(index) {
+                let (start, below) = (view.start, view.acknowledged);
+                self.check_epochs(index, id)?;
+                self.check_producers(index, id)?;
+                self.look_up_any(index, below)?;
+                self.read(index, start, below)?;
+            }
+        }
+        self.wait_for("the reads", |world| world.requests.is_empty())
+    }
+
+    /// Ends the faults, and checks that the store finishes its work.
+    pub fn check_idle(&mut self) -> Checked {
+        self.process
+            .trace
+            .note(|| "wait until the store is idle".to_owned());
+        self.process.next_failure = None;
+        self.free_disk();
+        self.wait_for(
+            "the creations, appends and truncations to be durable",
+            |world| {
+                world.partitions.iter().all(|partition| {
+                    let view = partition.id.and_then(|id| world.process.store.view(id));
+                    view.filter(|view| view.offline.is_none())
+                        .is_none_or(|view| {
+                            view.online
+                                && view.durable == view.end
+                                && partition.truncation.is_none()
+                        })
+                })
+            },
+        )?;
+        if self.phase == Phase::Fatal {
+            return Ok(());
+        }
+        self.check_logs()?;
+        (0..self.partitions.len()).for_each(|index| self.commit(index));
+        self.process
+            .advance_clock(Duration::from_millis(2 * RETENTION_MS));
+        self.wait_for("retention", |world| {
+            let mut logs = (0..world.partitions.len()).filter_map(|index| world.serving(index));
+            logs.all(|(_, view)| view.config.retention_ms < 0 || view.start == view.end)
+        })
+    }
+
+    fn check_epochs(&self, index: usize, id: LogId) -> Checked {
+        let partition = &self.partitions[index];
+        for Batch { header, .. } in partition.batches_from(partition.start) {
+            let (offset, expected) = (header.last_offset(), header.leader_epoch);
+            let epoch = self.process.store.epoch_at(id, offset);
+            // The epochs of deleted records are gone.
+            let is_undeleted = partition.damage == Outcome::Undeleted && epoch == LeaderEpoch::NONE;
+            require!(
+                epoch == expected || is_undeleted || partition.damage == Outcome::WrongEpochs,
+                Derived,
+                "{partition} reports leader epoch {epoch} at offset {offset}, instead of {expected}"
+            );
+        }
+        Ok(())
+    }
+
+    fn check_producers(&self, index: usize, id: LogId) -> Checked {
+        let (partition, store) = (&self.partitions[index], &self.process.store);
+        // A segment whose records are all deleted is not missed, but its producers are.
+        let is_emptied = partition.may_be_rejected() && partition.start == partition.end;
+        if partition.damage == Outcome::WrongProducers || is_emptied {
+            return Ok(());
+        }
+        for producer in PRODUCERS {
+            let expected = (
+                partition.last_sequence(producer),
+                partition.open_transaction(producer),
+            );
+            let state = store.producer(id, producer);
+            let state = state.map_or((-1, None), |state| (state.last_sequence, state.transaction));
+            require!(
+                state == expected,
+                Derived,
+                "{partition} has the last sequence and open transaction {state:?} for producer {producer}, instead of {expected:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Starts to read a range. Each result is checked, and starts the next read.
+    pub fn read(&mut self, index: usize, from: Offset, below: Offset) -> Checked {
+        let Some((id, _)) = self.serving(index).filter(|_| from < below) else {
+            return Ok(());
+        };
+        let read = Read {
+            from,
+            max_bytes: 1 << 20,
+            below,
+            at_least_one: true,
+            skips_empty: false,
+            component: Component::Api,
+        };
+        match self.process.call(|store, cx| store.read(cx, id, read))? {
+            Ok(ReadOutcome::Ready(records)) => self.check_records(index, read, &records),
+            Ok(ReadOutcome::Later(request)) => {
+                self.requests.insert(request, (index, Request::Read(read)));
+                Ok(())
+            }
+            Err(error) => self.check_error(index, from, &error),
+        }
+    }
+
+    pub fn on_read_done(&mut self, id: ReadId, result: Result<Records, ReadError>) -> Checked {
+        match (self.requests.remove(&id), result) {
+            (Some((index, Request::Read(read))), Ok(records)) => {
+                self.check_records(index, read, &records)
+            }
+            (Some((index, Request::Read(read))), Err(error)) => {
+                self.check_error(index, read.from, &error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_error(&self, index: usize, from: Offset, error: &ReadError) -> Checked {
+        let partition = &self.partitions[index];
+        let has_cause = match error {
+            ReadError::OutOfRange { .. } => from < partition.start,
+            ReadError::Damaged(_) => partition.may_be_rejected() || self.process.has_failed,
+            // The event that takes a log offline is checked by itself.
+            ReadError::Offline(_) | ReadError::Stopping => true,
+            ReadError::Remote => false,
+            ReadError::NotCommitted => self
+                .serving(index)
+                .is_none_or(|(_, view)| view.high_watermark < view.end),
+        };
+        require!(
+            has_cause,
+            Damaged,
+            "a read of {partition} at offset {from} fails: {error:?}"
+        );
+        Ok(())
+    }
+
+    fn check_records(&mut self, index: usize, read: Read, records: &Records) -> Checked {
+        let Some((id, view)) = self.serving(index) else {
+            return Ok(());
+        };
+        let (partition, from) = (&self.partitions[index], read.from);
+        let mut served = Vec::new();
+        for found in batch::batches(&records.parts.to_bytes()) {
+            let found = found.map_err(|error| {
+                (
+                    Invariant::Altered,
+                    format!("{partition} serves an invalid batch after offset {from}: {error:?}"),
+                )
+            })?;
+            let base = found.header.base_offset;
+            // Compaction empties batches, and gives markers a delete horizon.
+            let is_rewritten =
+                partition.config.compact && (found.header.count == 0 || found.header.is_control());
+            let is_known = partition.batches_from(base).next().is_some_and(|batch| {
+                batch.header.base_offset == base
+                    && (batch.header.leader_epoch == found.header.leader_epoch
+                        || partition.damage == Outcome::WrongEpochs)
+                    && (batch.body == found.bytes[PREFIX_LEN..]
+                        || (is_rewritten && found.crc_holds()))
+            });
+            require!(
+                is_known && served.last() < Some(&base),
+                Altered,
+                "{partition} serves a batch at offset {base} that was not appended there"
+            );
+            served.extend((found.header.count > 0).then_some(base));
+        }
+        let next = if records.next > from {
+            records.next
+        } else {
+            read.below
+        };
+        for batch in partition
+            .batches_from(from)
+            .take_while(|batch| batch.header.last_offset() < next)
+        {
+            let (header, base) = (&batch.header, batch.header.base_offset);
+            if !served.contains(&base) {
+                // Compaction may have relied on a high watermark that a damaged checkpoint had.
+                let high_watermark = match self.damaged_dir {
+                    Some(_) => partition.high_watermark,
+                    None => view.high_watermark,
+                };
+                require!(
+                    partition.may_be_removed(batch, high_watermark),
+                    Lost,
+                    "a read of {partition} from offset {from} lacks the batch at {base}; the high watermark is {}",
+                    view.high_watermark
+                );
+            } else if header.is_transactional()
+                && !header.is_control()
+                && base >= view.start
+                && partition.damage != Outcome::WrongProducers
+            {
+                let is_listed = self
+                    .process
+                    .store
+                    .aborted(id, base, header.next_offset())
+                    .next()
+                    .is_some();
+                let outcome = partition.outcome(header);
+                require!(
+                    is_listed == (outcome == Some(Content::Abort)),
+                    Derived,
+                    "the aborted transactions of {partition} are wrong at offset {base}, whose marker is {outcome:?}"
+                );
+            }
+        }
+        self.read(index, next, read.below)
+    }
+
+    /// Starts a lookup of the timestamp of a random batch.
+    pub fn look_up_any(&mut self, index: usize, below: Offset) -> Checked {
+        let partition = &self.partitions[index];
+        let Some(batch) = self
+            .process
+            .draws
+            .choose(partition.batches_from(partition.start))
+        else {
+            return Ok(());
+        };
+        let target = TimestampTarget::AtLeast(batch.header.max_timestamp);
+        self.look_up(index, TimestampQuery { target, below })
+    }
+
+    pub fn look_up(&mut self, index: usize, query: TimestampQuery) -> Checked {
+        let Some((id, _)) = self.serving(index) else {
+            return Ok(());
+        };
+        match self
+            .process
+            .call(|store, cx| store.lookup_timestamp(cx, id, query))?
+        {
+            Ok(LookupOutcome::Ready(found)) => self.check_lookup(index, query, Ok(found)),
+            Ok(LookupOutcome::Later(request)) => {
+                self.requests
+                    .insert(request, (index, Request::Lookup(query)));
+                self.take_events().map(drop)
+            }
+            Err(error) => self.check_lookup(index, query, Err(error)),
+        }
+    }
+
+    pub fn on_lookup_done(
+        &mut self,
+        id: ReadId,
+        result: Result<Option<FoundTimestamp>, ReadError>,
+    ) -> Checked {
+        match self.requests.remove(&id) {
+            Some((index, Request::Lookup(query))) => self.check_lookup(index, query, result),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_lookup(
+        &self,
+        index: usize,
+        query: TimestampQuery,
+        result: Result<Option<FoundTimestamp>, ReadError>,
+    ) -> Checked {
+        let partition = &self.partitions[index];
+        let found = match result {
+            Ok(found) => found,
+            Err(error) => return self.check_error(index, partition.start, &error),
+        };
+        let is_better = |Batch { header, .. }: &Batch| match query.target {
+            TimestampTarget::AtLeast(timestamp) => {
+                header.max_timestamp >= timestamp
+                    && found.is_none_or(|found| header.last_offset() < found.offset)
+            }
+            // As in Kafka, the maximum may belong to a batch that compaction has emptied.
+            TimestampTarget::Max => {
+                !partition.config.compact
+                    && found.is_none_or(|found| header.max_timestamp > found.timestamp)
+            }
+        };
+        let has_missed = partition.batches_from(partition.start).any(|batch| {
+            batch.header.last_offset() < query.below
+                && is_better(batch)
+                && !partition.may_be_removed(batch, partition.end)
+        });
+        let exists = found.is_none_or(|found| {
+            let batch = partition.batches_from(found.offset).next();
+            batch.is_some_and(|batch| batch.header.max_timestamp == found.timestamp)
+        });
+        require!(
+            (exists && !has_missed) || partition.damage == Outcome::WrongLookups,
+            TimestampLookup,
+            "{query:?} in {partition} finds {found:?}"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,120 @@
+//! The partition, group or client that a violation concerns.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use trialog_sim_base::names::{group_name, topic_name};
+use trialog_sim_base::{Subject, Violation};
+
+use crate::event::{Event, Kind, METADATA_LOG, topic_of};
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Focus {
+    /// The affected log: a partition, the offsets partition of `group`, or the metadata log.
+    pub partition: String,
+    /// Up to two offsets in it.
+    pub offsets: Option<[i64; 2]>,
+    pub group: Option<String>,
+    /// The partition whose owner or committed offset in `group` is wrong.
+    pub consumed: Option<String>,
+    pub topic: Option<String>,
+    pub client: Option<String>,
+    /// The transactional id that the violation or its client names.
+    pub transactional_id: Option<String>,
+}
+
+impl Focus {
+    /// `client` is the label of the client that the violation concerns.
+    pub fn of(violation: &Violation, client: Option<String>, events: &[Event]) -> Focus {
+        let mut focus = Focus {
+            partition: METADATA_LOG.to_owned(),
+            client,
+            ..Focus::default()
+        };
+        let name = |tp: trialog_sim_base::ids::TopicPartition| {
+            format!("{}-{}", topic_name(tp.topic), tp.index)
+        };
+        match violation.subject {
+            Subject::Partition(tp, offsets) => {
+                (focus.partition, focus.offsets) =
+                    (name(tp), offsets.filter(|[first, _]| *first >= 0))
+            }
+            Subject::Group(group, tp) => {
+                (focus.group, focus.consumed) = (Some(group_name(group)), tp.map(name))
+            }
+            Subject::Topic(topic) => focus.topic = Some(topic_name(topic)),
+            // Internal topics and the groups of fuzzers have no number in the checkers, and a panic has only its text.
+            Subject::Node | Subject::Client(_) | Subject::Conn(_) => {
+                focus.group = first_named(
+                    &violation.message,
+                    events.iter().filter_map(|event| event.group.as_deref()),
+                );
+                if let Some(partition) = first_named(
+                    &violation.message,
+                    events.iter().filter_map(|event| event.partition.as_deref()),
+                ) {
+                    focus.partition = partition;
+                }
+            }
+        }
+        focus.transactional_id = first_named(
+            &format!(
+                "{} {}",
+                violation.message,
+                focus.client.as_deref().unwrap_or_default()
+            ),
+            events
+                .iter()
+                .filter_map(|event| event.transactional_id.as_deref()),
+        );
+        let stored = events
+            .iter()
+            .find(|event| matches!(event.kind, Kind::Group(_)) && event.group == focus.group);
+        if let Some(partition) = stored.and_then(|event| event.partition.clone()) {
+            focus.partition = partition;
+        }
+        focus
+    }
+
+    pub fn subject(&self) -> &str {
+        let partition = Some(&self.partition).filter(|name| *name != METADATA_LOG);
+        let named = self
+            .group
+            .as_ref()
+            .or(self.topic.as_ref())
+            .or(partition)
+            .or(self.client.as_ref())
+            .or(self.transactional_id.as_ref());
+        named.unwrap_or(&self.partition)
+    }
+
+    /// Whether the event concerns the subject itself.
+    pub fn includes(&self, event: &Event) -> bool {
+        if self.group.is_some() {
+            let is_other = event.message().is_some()
+                && self.consumed.is_some()
+                && event.partition.is_some()
+                && event.partition != self.consumed;
+            return event.group == self.group && !is_other;
+        }
+        if let Some(topic) = self.topic.as_deref() {
+            let is_metadata = matches!(event.kind, Kind::Partition(_) | Kind::PartitionDeleted);
+            return event.topic == self.topic
+                || (is_metadata && event.partition.as_deref().map(topic_of) == Some(topic));
+        }
+        match self.partition == METADATA_LOG {
+            true if self.client.is_some() => event.client == self.client,
+            true if self.transactional_id.is_some() => {
+                event.transactional_id == self.transactional_id
+            }
+            _ => event.group.is_none() && event.concerns(&self.partition),
+        }
+    }
+}
+
+/// The first word of `text` that is one of `names`.
+fn first_named<'a>(text: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names: BTreeSet<&str> = names.filter(|name| !name.is_empty()).collect();
+    let mut words = text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
+    words.find(|word| names.contains(word)).map(str::to_owned)
+}

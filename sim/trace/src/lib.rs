@@ -1,0 +1,38 @@
+//! Typed events of a simulated run or a recording, and the views built from them.
+//!
+//! A [`Tracer`] observes nodes from outside, so it never changes a run. An untraced run has no tracer and builds no event. The views
+//! ([`Filter`], [`Snapshot`], the text explanation and the HTML report) read events only.
+#![forbid(unsafe_code)]
+
+mod cleaning;
+mod disk;
+mod event;
+mod explain;
+mod files;
+mod filter;
+mod focus;
+mod groups;
+mod html;
+mod injection;
+mod io;
+mod messages;
+mod metadata;
+mod phrases;
+mod recovery;
+mod replicas;
+mod snapshot;
+mod text;
+mod tracer;
+mod transaction_event;
+mod transactions;
+mod wire;
+
+pub use trialog_sim_base::text::printable;
+
+pub use event::{Event, Kind, Rank, Status};
+pub use explain::Trace;
+pub use filter::Filter;
+pub use html::{application_html, simulation_html};
+pub use injection::{Direction, Injection, Phase};
+pub use snapshot::Snapshot;
+pub use tracer::Tracer;
