@@ -325,6 +325,7 @@ impl Fault {
         ) || self.spec().involves.contains(&Fault::AddVoter)
     }
 
+    /// Draws how long it lasts, if its kind has a duration.
     pub fn draw_duration(self, draws: &mut Draws) -> Option<Nanos> {
         let (low, high) = self.spec().duration_ms?;
         Some(Nanos(draws.millis(low, high)))

@@ -43,6 +43,7 @@ pub const SKEW_MS_MAX: i64 = 600_000;
 pub const DRIFT_PPM_MAX: i64 = 500;
 
 impl Hardware {
+    /// Draws a machine's latencies and clock errors.
     pub fn draw(mut draws: Draws) -> Hardware {
         let mut log_scale = |low_us: u64, doublings: u64| {
             let base = low_us << draws.below(doublings);
@@ -66,6 +67,7 @@ impl Hardware {
     }
 }
 
+/// Draws a link's latency, bandwidth and buffer.
 pub fn draw_link(mut draws: Draws) -> Link {
     Link {
         latency: 30_000 << draws.below(9),

@@ -15,9 +15,12 @@ pub enum Location {
     Private(usize),
 }
 
+/// One bucket, with its open uploads.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectStore {
+    /// Which store this is.
     pub location: Location,
+    /// The complete objects, by key.
     pub objects: BTreeMap<String, Bytes>,
     /// The parts of each open upload.
     uploads: BTreeMap<String, BTreeMap<u32, Bytes>>,
@@ -25,6 +28,7 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
+    /// An empty store.
     pub fn new(location: Location) -> ObjectStore {
         ObjectStore {
             location,
@@ -37,6 +41,7 @@ impl ObjectStore {
         std::mem::take(&mut self.uploads).len()
     }
 
+    /// Carries out one request.
     pub fn apply(&mut self, key: &str, op: &ObjectOp) -> ObjectResult {
         match op {
             ObjectOp::Put(data) => _ = self.objects.insert(key.to_owned(), data.to_bytes()),

@@ -95,10 +95,12 @@ serde_as_text!(Nanos);
 pub mod nanos {
     use super::{Deserialize, Deserializer, Nanos, Serializer};
 
+    /// Writes the time with its unit.
     pub fn serialize<S: Serializer>(nanos: &u64, output: S) -> Result<S::Ok, S::Error> {
         output.collect_str(&Nanos(*nanos))
     }
 
+    /// Reads a time with a unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
         Ok(Nanos::deserialize(input)?.0)
     }
@@ -110,15 +112,18 @@ macro_rules! named_values {
         pub mod $module {
             use super::*;
 
+            /// The value with this name.
             pub fn parse(name: &str) -> Result<$value, String> {
                 lookup(&$table, name)
             }
 
+            /// Writes the value's name.
             pub fn serialize<S: Serializer>(value: &$value, output: S) -> Result<S::Ok, S::Error> {
                 let found = $table.into_iter().find(|(_, known)| known == value);
                 output.serialize_str(found.map_or("", |(name, _)| name))
             }
 
+            /// Reads a value by its name.
             pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<$value, D::Error> {
                 parse(&scalar(input)?).map_err(Error::custom)
             }

@@ -10,6 +10,7 @@ use trialog_core::wire::VotersRecord;
 /// One replica of the metadata log. A node with a new disk is another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
+    /// The node id.
     pub id: i32,
     /// Zero in a static voter set, where it matches every directory.
     pub directory: Uuid,
@@ -20,14 +21,17 @@ pub struct Replica {
 pub struct VoterSet(pub BTreeSet<Replica>);
 
 impl VoterSet {
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
+    /// Whether the voters are unknown.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Whether the replica votes.
     pub fn contains(&self, replica: Replica) -> bool {
         self.0.iter().any(|voter| voter.matches(replica))
     }
@@ -48,6 +52,7 @@ impl VoterSet {
         self.0.iter().filter(is_listed).count()
     }
 
+    /// Whether more than half of the voters are among `replicas`.
     pub fn is_majority(&self, replicas: impl Iterator<Item = Replica> + Clone) -> bool {
         2 * self.count(replicas) > self.len()
     }
@@ -64,6 +69,7 @@ impl From<&VotersRecord> for VoterSet {
 }
 
 impl Replica {
+    /// Whether this voter stands for the replica `other`.
     pub fn matches(self, other: Replica) -> bool {
         self.id == other.id && [Uuid::ZERO, other.directory].contains(&self.directory)
     }

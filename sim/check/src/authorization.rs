@@ -28,6 +28,7 @@ pub use table::row;
 /// A client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct User {
+    /// The principal's name.
     pub name: &'static str,
     /// Its IP address.
     pub address: &'static str,
@@ -60,6 +61,7 @@ pub enum Condition {
 }
 
 impl Condition {
+    /// Whether these ACLs satisfy the condition.
     pub fn holds(&self, acls: &Acls, allow_everyone: bool) -> bool {
         let exists = |expected: &Acl| {
             acls.iter()
@@ -101,11 +103,15 @@ impl fmt::Debug for Condition {
 /// A request, and the state of the node that decides it.
 #[derive(Clone, Copy)]
 pub struct Case<'a> {
+    /// The request's API.
     pub api: ApiKey,
+    /// The request's version.
     pub version: i16,
+    /// The decoded request.
     pub request: &'a Value,
     /// The client itself is connected to a controller listener.
     pub is_on_controller: bool,
+    /// The rights of its sender.
     pub rights: Rights<'a>,
     /// The metadata that the handler sees. The active controller's includes uncommitted records.
     pub image: &'a Image,
@@ -142,7 +148,9 @@ impl Case<'_> {
 /// The rights of one user.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
+    /// The ACLs in force.
     pub acls: &'a Acls,
+    /// The request's sender.
     pub user: User,
     /// `allow.everyone.if.no.acl.found`.
     pub allow_everyone: bool,

@@ -37,7 +37,7 @@ macro_rules! checkers {
         /// All checkers of a run. Dereferences to the [`Model`] that they share.
         #[derive(Clone, Debug, Default)]
         pub struct Checker {
-            pub model: Model,
+            pub(crate) model: Model,
             replica_states: ReplicaStates,
             $(pub(crate) $name: $type,)+
         }

@@ -9,6 +9,7 @@ use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
 #[allow(dead_code, reason = "the build script uses the rest")]
 #[path = "../../../core/wire/build/model.rs"]
+#[allow(missing_docs, reason = "its types mirror the schema files")]
 pub mod model;
 #[allow(dead_code, reason = "the build script uses the rest")]
 #[path = "../../../core/wire/build/parse.rs"]
@@ -30,6 +31,7 @@ static MESSAGES: LazyLock<Vec<Message>> = LazyLock::new(|| {
 
 /// A message, or one of its fields.
 #[derive(Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants are the types of the protocol")]
 pub enum Value {
     Null,
     /// An integer, a boolean, or the bits of a double.
@@ -50,6 +52,7 @@ impl Value {
         field.map_or(&Value::Null, |(_, value)| value)
     }
 
+    /// The fields of a structure, with their names.
     pub fn fields(&self) -> &[(&'static str, Value)] {
         match self {
             Value::Struct(fields) => fields,
@@ -57,6 +60,7 @@ impl Value {
         }
     }
 
+    /// The elements of a list.
     pub fn items(&self) -> &[Value] {
         match self {
             Value::List(items) => items,
@@ -85,6 +89,7 @@ impl Value {
         }
     }
 
+    /// The value, if it is an integer.
     pub fn int(&self) -> Option<i64> {
         match self {
             Value::Int(number) => Some(*number),
@@ -92,6 +97,7 @@ impl Value {
         }
     }
 
+    /// The value, if it is a string.
     pub fn text(&self) -> Option<&str> {
         match self {
             Value::Text(text) => Some(text),
@@ -133,15 +139,19 @@ impl fmt::Debug for Value {
 #[derive(Clone, Copy)]
 pub struct Schema {
     message: &'static Message,
+    /// The message's API.
     pub api: ApiKey,
+    /// The message's version.
     pub version: i16,
 }
 
 impl Schema {
+    /// The schema of a request.
     pub fn request(api: ApiKey, version: i16) -> Schema {
         Schema::find(Kind::Request, api, version)
     }
 
+    /// The schema of a response.
     pub fn response(api: ApiKey, version: i16) -> Schema {
         Schema::find(Kind::Response, api, version)
     }
@@ -168,6 +178,7 @@ impl Schema {
         fields.filter(move |field| field.versions.contains(self.version))
     }
 
+    /// Whether the field may be null in this version.
     pub fn is_nullable(self, field: &Field) -> bool {
         field
             .nullable

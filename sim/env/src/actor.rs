@@ -53,6 +53,7 @@ impl<H: Host> Clone for Box<dyn Actor<H>> {
 }
 
 /// An event on a node.
+#[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Signal<'a> {
     /// The process is about to start. Setting `is_held` delays that by a second.
     Starting { is_held: &'a mut bool },
@@ -98,6 +99,7 @@ pub enum Signal<'a> {
 
 /// A group of signals that an actor subscribes to, so that a step calls only the actors that need it.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "`Signal::hook` assigns the signals")]
 pub enum Hook {
     Process,
     Input,
@@ -218,6 +220,7 @@ impl<H: Host> Env<H> {
         self.lend(actor, |env| env.step_node(machine, input));
     }
 
+    /// Starts all actors, and subscribes them to their hooks.
     pub fn start_actors(&mut self, plan: &H::Plan) {
         for index in 0..self.actors.slots.len() {
             self.run_actor(index, |actor, env| actor.start(env, plan));
@@ -225,6 +228,7 @@ impl<H: Host> Env<H> {
         self.actors.subscribe();
     }
 
+    /// Notifies all actors that the run has had its last event.
     pub fn finish_actors(&mut self) {
         for index in 0..self.actors.slots.len() {
             self.run_actor(index, |actor, env| actor.finish(env));

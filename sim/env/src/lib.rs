@@ -40,6 +40,7 @@ pub use view::{CHAIN, STARVED, newest};
 
 /// The phase that a run is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each field is the time at which the phase ends")]
 pub enum Stage {
     /// Timed faults are injected.
     #[default]
@@ -59,15 +60,21 @@ pub enum Stage {
 /// The environment in which the actors run.
 #[derive(Clone, Debug)]
 pub struct Env<H: Host> {
+    /// Keys every random choice.
     pub seed: u64,
     /// Simulated time, in nanoseconds.
     pub now: u64,
+    /// The current phase.
     pub stage: Stage,
+    /// The scheduled events.
     pub queue: Queue,
+    /// The random choices of the network and the clients.
     pub choices: Choices,
+    /// One machine for each node.
     pub machines: Vec<Machine>,
     /// The first so many machines are brokers.
     pub brokers: usize,
+    /// There are several machines.
     pub is_cluster: bool,
     /// Controller listeners need a login.
     pub has_sasl: bool,
@@ -75,11 +82,13 @@ pub struct Env<H: Host> {
     pub power_loss: PowerLoss,
     /// Does a process that ends start again by itself?
     pub restarts: bool,
+    /// The links and connections.
     pub net: Net,
     /// The rack of each machine; empty without racks.
     pub racks: Vec<usize>,
     /// The clients and the observers of the cluster.
     pub host: H,
+    /// How often the nodes have reached each rare branch.
     pub marks: BTreeMap<Mark, u64>,
     /// How often each kind of fault, or consequence of one, took effect.
     pub fault_counts: BTreeMap<&'static str, u64>,
@@ -154,6 +163,7 @@ impl<H: Host> Env<H> {
         *self.fault_counts.entry(name).or_default() += 1;
     }
 
+    /// Schedules an event, for now at the earliest.
     pub fn schedule(&mut self, at: u64, event: Event) {
         self.queue.push(at.max(self.now), event);
     }
@@ -167,6 +177,7 @@ impl<H: Host> Env<H> {
         true
     }
 
+    /// Advances the time to `at`, and dispatches the event unless its process is paused.
     pub fn handle(&mut self, at: u64, event: Event) {
         if self.queue.is_spinning() {
             let timers: Vec<_> = self.machines.iter().map(Machine::next_wakeup).collect();
@@ -187,6 +198,7 @@ impl<H: Host> Env<H> {
         }
     }
 
+    /// Handles an event now.
     pub fn dispatch(&mut self, event: Event) {
         match event {
             Event::Start {
@@ -280,6 +292,7 @@ impl<H: Host> Env<H> {
         }
     }
 
+    /// Starts a machine's process now.
     pub fn start(&mut self, machine: MachineId) {
         self.machines[machine].start(self.now);
         self.net.process_started(machine);

@@ -7,13 +7,14 @@ use trialog_sim_base::net::{NetEvent, Outcome, ToNode};
 use crate::{Env, Event, Host, Signal};
 
 impl<H: Host> Env<H> {
-    pub fn net_event(&mut self, event: NetEvent) {
+    pub(crate) fn net_event(&mut self, event: NetEvent) {
         let mut out = Outcome::default();
         self.net
             .handle(self.now, event, &mut self.choices, &mut out);
         self.deliver(out);
     }
 
+    /// Schedules and delivers the outcome of a network operation.
     pub fn deliver(&mut self, out: Outcome) {
         for (at, endpoint, event) in out.later {
             self.schedule(at, Event::Net(endpoint, event));

@@ -65,6 +65,7 @@ impl<H: Host> Env<H> {
         }
     }
 
+    /// Handles an event that a node reports.
     pub fn node_event(&mut self, machine: MachineId, event: &NodeEvent) {
         if let NodeEvent::Mark(mark) = event {
             *self.marks.entry(*mark).or_default() += 1;
@@ -84,7 +85,7 @@ impl<H: Host> Env<H> {
         }
     }
 
-    pub fn schedule_wakeup(&mut self, machine: MachineId) {
+    pub(crate) fn schedule_wakeup(&mut self, machine: MachineId) {
         let wants = self.machines[machine].next_wakeup();
         if wants.is_none_or(|(_, why)| why != Wake::Continue) {
             self.machines[machine].chunk = None;
@@ -128,6 +129,7 @@ impl<H: Host> Env<H> {
         at
     }
 
+    /// Carries out one effect of a node.
     pub fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
         self.signal(machine, Signal::Effect(&effect));
         if is_local(&effect) {
@@ -260,6 +262,7 @@ impl<H: Host> Env<H> {
         }
     }
 
+    /// Passes an operation to the disk, and schedules its completion.
     pub fn submit_disk_op(&mut self, machine: MachineId, token: Token, op: DiskOp) {
         self.signal(machine, Signal::DiskRequest(&op));
         let host = &mut self.machines[machine];
@@ -343,7 +346,7 @@ impl<H: Host> Env<H> {
         }
     }
 
-    pub fn disk_done(
+    pub(crate) fn disk_done(
         &mut self,
         machine: MachineId,
         op: OpId,

@@ -15,6 +15,7 @@ use crate::{Env, Event, Host};
 const STOP_WITHIN: u64 = 30 * SECOND;
 
 impl<H: Host> Env<H> {
+    /// Begins a clean shutdown, which must end within its deadline.
     pub fn request_shutdown(&mut self, machine: MachineId) {
         self.emit_fault(machine, || Injection::ShutdownRequest);
         let host = &mut self.machines[machine];
@@ -30,7 +31,7 @@ impl<H: Host> Env<H> {
         self.step_node(machine, Input::Shutdown);
     }
 
-    pub fn check_stopped(&mut self, machine: MachineId, incarnation: u64) {
+    pub(crate) fn check_stopped(&mut self, machine: MachineId, incarnation: u64) {
         let host = &self.machines[machine];
         if incarnation != host.incarnation || !host.stopping {
             return;

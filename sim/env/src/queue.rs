@@ -13,6 +13,7 @@ pub const SPIN_LIMIT: u32 = 200_000;
 
 /// Something that is scheduled. `incarnation` is the incarnation of the process that it is meant for.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Event {
     /// The process starts.
     Start {
@@ -94,6 +95,7 @@ type Key = u128;
 const SLOT_BITS: u32 = 24;
 
 impl Queue {
+    /// Adds an event after the others of its time.
     pub fn push(&mut self, at: u64, event: Event) {
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -107,6 +109,7 @@ impl Queue {
         ));
     }
 
+    /// Removes the next event, and returns it with its time.
     pub fn pop(&mut self) -> Option<(u64, Event)> {
         let Reverse(key) = self.heap.pop()?;
         let (at, slot) = ((key >> 64) as u64, key as usize % (1 << SLOT_BITS));

@@ -11,6 +11,7 @@ use trialog_sim_trace::{Event, Injection, Kind, Phase, Status, Tracer};
 use crate::{Env, Host};
 
 impl<H: Host> Env<H> {
+    /// Traces all that follows.
     pub fn start_trace(&mut self, tracer: Tracer) {
         self.tracer = Some(Box::new(tracer));
         for machine in 0..self.machines.len() {

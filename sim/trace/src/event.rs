@@ -353,7 +353,7 @@ impl Event {
         }
     }
 
-    pub fn message(&self) -> Option<&Message> {
+    pub(crate) fn message(&self) -> Option<&Message> {
         match &self.kind {
             Kind::Message(message) => Some(message),
             _ => None,

@@ -76,7 +76,7 @@ impl Event {
         }
     }
 
-    pub fn description(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         match &self.kind {
             Kind::Fault(fault) => fault.to_string(),
             Kind::Phase(phase) => phase.to_string(),

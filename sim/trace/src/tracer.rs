@@ -108,10 +108,12 @@ impl Tracer {
         self.take_events()
     }
 
+    /// Removes the events so far, and returns them.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 
+    /// Ends the trace.
     pub fn into_events(mut self) -> Vec<Event> {
         let end = self.events.last().map_or(0, |event| event.at_ns);
         for event in self
@@ -128,17 +130,20 @@ impl Tracer {
         self.events
     }
 
+    /// Adds an event from outside the nodes, such as a fault.
     pub fn push(&mut self, event: Event) {
         self.transactions.expire(event.at_ns, &mut self.events);
         self.events.push(event);
     }
 
+    /// Adds a debugging line, if the trace keeps those.
     pub fn io(&mut self, at: u64, node: Option<i32>, detail: impl FnOnce() -> String) {
         if self.detail == Rank::Io {
             self.push(Event::new(at, node, Kind::Io { detail: detail() }));
         }
     }
 
+    /// Reports the status of a node's process.
     pub fn status(&mut self, at: u64, node: i32, status: Status) {
         if status == Status::Down
             && let Some(process) = self.processes.remove(&node)

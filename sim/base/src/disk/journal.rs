@@ -14,10 +14,13 @@ use super::{Breach, Disk, File, Inode, InodeId};
 
 /// Batches for the segment `base` of a partition.
 pub struct Entry {
+    /// The topic of the log.
     pub topic_id: Uuid,
+    /// The partition of the log.
     pub partition: i32,
     base: i64,
     position: usize,
+    /// The record batches.
     pub batches: Bytes,
 }
 

@@ -80,6 +80,7 @@ struct ReplicaState {
     is_copy_disabled: bool,
 }
 
+/// The checker of tiered storage.
 #[derive(Clone, Debug, Default)]
 pub struct TieredModel {
     /// By the name of their objects, without the suffix.
@@ -104,10 +105,12 @@ pub struct TieredModel {
 }
 
 impl TieredModel {
+    /// The store that the cluster is bound to.
     pub fn binding(&self) -> &Binding {
         &self.binding
     }
 
+    /// Checks a request when a process sends it to the store.
     pub fn check_request(&self, process: Process, request: &ObjectRequest) -> Result<(), String> {
         let key = &request.key;
         match (&request.op, self.state_of(key)) {
@@ -176,6 +179,7 @@ impl TieredModel {
         Some(self.segments.get(key.rsplit_once('.')?.0)?.state)
     }
 
+    /// Checks a node's tiered replicas after its step.
     pub fn check_step(
         &mut self,
         machines: &[Machine],

@@ -8,6 +8,7 @@ use trialog_sim_trace::Injection;
 use super::{Active, FaultHost};
 use crate::{Env, Event};
 
+/// Injects `slow-disk`.
 pub fn slow_down(env: &mut Env<impl FaultHost>, fault: Active) {
     env.emit_fault(fault.machine, || Injection::SlowDisk {
         duration_ns: fault.duration,
@@ -51,6 +52,7 @@ pub(super) fn fill(env: &mut Env<impl FaultHost>, mut fault: Active) {
     schedule_repair(env, &fault);
 }
 
+/// Schedules the repair of the disk for the fault's end.
 pub fn schedule_repair(env: &mut Env<impl FaultHost>, fault: &Active) {
     let (machine, incarnation) = (fault.machine, env.machines[fault.machine].incarnation);
     env.schedule(

@@ -59,15 +59,18 @@ impl<H: FaultHost> Actor<H> for Injector {
 /// A fault whose target is resolved.
 #[derive(Clone, Debug)]
 pub struct Active {
+    /// The fault as the plan has it.
     pub planned: PlannedFault,
     /// The target; 0 if the kind has none.
     pub machine: MachineId,
     /// In nanoseconds; 0 if the kind has none.
     pub duration: u64,
+    /// The stream of its random details.
     pub draws: Draws,
 }
 
 impl Active {
+    /// The name of its kind.
     pub fn name(&self) -> &'static str {
         self.planned.kind.name()
     }

@@ -14,6 +14,7 @@ pub const FOREVER: u64 = u64::MAX / 2;
 /// A delayed packet arrives within this many typical latencies.
 const TAIL: u64 = 100;
 
+/// One direction of the link between two machines.
 pub fn way(from: MachineId, to: MachineId) -> LinkDirection {
     LinkDirection {
         from: Endpoint::Node(from),
@@ -146,6 +147,7 @@ pub(super) fn slow_connect(env: &mut Env<impl FaultHost>, mut fault: Active) {
     env.count(fault.name());
 }
 
+/// Blocks the links between a machine and all other nodes.
 pub fn isolate(env: &mut Env<impl FaultHost>, machine: MachineId, duration_ns: u64) {
     env.emit_fault(machine, || Injection::Isolation { duration_ns });
     for peer in (0..env.machines.len()).filter(|peer| *peer != machine) {
@@ -154,6 +156,7 @@ pub fn isolate(env: &mut Env<impl FaultHost>, machine: MachineId, duration_ns: u
     env.count(Fault::Isolation.name());
 }
 
+/// Blocks a link, and reports that in the trace.
 pub fn block(
     env: &mut Env<impl FaultHost>,
     machine: MachineId,
@@ -174,6 +177,7 @@ pub fn block(
     }
 }
 
+/// Blocks each `(from, to)` direction for `duration`.
 pub fn clog(env: &mut Env<impl FaultHost>, ways: &[(MachineId, MachineId)], duration: u64) {
     let until = env.now + duration;
     for (from, to) in ways.iter().copied() {
@@ -182,6 +186,7 @@ pub fn clog(env: &mut Env<impl FaultHost>, ways: &[(MachineId, MachineId)], dura
     }
 }
 
+/// Delays both directions of a link.
 pub fn add_latency(
     env: &mut Env<impl FaultHost>,
     [one, other]: [MachineId; 2],

@@ -16,12 +16,13 @@ pub struct Acls {
 }
 
 impl Acls {
+    /// Draws the settings; `None` for a cluster without an authorizer.
     pub fn draw(mut draws: Draws) -> Option<Acls> {
         let allow_everyone = !draws.one_in(4);
         draws.one_in(2).then_some(Acls { allow_everyone })
     }
 
-    pub fn properties(self) -> Properties {
+    pub(crate) fn properties(self) -> Properties {
         let mut super_users = format!("User:ANONYMOUS;User:{NODE_USER}");
         if !self.allow_everyone {
             super_users += &format!(";User:{WORKLOAD_USER}");

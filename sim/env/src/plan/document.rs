@@ -22,6 +22,7 @@ pub struct PlanError {
 }
 
 impl PlanError {
+    /// An error in the field with this path.
     pub fn new(field: impl fmt::Display, problem: impl fmt::Display) -> PlanError {
         PlanError {
             field: field.to_string(),
@@ -70,10 +71,12 @@ pub fn parse_object(text: &str) -> Result<Value, PlanError> {
 }
 
 impl Document {
+    /// A document whose names are already resolved.
     pub fn of(object: Value) -> Document {
         Document(Some(object))
     }
 
+    /// The position of the top-level object.
     pub fn root(&self) -> Field<'_> {
         Field {
             value: self.0.as_ref(),
@@ -85,15 +88,18 @@ impl Document {
 /// A position in a plan, and the value that is written there.
 #[derive(Clone, Debug, Default)]
 pub struct Field<'a> {
+    /// `None` if the plan omits the field.
     pub value: Option<&'a Value>,
     path: String,
 }
 
 impl<'a> Field<'a> {
+    /// Whether the plan has the field.
     pub fn is_written(&self) -> bool {
         self.value.is_some()
     }
 
+    /// A field of this object.
     pub fn get(&self, name: &str) -> Field<'a> {
         let separator = if self.path.is_empty() { "" } else { "." };
         Field {
@@ -105,6 +111,7 @@ impl<'a> Field<'a> {
         }
     }
 
+    /// An element of this list.
     pub fn at(&self, index: usize) -> Field<'a> {
         Field {
             value: self.value.and_then(|value| value.get(index)),
@@ -127,6 +134,7 @@ impl<'a> Field<'a> {
         Ok((0..count).map(|index| self.at(index)).collect())
     }
 
+    /// Decodes the value, if it is written.
     pub fn read<T: DeserializeOwned>(&self) -> Result<Option<T>, PlanError> {
         self.value.map(|value| self.decode(value)).transpose()
     }
@@ -171,6 +179,7 @@ impl<'a> Field<'a> {
         }
     }
 
+    /// An error in this field.
     pub fn error(&self, problem: impl fmt::Display) -> PlanError {
         PlanError::new(&self.path, problem)
     }
@@ -187,6 +196,7 @@ impl<'a> Field<'a> {
             .ok_or_else(|| self.get(name).error(problem))
     }
 
+    /// Reports an error for the field `name` unless `value` is in `range`.
     pub fn within<T: PartialOrd + fmt::Display>(
         &self,
         name: &str,

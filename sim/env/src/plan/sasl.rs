@@ -19,6 +19,7 @@ pub struct Sasl {
 }
 
 impl Sasl {
+    /// Draws the settings; `None` for a cluster without SASL.
     pub fn draw(mut draws: Draws) -> Option<Sasl> {
         let scram = draws.one_in(3);
         // Each SCRAM login costs milliseconds of real time.
@@ -39,6 +40,7 @@ impl Sasl {
         }
     }
 
+    /// The broker properties for these settings.
     pub fn properties(self) -> Properties {
         let mechanism = self.mechanism();
         let jaas = format!(

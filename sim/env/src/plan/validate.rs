@@ -17,16 +17,20 @@ pub const REPLICA_COUNTS: [BrokerKey<i64>; 3] = [
     broker_key::MIN_INSYNC_REPLICAS,
 ];
 
+/// The most partitions of a simulated topic.
 pub const PARTITIONS_MAX: i32 = 100;
 
+/// A top-level field, for error messages.
 pub fn top(name: &str) -> Field<'static> {
     Field::default().get(name)
 }
 
+/// A range of times, given in milliseconds.
 pub fn millis(low: u64, high: u64) -> RangeInclusive<Nanos> {
     Nanos(low * MILLISECOND)..=Nanos(high * MILLISECOND)
 }
 
+/// Checks the roles, hardware and sizes of a cluster.
 pub fn cluster(cluster: &Cluster, nodes: usize) -> Result<(), PlanError> {
     let field = top("cluster");
     field.require(
