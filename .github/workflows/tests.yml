@@ -14,7 +14,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # As root in Debian, tests/run installs its own tools. The power loss tests need FUSE and loop devices.
+    # As root in Debian, .ci/run installs its own tools. The power loss tests need FUSE and loop devices.
     container:
       image: rust:1.95-bookworm
       options: --privileged --volume /dev:/dev
@@ -31,7 +31,7 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      - run: tests/run
+      - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -1,6 +1,7 @@
-//! Empty on purpose: `cargo units-of` names this package only for the features of its dependencies.
+//! Empty on purpose: this package is a default member only for the features of its dependencies.
 //!
-//! Cargo unifies features over the selected packages, so `cargo test -p trialog-group` would build most dependencies a second time.
-//! Selecting this package too gives the features of the whole workspace. It has no library, so `--lib` builds nothing for it.
+//! Cargo unifies features over the selected packages, and the tests' dependencies enable more of
+//! them than the binary's. Without this package, `tests/run` would repeat most of `cargo build`.
+//! It has no library and no binary, so `cargo build` compiles neither it nor its dependencies.
 
 fn main() {}

@@ -73,7 +73,7 @@ pub fn previous_release() -> PathBuf {
         .map_or_else(|| root().join(".cache/trialog-0.4.0"), PathBuf::from);
     assert!(
         binary.exists(),
-        "no {}: `tests/run clients` builds it",
+        "no {}: `tests/run migrations` builds it",
         binary.display()
     );
     binary

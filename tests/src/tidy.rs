@@ -290,21 +290,23 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     complaints
 }
 
+/// The entries of the repository's root, except the hidden ones.
+pub const TOP_LEVEL: &[&str] = &[
+    "Cargo.toml",
+    "Cargo.lock",
+    "LICENSE",
+    "README.md",
+    "ARCHITECTURE.md",
+    "docs",
+    "core",
+    "sim",
+    "net",
+    "bin",
+    "tests",
+];
+
 /// The top level has exactly these entries.
 pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
-    const TOP_LEVEL: &[&str] = &[
-        "Cargo.toml",
-        "Cargo.lock",
-        "LICENSE",
-        "README.md",
-        "ARCHITECTURE.md",
-        "docs",
-        "core",
-        "sim",
-        "net",
-        "bin",
-        "tests",
-    ];
     let mut complaints = Vec::new();
     for name in names {
         if !TOP_LEVEL.contains(&name.as_str()) && !name.starts_with('.') {

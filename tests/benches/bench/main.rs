@@ -82,7 +82,7 @@ fn selects(argument: &str, name: &str) -> bool {
 #[derive(clap::Parser)]
 #[command(bin_name = "tests/chore bench")]
 struct Arguments {
-    /// The parts to run (default: all). The script tests/chore bench lists them.
+    /// The parts to run (default: all). `tests/chore bench --help` lists them.
     parts: Vec<String>,
     /// Cargo passes this flag.
     #[arg(long = "bench", hide = true)]

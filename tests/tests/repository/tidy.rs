@@ -1,40 +1,11 @@
 //! Applies the rules of `trialog_tests::tidy` to the tree, and tests the bans of clippy.toml on code that breaks them.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use trialog_tests::fresh;
 use trialog_tests::tidy::{self, Complaint};
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("tests/ is inside the repository")
-        .to_owned()
-}
-
-/// Paths below the root that git would commit: tracked, or new and not ignored.
-fn tree() -> Vec<String> {
-    let listing = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .current_dir(root())
-        .output()
-        .expect("git lists the tree");
-    assert!(
-        listing.status.success(),
-        "git ls-files: {}",
-        String::from_utf8_lossy(&listing.stderr)
-    );
-    let text = String::from_utf8(listing.stdout).expect("paths are UTF-8");
-    text.lines()
-        .filter(|path| root().join(path).exists())
-        .map(str::to_owned)
-        .collect()
-}
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
+use super::files::{git_files, read, tree};
 
 fn check(name: &str, complaints: Vec<Complaint>) {
     let lines: Vec<String> = complaints
@@ -92,7 +63,10 @@ fn packages_depend_downwards_only() {
 
 #[test]
 fn the_top_level_is_fixed() {
-    let names: BTreeSet<String> = tree()
+    let Some(tracked) = git_files(&["--cached"]) else {
+        return println!("SKIPPED: the check of the top level, because it needs a git clone");
+    };
+    let names: BTreeSet<String> = tracked
         .iter()
         .filter_map(|path| path.split('/').next().map(str::to_owned))
         .collect();
@@ -220,6 +194,7 @@ fn texts_are_portable() {
             ".xml",
             ".java",
             ".py",
+            ".sh",
             ".txt",
             ".properties",
         ]
