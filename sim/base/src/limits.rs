@@ -16,7 +16,7 @@ const LEFT_OUT: [&str; 47] = [
     // They stop the node.
     "log.dir.failure.timeout.ms",
     "server.max.startup.time.ms",
-    // They only shift or slow down work that every run does. `tests/property-sweep` sets them.
+    // They only shift or slow down work that every run does. `tests/chore property-sweep` sets them.
     "controller.quorum.fetch.max.bytes",
     "controller.quorum.fetch.snapshot.max.bytes",
     "log.initial.task.delay.ms",
