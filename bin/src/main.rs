@@ -41,9 +41,12 @@ static ALLOCATOR: Allocator = Allocator;
 /// The exit codes that scripts may rely on.
 const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive or no broker responds, 64 usage error, 70 internal error, 78 configuration error";
 
+/// The greatest width of a help page. Clap wraps earlier on a narrow terminal, or without one.
+const HELP_COLUMNS: usize = 120;
+
 /// A Kafka-compatible event log with a deterministic chaos simulator.
 #[derive(Parser)]
-#[command(version, arg_required_else_help = true, after_help = EXIT_CODES)]
+#[command(version, arg_required_else_help = true, after_help = EXIT_CODES, max_term_width = HELP_COLUMNS)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

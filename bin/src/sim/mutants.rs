@@ -14,9 +14,11 @@ use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim mutants`.
 #[derive(clap::Args)]
-#[command(after_help = bank())]
 pub struct Args {
-    /// Only these mutants, separated by commas; the default set is listed below.
+    /// List all mutants instead of searching, with the reason for each one outside the default set.
+    #[arg(long, conflicts_with_all = ["only", "seeds", "starts", "jobs", "duration"])]
+    list: bool,
+    /// Search for these mutants, separated by commas, instead of the default set.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::source::mutant)]
     only: Vec<Mutant>,
     /// Maximum number of seeds from each starting point.
@@ -36,21 +38,24 @@ pub struct Args {
     json: bool,
 }
 
-/// The bank, by what is done without `--only`.
-fn bank() -> String {
-    let (mut hunted, mut others) = (Vec::new(), String::new());
+/// Prints one line for each mutant.
+fn list(args: &Args) -> Result<(), Failure> {
     for mutant in mutant::ALL {
-        match mutants::why_missed(mutant) {
-            None => hunted.push(mutant.name()),
-            Some(why) => others += &format!("\n  {}: {why}", mutant.name()),
+        let name = mutant.name();
+        let why_missed = mutants::why_missed(mutant);
+        if args.json {
+            exit::print(serde_json::json!({
+                "mutant": name,
+                "default": why_missed.is_none(),
+                "why_missed": why_missed,
+            }))?;
+        } else if let Some(why) = why_missed {
+            exit::print(format_args!("{name} (needs --only: {why})"))?;
+        } else {
+            exit::print(name)?;
         }
     }
-    format!(
-        "Of {} mutants, the default search covers {}:\n  {}\nRun the others with --only. Why the default search misses each:{others}",
-        mutant::ALL.len(),
-        hunted.len(),
-        hunted.join(", "),
-    )
+    Ok(())
 }
 
 /// Where the search for a mutant begins, so that the median says more than one lucky seed.
@@ -86,6 +91,9 @@ impl Search {
 
 /// Searches for the mutants. Fails if one survives, or if the unmodified node fails on one of the same seeds.
 pub fn run(args: &Args) -> Result<(), Failure> {
+    if args.list {
+        return list(args);
+    }
     pool::silence_panics();
     let jobs = pool::jobs(args.jobs);
     let mut table = Table::new();

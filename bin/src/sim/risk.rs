@@ -22,7 +22,9 @@ pub struct Args {
     /// Set a broker property in all files, or `acks` for the producers. Repeatable.
     #[arg(short = 'X', value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
-    /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails, network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power.
+    /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
+    /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
+    /// store-outage.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     incident: Vec<Incident>,
     /// Run each incident with the seeds from A to B, and report the worst figures.

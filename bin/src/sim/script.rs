@@ -18,7 +18,8 @@ const SHOWN: usize = 20;
 
 /// The arguments of `trialog sim script`.
 #[derive(clap::Args)]
-#[command(after_help = COMMANDS)]
+// `COMMANDS` is a table, whose columns a narrower page would break.
+#[command(after_help = COMMANDS, term_width = crate::HELP_COLUMNS)]
 pub struct Args {
     /// Scenario files; `-` reads one from stdin.
     #[arg(value_name = "FILE", required = true)]
@@ -26,7 +27,7 @@ pub struct Args {
     /// Save the actual output in the files instead of comparing it.
     #[arg(long)]
     write: bool,
-    /// Enable this known bug in the nodes (see `sim mutants --help`).
+    /// Enable this known bug in the nodes (see `sim mutants --list`).
     #[arg(long, value_name = "NAME", value_parser = super::source::mutant, conflicts_with = "write")]
     mutant: Option<Mutant>,
     /// One JSON object per scenario on stdout.

@@ -45,7 +45,7 @@ pub struct Source {
     /// Fail if an acknowledged record is lost, even where the configuration permits it.
     #[arg(long, value_parser = ["no-loss"])]
     expect: Option<String>,
-    /// Enable a known bug. `sim mutants --help` lists them.
+    /// Enable a known bug. `sim mutants --list` lists them.
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     mutant: Option<Mutant>,
 }
@@ -357,12 +357,8 @@ pub fn plan_path(what: &str) -> PathBuf {
 /// The mutant of this name.
 pub fn mutant(name: &str) -> Result<Mutant, String> {
     let known = mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
-    known.ok_or_else(|| {
-        format!(
-            "unknown mutant; expected one of {}",
-            mutant::ALL.map(Mutant::name).join(", ")
-        )
-    })
+    known
+        .ok_or_else(|| "unknown mutant; `trialog sim mutants --list` prints their names".to_owned())
 }
 
 /// Accepts a kind or family of fault.

@@ -19,7 +19,7 @@ pub struct Args {
     /// Run the seeds from A to B, inclusive.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Enable a known bug. `sim mutants --help` lists them.
+    /// Enable a known bug. `sim mutants --list` lists them.
     #[arg(long, value_name = "NAME", value_parser = super::source::mutant)]
     mutant: Option<Mutant>,
     /// Print the complete trace with every change to the disk, also for a seed that passes.

@@ -519,12 +519,25 @@ fn a_listener_that_others_reach_is_warned_of() {
     assert!(!warns("CONTROLLER"), "{log}");
 }
 
-/// The help shows which mutants are searched for by default.
 #[test]
-fn the_help_of_mutants_shows_the_default_set() {
-    let (code, help, err) = trialog(root(), &["sim", "mutants", "--help"]);
+fn the_list_of_mutants_shows_the_default_set() {
+    let list = |flags: &[&str]| trialog(root(), &[&["sim", "mutants", "--list"], flags].concat());
+    let (code, text, err) = list(&[]);
     assert_eq!(code, 0, "{err}");
-    let (hunted, others) = help.split_once("Run the others").expect("two kinds");
-    assert!(hunted.contains(":\n  AckBeforeSync, "), "{help}");
-    assert!(others.contains(" CutOldMessages"), "{help}");
+    assert!(text.starts_with("AckBeforeSync\n"), "{text}");
+    assert!(text.contains("\nCutOldMessages (needs --only: "), "{text}");
+
+    let (_, json, _) = list(&["--json"]);
+    assert_eq!(text.lines().count(), trialog_core::mutant::ALL.len());
+    assert_eq!(json.lines().count(), trialog_core::mutant::ALL.len());
+    for (line, object) in text.lines().zip(json.lines()) {
+        let object: serde_json::Value = serde_json::from_str(object).expect("JSON");
+        let is_default = !line.contains("needs --only");
+        assert_eq!(object["mutant"].as_str(), line.split(' ').next());
+        assert_eq!(object["default"], is_default, "{line}");
+        assert_eq!(object["why_missed"].is_null(), is_default, "{line}");
+    }
+
+    let (code, _, err) = list(&["--seeds", "3"]);
+    assert_eq!(code, 64, "a list runs no seeds: {err}");
 }
