@@ -17,6 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 const README: &str = "README.md";
 const DEPLOYMENT: &str = "docs/deployment.md";
+const SIMULATION: &str = "docs/simulation.md";
 
 /// The shell blocks of a page, in order.
 fn blocks(page: &str) -> Vec<String> {
@@ -113,13 +114,12 @@ fn every_block_of_the_readme_has_a_test() {
     assert_eq!(
         starts,
         [
-            "cargo run --release -- dev",
+            "cargo build",
             "tests/run",
             "trialog topic create greetings --partitions 4",
             "seq 300000 | trialog chaos --seed 1 --duration 40s -- kcat -P -b {bootstrap} -t orders -X acks=1",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
-            "trialog sim report sim/examples/acks-1.json --expect no-loss -o report.html",
             "trialog dev -n 3",
             "trialog dev kill 2",
         ]
@@ -229,17 +229,30 @@ fn the_commands_of_the_operators_pages_work() {
 }
 
 #[test]
-fn the_production_properties_pass_their_simulation() {
+fn the_production_properties_survive_a_lost_disk_and_the_defaults_do_not() {
     let (home, page) = (installed(), "docs/production.md");
     let text = std::fs::read_to_string(root().join(page)).expect("the page");
     let mut parts = text.split("```");
     let properties = parts.find_map(|part| part.strip_prefix("properties\n"));
     let file = home.path().join("server.properties");
-    std::fs::write(file, properties.expect("a block of properties")).expect("written");
-    // One seed keeps the test short.
-    let text = block(page, "trialog sim run").replace("--seeds 1..3", "--seeds 1..1");
-    let out = run(home.path(), text.lines().next().expect("a command"));
-    assert!(out.contains(": 1 passed, 0 violated"), "{out}");
+    let commands = block(page, "trialog sim risk");
+    let risk = commands.lines().next().expect("a command");
+    // One seed and few incidents keep the test short.
+    let simulate = |properties: &str, incidents: &str| {
+        std::fs::write(&file, properties).expect("written");
+        run(
+            home.path(),
+            &format!("{risk} --seeds 1..1 --incident {incidents}"),
+        )
+    };
+    let properties = properties.expect("a block of properties");
+    let out = simulate(properties, "disk-lost,power-fails");
+    assert_eq!(out.matches(" 0 lost,").count(), 2, "{out}");
+    let out = simulate("", "disk-lost");
+    assert!(
+        out.contains("lost, as default.replication.factor=1"),
+        "{out}"
+    );
 }
 
 /// Four digits that make free ports behind a 1, a 2 and a 3, and those after them do, too.
@@ -298,7 +311,7 @@ fn the_secured_cluster_of_the_manual_works() {
 #[test]
 fn the_quick_start_works() {
     let home = installed();
-    let dev = block(README, "cargo run").replace("cargo run --release --", "trialog");
+    let dev = block(README, "cargo build").replace("cargo build\ntarget/debug/", "");
     let (node, mut out) = Node::begin(home.path(), dev.trim_end());
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
@@ -368,7 +381,7 @@ fn the_pictured_report_shows_a_lost_record() {
         home.path().join("sim"),
     )
     .expect("a link");
-    run(home.path(), &block(README, "trialog sim report"));
+    run(home.path(), &block(SIMULATION, "trialog sim report"));
     let page = std::fs::read_to_string(home.path().join("report.html")).expect("the report");
     assert!(page.contains("permitted-loss") && page.contains("TRUNCATES offsets"));
 }
@@ -376,7 +389,7 @@ fn the_pictured_report_shows_a_lost_record() {
 #[test]
 fn the_simulation_examples_work() {
     let home = installed();
-    let example = |start| run(home.path(), &block("docs/simulation.md", start));
+    let example = |start| run(home.path(), &block(SIMULATION, start));
     let out = example("trialog sim mutants");
     let found = out
         .lines()
