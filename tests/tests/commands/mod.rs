@@ -5,6 +5,7 @@ mod dev_cluster;
 mod dump;
 mod escaping;
 mod habits;
+mod help;
 mod incidents;
 mod input;
 mod perf;
