@@ -7,6 +7,7 @@ use trialog_wire::{OffsetCommitRequest, Str};
 
 use crate::epochs::JOIN;
 use crate::footprint::PLAIN_RECORD_BYTES;
+use crate::offsets::Offsets;
 use crate::{Group, Groups, Request, share};
 
 impl Groups {
@@ -33,11 +34,7 @@ impl Groups {
                 )
             }
             Request::Share(share::Request::Heartbeat(heartbeat)) => {
-                let stored = self
-                    .share
-                    .groups
-                    .get(id)
-                    .and_then(|group| group.subscription(&heartbeat.member_id));
+                let stored = self.share.subscription(id, &heartbeat.member_id);
                 subscribes_to_more(
                     heartbeat.member_epoch,
                     stored,
@@ -52,7 +49,7 @@ impl Groups {
                     && self.holder(id, heartbeat.instance_id.as_ref()).is_none()
             }
             Request::OffsetCommit(commit) | Request::TxnOffsetCommit { commit, .. } => {
-                self.adds_large_offset(image, commit)
+                self.offsets.adds_large_offset(image, commit)
             }
             Request::Share(share::Request::AlterOffsets(_)) => true,
             Request::Share(share::Request::Describe(_) | share::Request::DeleteOffsets(_))
@@ -78,7 +75,9 @@ impl Groups {
         };
         static_members.get(instance?)
     }
+}
 
+impl Offsets {
     /// Whether a commit has a large offset that replaces none of at least half its size.
     fn adds_large_offset(&self, image: &Image, commit: &OffsetCommitRequest) -> bool {
         let group = commit.group_id.as_str();
@@ -89,9 +88,7 @@ impl Groups {
                 .map_or(&topic.name, |topic| &topic.name);
             topic.partitions.iter().any(|offset| {
                 let metadata_bytes = offset.committed_metadata.as_deref().map_or(0, str::len);
-                let stored = self
-                    .offsets
-                    .metadata_bytes(group, name, offset.partition_index);
+                let stored = self.metadata_bytes(group, name, offset.partition_index);
                 group.len() + metadata_bytes > PLAIN_RECORD_BYTES
                     && stored.is_none_or(|stored| metadata_bytes > 2 * stored)
             })

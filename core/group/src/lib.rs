@@ -2,6 +2,10 @@
 //!
 //! [`Groups`] is the state machine of one partition of `__consumer_offsets`. All state that must survive a restart is in the records that it
 //! writes; replaying them gives the same persistent state. KIP-62, KIP-345, KIP-848, KIP-1071.
+//!
+//! [`Groups`] routes requests, applies the limits, and creates, converts and deletes groups. The
+//! protocol of each group type is in the methods of a context, which borrows the state for one call
+//! and can reach neither the offsets nor a group of another type.
 #![forbid(unsafe_code)]
 
 mod admin;
@@ -193,8 +197,8 @@ impl Groups {
         }
         match request {
             Request::Share(request) => self.handle_share(ctx, &request_ctx, &request),
-            Request::DeleteGroup(id) if self.share.groups.contains_key(&id) => {
-                self.delete_share_group(ctx, request_ctx.waiter, &id)
+            Request::DeleteGroup(id) if self.share.contains(&id) => {
+                self.share(ctx, &id.detached()).delete(request_ctx.waiter)
             }
             Request::JoinGroup(request) => self.join_group(ctx, request_ctx, request),
             Request::SyncGroup(request) => self.sync_group(ctx, request_ctx, request),
@@ -384,24 +388,24 @@ impl Groups {
         for name in names {
             match self.groups.get(&name) {
                 Some(Group::Classic(_)) => self.resume_classic(ctx, &name),
-                Some(Group::Consumer(_)) => self.resume_consumer(ctx, &name),
-                Some(Group::Streams(_)) => self.resume_streams(ctx, &name),
+                Some(Group::Consumer(_)) => self.consumer(ctx, &name).resume(),
+                Some(Group::Streams(_)) => self.streams(ctx, &name).resume(),
                 None => {}
             }
         }
-        self.resume_share_groups(ctx);
+        self.share.resume(ctx, &mut self.timers);
         self.expire_offsets(ctx);
     }
 
     /// Fails all pending requests with `error`, before the partition is unloaded.
     pub fn release(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
-        self.release_share_groups(ctx, error);
+        self.share.release(ctx, error);
         let names: Vec<Str> = self.groups.keys().cloned().collect();
         for name in names {
             match self.groups.get(&name) {
                 Some(Group::Classic(_)) => self.release_classic(ctx, &name, error),
-                Some(Group::Consumer(_)) => self.release_consumer(ctx, &name, error),
-                Some(Group::Streams(_)) | None => {}
+                // Even the classic members of a consumer group get their responses at once.
+                Some(Group::Consumer(_) | Group::Streams(_)) | None => {}
             }
         }
     }
@@ -418,10 +422,10 @@ impl Groups {
             return false;
         };
         match timer {
-            Timer::Share(timer) => self.on_share_timer(ctx, timer),
+            Timer::Share(timer) => self.share(ctx, timer.group()).on_timer(&timer),
             Timer::Classic(timer) => self.on_classic_timer(ctx, timer),
             Timer::Consumer(timer) => self.on_consumer_timer(ctx, timer),
-            Timer::Streams(timer) => self.on_streams_timer(ctx, timer),
+            Timer::Streams(timer) => self.streams(ctx, timer.group()).on_timer(&timer),
             Timer::ExpireOffsets => self.expire_offsets(ctx),
         }
         true
@@ -429,16 +433,17 @@ impl Groups {
 
     /// Handles a change of the committed metadata: `changed` topics are new or have other partitions, and `removed` topics were deleted.
     pub fn on_topics(&mut self, ctx: &mut CoordinatorContext, changed: &[Str], removed: &[Str]) {
-        self.on_share_topics(ctx);
+        self.share.on_topics(ctx, &mut self.timers);
         if !removed.is_empty() {
-            self.forget_topics(ctx, removed);
+            self.offsets.forget_topics(removed);
+            self.expire_offsets(ctx);
         }
-        let all: Vec<Str> = changed.iter().chain(removed).cloned().collect();
-        self.topics_changed(ctx, &all);
-        let all = all.iter().collect();
+        let all = changed.iter().chain(removed).collect();
         for group in self.groups.values_mut() {
-            if let Group::Streams(group) = group {
-                group.on_topics(&all);
+            match group {
+                Group::Classic(_) => {}
+                Group::Consumer(group) => group.on_topics(&all),
+                Group::Streams(group) => group.on_topics(&all),
             }
         }
     }
@@ -454,9 +459,7 @@ impl Groups {
         if let Err(error) = self.replay(&record, ctx.producer.map(|(id, _)| id)) {
             panic!("a record that was just written cannot be replayed: {error}");
         }
-        if value.is_some() || !ctx.mutants.has(Mutant::ForgetTombstone) {
-            ctx.records.push(record);
-        }
+        append(ctx, record);
     }
 }
 
@@ -579,6 +582,21 @@ fn encode(key: &GroupRecordKey, value: Option<&(GroupRecordValue, i16)>) -> Reco
     Record {
         key: key.encode().unwrap_or_else(unwritable),
         value: value.map(|(value, version)| value.encode(*version).unwrap_or_else(unwritable)),
+    }
+}
+
+/// Decodes the result of [`encode`]. Unlike its input, that keeps no request frame in memory.
+fn decode_written(record: &Record) -> (GroupRecordKey, Option<GroupRecordValue>) {
+    let key = GroupRecordKey::decode(record.key.clone()).expect("the key was just encoded");
+    let value = record.value.clone().map(|value| key.decode_value(value));
+    let value = value.transpose().expect("the value was just encoded");
+    (key, value.map(|(value, _)| value))
+}
+
+/// Queues a record for the log. The caller has applied it to the state.
+fn append(ctx: &mut CoordinatorContext, record: Record) {
+    if record.value.is_some() || !ctx.mutants.has(Mutant::ForgetTombstone) {
+        ctx.records.push(record);
     }
 }
 

@@ -14,13 +14,10 @@ impl Groups {
     /// This partition's usage of its part of each limit.
     pub fn usage(&self, config: &Config, image: &Image) -> [(Limit, Usage); 2] {
         [
-            (
-                Limit::Groups,
-                self.groups.weight() + self.share.groups.weight(),
-            ),
+            (Limit::Groups, self.groups.weight() + self.share.weight()),
             (
                 Limit::CommittedOffsets,
-                self.offsets.committed_count() + self.share.partitions,
+                self.offsets.committed_count() + self.share.partition_count(),
             ),
         ]
         .map(|(limit, used)| {

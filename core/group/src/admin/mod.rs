@@ -86,7 +86,7 @@ impl Groups {
         });
         ctx.reply(
             request_ctx.waiter,
-            Response::ListGroups(Ok(listed.chain(self.list_share_groups(passes)).collect())),
+            Response::ListGroups(Ok(listed.chain(self.share.list(passes)).collect())),
         );
     }
 
@@ -133,7 +133,7 @@ impl Groups {
             None => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
             Some(_) => {
-                self.delete_all_offsets(ctx, &name);
+                self.offsets.delete_all(ctx, &name);
                 self.delete_records(ctx, &name);
                 ErrorCode::NONE
             }

@@ -52,7 +52,12 @@ impl Groups {
         let created = match self.groups.get(&request.group_id) {
             Some(Group::Classic(_)) => false,
             Some(Group::Consumer(group)) if group.state() != "Empty" => {
-                return self.classic_join_to_consumer_group(ctx, request_ctx, request);
+                let pending = PendingJoin::of(&request_ctx);
+                return match self.join_consumer_group(ctx, &request_ctx, &request) {
+                    Ok(response) => respond_join(ctx, pending, response),
+                    // Unlike in a classic group, the error response does not echo the member id.
+                    Err(error) => reject_join(ctx, pending, Str::EMPTY, error),
+                };
             }
             // A join that cannot succeed must leave even an empty streams group alone.
             Some(Group::Streams(group))

@@ -14,7 +14,6 @@ mod rebalance;
 mod record;
 mod subscription;
 mod sync;
-mod to_consumer_group;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

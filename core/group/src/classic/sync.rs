@@ -35,7 +35,10 @@ impl Groups {
         }
         match self.groups.get(&request.group_id) {
             Some(Group::Consumer(group)) if group.state() != "Empty" => {
-                return self.classic_sync_to_consumer_group(ctx, request_ctx, request);
+                return match self.consumer(ctx, &request.group_id).classic_sync(&request) {
+                    Ok(response) => ctx.reply(waiter, Response::SyncGroup(response)),
+                    Err(error) => reject_sync(ctx, waiter, error),
+                };
             }
             Some(_) | None => {}
         }
@@ -51,10 +54,11 @@ impl Groups {
         request_ctx: RequestContext,
         request: HeartbeatRequest,
     ) {
-        if let Some(Group::Consumer(_)) = self.groups.get(&request.group_id) {
-            return self.classic_heartbeat_to_consumer_group(ctx, request_ctx, request);
-        }
-        let error_code = if request.group_id.is_empty() {
+        let error_code = if let Some(Group::Consumer(_)) = self.groups.get(&request.group_id) {
+            let mut group = self.consumer(ctx, &request.group_id);
+            let result = group.classic_heartbeat(&request);
+            result.err().unwrap_or(ErrorCode::NONE)
+        } else if request.group_id.is_empty() {
             ErrorCode::INVALID_GROUP_ID
         } else if let Some(mut group) = self.classic(ctx, &request.group_id) {
             group.heartbeat(&request)

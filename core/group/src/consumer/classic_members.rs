@@ -18,7 +18,7 @@ use trialog_wire::{
 use super::member::{Member, Subscription};
 use super::migration::Policy;
 use super::timers::Awaited;
-use super::{ConsumerGroup, RequestContext, TopicPartition, embedded};
+use super::{ConsumerContext, ConsumerGroup, RequestContext, TopicPartition, embedded};
 use crate::classic::{SKIP_ASSIGNMENT_FROM, distinct};
 use crate::epochs::{EpochMember, MemberState};
 use crate::{CoordinatorContext, Groups, record_bytes_max};
@@ -29,146 +29,41 @@ const CONSUMER: &str = "consumer";
 /// From this version on, a new dynamic member must first get an id and then join with it. KIP-394.
 const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
+/// What remains to be done for a JoinGroup.
+enum JoinOutcome {
+    Respond(JoinGroupResponse),
+    /// The member has replaced the last one of the consumer protocol. Its timers have not started.
+    Downgrade(JoinGroupResponse),
+}
+
 impl Groups {
-    /// JoinGroup.
+    /// JoinGroup, for a consumer group that exists.
     pub(crate) fn join_consumer_group(
         &mut self,
         ctx: &mut CoordinatorContext,
         request_ctx: &RequestContext,
         request: &JoinGroupRequest,
     ) -> Result<JoinGroupResponse, ErrorCode> {
-        let group = self.consumer_group(&request.group_id);
-        let group = group.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
-        let is_new = request.member_id.is_empty();
-        let id = match &request.member_id {
-            _ if is_new => Str::from(ctx.new_id().to_string()),
-            id => id.clone(),
+        let name = &request.group_id;
+        let mut group = self.consumer(ctx, name);
+        let response = match group.classic_join(request_ctx, request)? {
+            JoinOutcome::Respond(response) => return Ok(response),
+            JoinOutcome::Downgrade(response) => response,
         };
-        group.check_classic(ctx, &id, request)?;
-        if is_new
-            && request.group_instance_id.is_none()
-            && request_ctx.version >= MEMBER_ID_REQUIRED_FROM
-        {
-            return Ok(JoinGroupResponse {
-                error_code: ErrorCode::MEMBER_ID_REQUIRED,
-                member_id: id,
-                ..Default::default()
-            });
-        }
-        let replaced = group.replaced_static_member(&id, request)?;
-        let subscription = request.protocols.first();
-        let subscription = subscription.and_then(|first| embedded::subscription(&first.metadata));
-        let subscription = subscription.ok_or(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)?;
-        let owned = owned(&subscription, ctx.image);
-        let downgrades = replaced
-            .as_ref()
-            .is_some_and(|old| group.is_last_consumer(old));
-
-        let name = self.open_consumer_group(ctx, &request.group_id, None);
-        if let Some(replaced) = replaced {
-            self.replace_member(ctx, &name, &replaced, &id);
-        }
-        let change = self.update_subscription(ctx, &name, &id, |before| {
-            before.updated_by_join(request_ctx, request, subscription)
-        });
-        self.bump_epoch_if_due(ctx, request_ctx, &name, &id, change);
-        let group = self.consumer_group(&name);
-        let is_stale = group.is_none_or(|group| group.assignment_epoch < group.epoch);
-        let downgrades = downgrades && group.is_some_and(|group| group.can_downgrade(ctx));
-        if !downgrades {
-            self.assign_if_due(ctx, &name);
-        }
-        if !downgrades || !is_stale {
-            self.reconcile(ctx, &name, &id, change, Some(&owned));
-        }
-        let response = self.join_response(&name, &id);
-        // The downgraded group needs a member that knows that it is the leader, or partitions that are added later would never be assigned.
-        let leader = (request_ctx.version >= SKIP_ASSIGNMENT_FROM).then_some(&id);
-        if downgrades && self.downgrade(ctx, &name, leader) {
-            let leads = self.downgraded_leader_response(ctx, &name, &id);
+        let id = &response.member_id;
+        // The downgraded group needs a member that knows that it is the leader, or partitions that
+        // are added later would never be assigned.
+        let leader = (request_ctx.version >= SKIP_ASSIGNMENT_FROM).then_some(id);
+        if self.downgrade(ctx, name, leader) {
+            let leads = self.downgraded_leader_response(ctx, name, id);
             return Ok(leads.unwrap_or(response));
         }
-        self.stop_awaiting(&name, &id, Awaited::Join);
-        self.await_heartbeat(ctx, &name, &id);
-        self.await_sync(ctx, &name, &id);
+        self.consumer(ctx, name).complete_classic_join(id);
         Ok(response)
     }
 
-    /// The JoinGroup response for a classic member. It names no leader, because the coordinator assigns.
-    fn join_response(&self, name: &Str, id: &Str) -> JoinGroupResponse {
-        let group = self.consumer_group(name);
-        let member = group.and_then(|group| group.members.get(id));
-        JoinGroupResponse {
-            member_id: id.clone(),
-            generation_id: member.map_or(-1, |member| member.current.epoch),
-            protocol_type: Some(CONSUMER.into()),
-            protocol_name: member.and_then(Member::classic_protocol).cloned(),
-            ..Default::default()
-        }
-    }
-
-    /// SyncGroup.
-    pub(crate) fn sync_consumer_group(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        request: &SyncGroupRequest,
-    ) -> Result<SyncGroupResponse, ErrorCode> {
-        let (name, id) = (&request.group_id, &request.member_id);
-        let instance = request.group_instance_id.as_ref();
-        let group = self.consumer_group(name);
-        let group = group.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let member = group.classic_member(id, instance, request.generation_id)?;
-        let protocol_type = request.protocol_type.as_deref();
-        let protocol_name = request.protocol_name.as_ref();
-        if protocol_type.is_some_and(|name| name != CONSUMER)
-            || protocol_name.is_some_and(|name| Some(name) != member.classic_protocol())
-        {
-            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-        }
-        // The member must rejoin for the new epoch, unless it first has partitions to revoke.
-        let current = &member.current;
-        if group.assignment_epoch > current.epoch && current.state != MemberState::Unrevoked {
-            self.await_join(ctx, name, id);
-            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
-        }
-        let response = SyncGroupResponse {
-            protocol_type: request.protocol_type.clone(),
-            protocol_name: request.protocol_name.clone(),
-            assignment: member.classic_assignment(ctx.image),
-            ..Default::default()
-        };
-        self.stop_awaiting(name, id, Awaited::Sync);
-        self.await_heartbeat(ctx, name, id);
-        Ok(response)
-    }
-
-    /// Heartbeat.
-    pub(crate) fn heartbeat_consumer_group(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        request: &HeartbeatRequest,
-    ) -> Result<(), ErrorCode> {
-        let (name, id) = (&request.group_id, &request.member_id);
-        let instance = request.group_instance_id.as_ref();
-        let group = self.consumer_group(name);
-        let group = group.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let member = group.classic_member(id, instance, request.generation_id)?;
-        let has_next_step = group.assignment_epoch > member.current.epoch
-            || match member.current.state {
-                MemberState::Unrevoked => true,
-                MemberState::Unreleased => !group.waits_for_others(id, member),
-                MemberState::Stable | MemberState::Unknown => false,
-            };
-        self.await_heartbeat(ctx, name, id);
-        if has_next_step {
-            self.await_join(ctx, name, id);
-            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
-        }
-        Ok(())
-    }
-
-    /// LeaveGroup. It also applies to members of the consumer protocol, because an operator can remove any member. Returns one result per
-    /// member.
+    /// LeaveGroup. It also applies to members of the consumer protocol, because an operator can
+    /// remove any member. Returns one result per member.
     pub(crate) fn leave_consumer_group(
         &mut self,
         ctx: &mut CoordinatorContext,
@@ -190,7 +85,138 @@ impl Groups {
     }
 }
 
+impl ConsumerContext<'_, '_> {
+    fn classic_join(
+        &mut self,
+        request_ctx: &RequestContext,
+        request: &JoinGroupRequest,
+    ) -> Result<JoinOutcome, ErrorCode> {
+        let group = &*self.group;
+        let is_new = request.member_id.is_empty();
+        let id = match &request.member_id {
+            _ if is_new => Str::from(self.ctx.new_id().to_string()),
+            id => id.clone(),
+        };
+        group.check_classic(self.ctx, &id, request)?;
+        if is_new
+            && request.group_instance_id.is_none()
+            && request_ctx.version >= MEMBER_ID_REQUIRED_FROM
+        {
+            return Ok(JoinOutcome::Respond(JoinGroupResponse {
+                error_code: ErrorCode::MEMBER_ID_REQUIRED,
+                member_id: id,
+                ..Default::default()
+            }));
+        }
+        let replaced = group.replaced_static_member(&id, request)?;
+        let subscription = request.protocols.first();
+        let subscription = subscription.and_then(|first| embedded::subscription(&first.metadata));
+        let subscription = subscription.ok_or(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)?;
+        let owned = owned(&subscription, self.ctx.image);
+        let downgrades = replaced
+            .as_ref()
+            .is_some_and(|old| group.is_last_consumer(old));
+
+        if let Some(replaced) = replaced {
+            self.replace_member(&replaced, &id);
+        }
+        let change = self.update_subscription(&id, |before| {
+            before.updated_by_join(request_ctx, request, subscription)
+        });
+        self.bump_epoch_if_due(request_ctx, &id, change);
+        let is_stale = self.group.assignment_epoch < self.group.epoch;
+        let downgrades = downgrades && self.group.can_downgrade(self.ctx);
+        if !downgrades {
+            self.assign_if_due();
+        }
+        if !downgrades || !is_stale {
+            self.reconcile(&id, change, Some(&owned));
+        }
+        let response = self.group.join_response(&id);
+        if downgrades {
+            return Ok(JoinOutcome::Downgrade(response));
+        }
+        self.complete_classic_join(&id);
+        Ok(JoinOutcome::Respond(response))
+    }
+
+    fn complete_classic_join(&mut self, id: &Str) {
+        self.stop_awaiting(id, Awaited::Join);
+        self.await_heartbeat(id);
+        self.await_sync(id);
+    }
+
+    /// SyncGroup.
+    pub(crate) fn classic_sync(
+        &mut self,
+        request: &SyncGroupRequest,
+    ) -> Result<SyncGroupResponse, ErrorCode> {
+        let id = &request.member_id;
+        let instance = request.group_instance_id.as_ref();
+        let group = &*self.group;
+        let member = group.classic_member(id, instance, request.generation_id)?;
+        let protocol_type = request.protocol_type.as_deref();
+        let protocol_name = request.protocol_name.as_ref();
+        if protocol_type.is_some_and(|name| name != CONSUMER)
+            || protocol_name.is_some_and(|name| Some(name) != member.classic_protocol())
+        {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        // The member must rejoin for the new epoch, unless it first has partitions to revoke.
+        let current = &member.current;
+        if group.assignment_epoch > current.epoch && current.state != MemberState::Unrevoked {
+            self.await_join(id);
+            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
+        let response = SyncGroupResponse {
+            protocol_type: request.protocol_type.clone(),
+            protocol_name: request.protocol_name.clone(),
+            assignment: member.classic_assignment(self.ctx.image),
+            ..Default::default()
+        };
+        self.stop_awaiting(id, Awaited::Sync);
+        self.await_heartbeat(id);
+        Ok(response)
+    }
+
+    /// Heartbeat.
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
+        let id = &request.member_id;
+        let instance = request.group_instance_id.as_ref();
+        let group = &*self.group;
+        let member = group.classic_member(id, instance, request.generation_id)?;
+        let has_next_step = group.assignment_epoch > member.current.epoch
+            || match member.current.state {
+                MemberState::Unrevoked => true,
+                MemberState::Unreleased => !group.waits_for_others(id, member),
+                MemberState::Stable | MemberState::Unknown => false,
+            };
+        self.await_heartbeat(id);
+        if has_next_step {
+            self.await_join(id);
+            return Err(ErrorCode::REBALANCE_IN_PROGRESS);
+        }
+        Ok(())
+    }
+}
+
 impl ConsumerGroup {
+    /// The JoinGroup response for a classic member. It names no leader, because the coordinator
+    /// assigns.
+    fn join_response(&self, id: &Str) -> JoinGroupResponse {
+        let member = self.members.get(id);
+        JoinGroupResponse {
+            member_id: id.clone(),
+            generation_id: member.map_or(-1, |member| member.current.epoch),
+            protocol_type: Some(CONSUMER.into()),
+            protocol_name: member.and_then(Member::classic_protocol).cloned(),
+            ..Default::default()
+        }
+    }
+
     /// Checks that a client of the classic protocol can join.
     fn check_classic(
         &self,

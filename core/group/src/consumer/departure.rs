@@ -3,7 +3,8 @@
 use trialog_base::event::RebalanceReason;
 use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
 
-use super::timers::Awaited;
+use super::ConsumerContext;
+use super::timers::{Awaited, stop_awaiting_all};
 use crate::epochs::{Rejection, STATIC_LEAVE};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups};
@@ -19,8 +20,9 @@ impl Groups {
         let member = group.roster().member(id, request.instance_id.as_ref())?;
         if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE {
             let current = member.current.suspended();
-            self.put_current_assignment(ctx, name, id, &current);
-            self.stop_awaiting(name, id, Awaited::Revocation);
+            let mut group = self.consumer(ctx, name);
+            group.put_current_assignment(id, &current);
+            group.stop_awaiting(id, Awaited::Revocation);
         } else {
             self.fence_members(
                 ctx,
@@ -36,16 +38,6 @@ impl Groups {
         })
     }
 
-    /// Clears the assignment timestamp of an empty group, so that its next member need not wait for `consumer.assignment.interval.ms`.
-    fn forget_assignment_time_if_empty(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        if let Some(group) = self.consumer_group(name)
-            && group.members.is_empty()
-        {
-            let epoch = group.epoch;
-            self.put_target_metadata(ctx, name, epoch, 0);
-        }
-    }
-
     /// Removes members, and bumps the group epoch so that their partitions are reassigned. If all remaining members use the classic protocol,
     /// the group is downgraded instead, where allowed.
     pub(super) fn fence_members(
@@ -55,26 +47,41 @@ impl Groups {
         members: &[Str],
         reason: RebalanceReason,
     ) {
+        if self.consumer_group(name).is_none() || !self.consumer(ctx, name).remove_members(members)
+        {
+            return;
+        }
+        if !self.downgrade_if_due(ctx, name) && !ctx.mutants.has(Mutant::LeaveShareOfGone) {
+            let mut group = self.consumer(ctx, name);
+            group.bump_epoch(reason, members.first().filter(|_| members.len() == 1));
+            group.forget_assignment_time_if_empty();
+        }
+    }
+}
+
+impl ConsumerContext<'_, '_> {
+    /// Removes members with their timers and expressions. Returns whether the group had any of
+    /// them.
+    fn remove_members(&mut self, members: &[Str]) -> bool {
         let mut any = false;
         for member in members {
-            let group = self.consumer_group(name);
-            if group.is_some_and(|group| group.members.contains_key(member)) {
-                self.delete_member(ctx, name, member);
-                self.stop_awaiting_all(name, member);
+            if self.group.members.contains_key(member) {
+                self.delete_member(member);
+                stop_awaiting_all(self.timers, self.name, member);
                 any = true;
             }
         }
         if any {
-            self.forget_abandoned_expressions(ctx, name);
-            if !self.downgrade_if_due(ctx, name) && !ctx.mutants.has(Mutant::LeaveShareOfGone) {
-                self.bump_epoch(
-                    ctx,
-                    name,
-                    reason,
-                    members.first().filter(|_| members.len() == 1),
-                );
-                self.forget_assignment_time_if_empty(ctx, name);
-            }
+            self.forget_abandoned_expressions();
+        }
+        any
+    }
+
+    /// Clears the assignment timestamp of an empty group, so that its next member need not wait for
+    /// `consumer.assignment.interval.ms`.
+    fn forget_assignment_time_if_empty(&mut self) {
+        if self.group.members.is_empty() {
+            self.put_target_metadata(self.group.epoch, 0);
         }
     }
 }

@@ -13,10 +13,10 @@ use trialog_base::event::RebalanceReason;
 use trialog_metadata::Image;
 use trialog_wire::{ErrorCode, Str};
 
-use super::{GroupTimer, Timer};
+use super::{ConsumerContext, GroupTimer, Timer};
+use crate::RequestContext;
 use crate::epochs::{Rejection, reject};
 use crate::instrumentation::Mark;
-use crate::{CoordinatorContext, Groups, RequestContext};
 
 /// The maximum length of an expression, in bytes.
 const BYTES_MAX: usize = 4096;
@@ -242,74 +242,60 @@ impl Expressions {
     }
 }
 
-impl Groups {
+impl ConsumerContext<'_, '_> {
     /// Resolves the group's expressions if that is due. Returns true if their topics changed within this call. With many topics, or without
     /// `at_once`, the search continues on a timer, and bumps the group epoch itself if the topics changed.
-    pub(super) fn resolve_if_due(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        request_ctx: &RequestContext,
-        name: &Str,
-        at_once: bool,
-    ) -> bool {
-        let refresh_ms = ctx.config.group_consumer_regex_refresh_interval_ms();
-        let now = ctx.now.wall.0;
-        let Some(group) = self.consumer_group_mut(name) else {
-            return false;
-        };
+    pub(super) fn resolve_if_due(&mut self, request_ctx: &RequestContext, at_once: bool) -> bool {
+        let refresh_ms = self.ctx.config.group_consumer_regex_refresh_interval_ms();
+        let now = self.ctx.now.wall.0;
+        let group = &mut *self.group;
         if !group
             .expressions
-            .begin(request_ctx, ctx.image, now, refresh_ms)
+            .begin(request_ctx, self.ctx.image, now, refresh_ms)
         {
             return false;
         }
         if at_once {
-            return self.resolve(ctx, name);
+            return self.resolve();
         }
-        self.resolve_later(ctx, name);
+        self.resolve_later();
         false
     }
 
-    fn resolve_later(&mut self, ctx: &CoordinatorContext, name: &Str) {
-        if let Some((group, _)) = self.groups.get_key_value(name) {
-            let group = group.clone();
-            let timer = GroupTimer::Consumer(Timer::Resolve { group });
-            self.timers.set(timer, ctx.now.mono + PAUSE);
-        }
+    fn resolve_later(&mut self) {
+        let group = self.name.clone();
+        let timer = GroupTimer::Consumer(Timer::Resolve { group });
+        self.timers.set(timer, self.ctx.now.mono + PAUSE);
     }
 
     /// Runs the next step of a search that did not fit in one.
-    pub(super) fn resume_resolving(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        if self.resolve(ctx, name) {
-            self.bump_epoch(ctx, name, RebalanceReason::TopicsChanged, None);
+    pub(super) fn resume_resolving(&mut self) {
+        if self.resolve() {
+            self.bump_epoch(RebalanceReason::TopicsChanged, None);
         }
     }
 
-    fn resolve(&mut self, ctx: &mut CoordinatorContext, name: &Str) -> bool {
-        let Some(group) = self.consumer_group_mut(name) else {
-            return false;
-        };
+    fn resolve(&mut self) -> bool {
+        let group = &mut *self.group;
         // The timer may be left from an earlier group of this name.
         if group.expressions.search.is_none() {
             return false;
         }
-        let Some(found) = group.expressions.resume(ctx.config, ctx.image) else {
-            self.resolve_later(ctx, name);
+        let Some(found) = group.expressions.resume(self.ctx.config, self.ctx.image) else {
+            self.resolve_later();
             return false;
         };
         let mut changed = false;
         for (expression, resolved) in found {
-            let Some(group) = self.consumer_group(name) else {
-                return false;
-            };
+            let group = &*self.group;
             let entry = group.expressions.all.get(&expression);
             if entry.is_some_and(|entry| entry.members > 0) {
                 let differs = *group.expressions.topics(&expression) != *resolved.topics;
                 if differs && group.expressions.is_resolved(&expression) {
-                    ctx.mark(Mark::RegexMatchesChanged);
+                    self.ctx.mark(Mark::RegexMatchesChanged);
                 }
                 changed |= differs;
-                self.put_expression(ctx, name, &expression, Some(&resolved));
+                self.put_expression(&expression, Some(&resolved));
             }
         }
         changed

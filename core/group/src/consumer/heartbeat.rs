@@ -9,7 +9,7 @@ use trialog_wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 
 use super::admission::check;
 use super::member::{CurrentAssignment, Subscription};
-use super::{RequestContext, TopicPartition, settings};
+use super::{ConsumerContext, RequestContext, TopicPartition, settings};
 use crate::epochs::{JOIN, LEAVE, Rejection, STATIC_LEAVE, grouped};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
@@ -65,34 +65,51 @@ impl Groups {
             Cow::Owned(group) => Some(group),
             Cow::Borrowed(_) => None,
         };
-        let name = self.open_consumer_group(ctx, &request.group_id, upgraded);
+        let name = &request.group_id;
+        self.upgrade(ctx, name, upgraded);
+        // The first record of a new group is the subscription that this heartbeat writes.
+        self.consumer_group_or_new(name);
+        let mut group = self.consumer(ctx, name);
         if let Some(replaced) = replaced {
-            self.replace_member(ctx, &name, &replaced, &id);
+            group.replace_member(&replaced, &id);
         }
-        let forgets_rack = request.rack_id.is_none() && ctx.mutants.has(Mutant::ForgetMemberRack);
-        let change = self.update_subscription(ctx, &name, &id, |mut before| {
+        Ok(group.heartbeat(request_ctx, request, &id, owned))
+    }
+}
+
+impl ConsumerContext<'_, '_> {
+    /// Handles a join or a regular heartbeat that has passed its validation.
+    fn heartbeat(
+        &mut self,
+        request_ctx: &RequestContext,
+        request: &ConsumerGroupHeartbeatRequest,
+        id: &Str,
+        owned: Option<&[TopicPartition]>,
+    ) -> ConsumerGroupHeartbeatResponse {
+        let forgets_rack =
+            request.rack_id.is_none() && self.ctx.mutants.has(Mutant::ForgetMemberRack);
+        let change = self.update_subscription(id, |mut before| {
             before.rack.take_if(|_| forgets_rack);
             before.updated_by_heartbeat(request_ctx, request)
         });
-        self.bump_epoch_if_due(ctx, request_ctx, &name, &id, change);
-        self.assign_if_due(ctx, &name);
-        let reassigned = self.reconcile(ctx, &name, &id, change, owned);
-        self.await_heartbeat(ctx, &name, &id);
+        self.bump_epoch_if_due(request_ctx, id, change);
+        self.assign_if_due();
+        let reassigned = self.reconcile(id, change, owned);
+        self.await_heartbeat(id);
 
         let subscribes =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let is_full = request.rebalance_timeout_ms != -1 && subscribes && owned.is_some();
-        let group = self.consumer_group(&name);
-        let member = group.and_then(|group| group.members.get(&id));
+        let member = self.group.members.get(id);
         let current = member.map(|member| &member.current);
-        let sends_assignment = joins || is_full || reassigned;
-        Ok(ConsumerGroupHeartbeatResponse {
+        let sends_assignment = request.member_epoch == JOIN || is_full || reassigned;
+        ConsumerGroupHeartbeatResponse {
             member_id: Some(id.clone()),
             member_epoch: current.map_or(0, |current| current.epoch),
-            heartbeat_interval_ms: settings::HEARTBEAT_INTERVAL.int32_of(ctx, &name),
+            heartbeat_interval_ms: settings::HEARTBEAT_INTERVAL.int32_of(self.ctx, self.name),
             assignment: current.filter(|_| sends_assignment).map(assignment),
             ..Default::default()
-        })
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use trialog_wire::group_metadata_value::MemberMetadata;
 use trialog_wire::{ErrorCode, GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
 
 use super::member::{CurrentAssignment, Member, Subscription};
+use super::timers::stop_awaiting_all;
 use super::{ConsumerGroup, Target, embedded};
 use crate::classic::{ClassicGroup, Member as ClassicMember, Protocol};
 use crate::epochs::{EpochMember, MemberState, Rejection, reject};
@@ -114,38 +115,32 @@ fn subscription(member: &ClassicMember, protocol: Option<&Str>) -> Option<Subscr
 }
 
 impl Groups {
-    /// Replaces a classic group of this id, if there is one, with `upgraded`. Returns a copy of the group id that does not keep the request in
-    /// memory.
-    pub(super) fn open_consumer_group(
+    /// Replaces a classic group of this id, if there is one, with `upgraded`.
+    pub(super) fn upgrade(
         &mut self,
         ctx: &mut CoordinatorContext,
         name: &Str,
         upgraded: Option<ConsumerGroup>,
-    ) -> Str {
-        let Some((name, group)) = self.groups.get_key_value(name) else {
-            return name.detached();
-        };
-        let name = name.clone();
-        let Group::Classic(group) = group else {
-            return name;
+    ) {
+        let Some(Group::Classic(group)) = self.groups.get(name) else {
+            return;
         };
         let is_written = group.record().is_some();
         // Members with pending requests rejoin, and find the consumer group.
-        self.release_classic(ctx, &name, ErrorCode::REBALANCE_IN_PROGRESS);
+        self.release_classic(ctx, name, ErrorCode::REBALANCE_IN_PROGRESS);
         if is_written {
-            self.put(ctx, classic_key(&name), None);
+            self.put(ctx, classic_key(name), None);
         }
         let upgraded = upgraded.filter(|group| !group.members.is_empty());
         if let Some(group) = upgraded {
             ctx.mark(Mark::GroupUpgraded);
-            for (key, value) in group.records(&name) {
+            for (key, value) in group.records(name) {
                 self.put(ctx, key, Some(value));
             }
             for member in group.members.keys() {
-                self.await_heartbeat(ctx, &name, member);
+                self.consumer(ctx, name).await_heartbeat(member);
             }
         }
-        name
     }
 
     /// Downgrades the group if all its members use the classic protocol. They must then rejoin. Returns false if it was not downgraded.
@@ -187,7 +182,7 @@ impl Groups {
         }
         self.put(ctx, key, Some(value));
         for (member, protocols) in members {
-            self.stop_awaiting_all(name, &member);
+            stop_awaiting_all(&mut self.timers, name, &member);
             if let Some(Group::Classic(group)) = self.groups.get_mut(name) {
                 group.set_protocols(&member, protocols);
             }

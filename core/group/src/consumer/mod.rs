@@ -21,13 +21,15 @@ mod target;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
+use trialog_machine::Timers;
+use trialog_wire::Str;
 use trialog_wire::ids::Uuid;
-use trialog_wire::{ErrorCode, Str};
 
 use super::{CoordinatorContext, Group, Groups, RequestContext, Timer as GroupTimer};
-use crate::epochs::{EpochMember, MemberState, Roster, Topics, Unit};
+use crate::epochs::{Roster, Topics, Unit};
 use crate::instrumentation::Mutant;
 pub use target::unknown_assignors;
 
@@ -146,6 +148,14 @@ impl ConsumerGroup {
         self.topics.contains(topic)
     }
 
+    /// Makes the next heartbeat check whether the `changed` topics need a new assignment.
+    pub(crate) fn on_topics(&mut self, changed: &BTreeSet<&Str>) {
+        self.expressions.note_new_topics();
+        if self.topics.forget_hashes(changed) {
+            self.is_metadata_current = false;
+        }
+    }
+
     /// Whether this member is subscribed to `topic`, by name or by regular expression.
     fn is_member_subscribed(&self, member: &Member, topic: &str) -> bool {
         let has = |names: &[Str]| {
@@ -157,16 +167,37 @@ impl ConsumerGroup {
     }
 }
 
+/// A consumer group, borrowed together with the timers and the coordinator context for one call.
+pub(crate) struct ConsumerContext<'a, 't> {
+    /// The stored copy of the group id, which keeps no request frame in memory.
+    name: &'a Str,
+    group: &'a mut ConsumerGroup,
+    timers: &'a mut Timers<crate::Timer>,
+    ctx: &'a mut CoordinatorContext<'t>,
+}
+
 impl Groups {
-    fn consumer_group(&self, name: &str) -> Option<&ConsumerGroup> {
-        match self.groups.get(name) {
-            Some(Group::Consumer(group)) => Some(group),
-            Some(_) | None => None,
+    /// Borrows a consumer group that the caller has found or created.
+    pub(crate) fn consumer<'a, 't>(
+        &'a mut self,
+        ctx: &'a mut CoordinatorContext<'t>,
+        name: &str,
+    ) -> ConsumerContext<'a, 't> {
+        let only = (Bound::Included(name), Bound::Included(name));
+        let Some((name, Group::Consumer(group))) = self.groups.range_mut::<str, _>(only).next()
+        else {
+            panic!("{name} is not a consumer group");
+        };
+        ConsumerContext {
+            name,
+            group,
+            timers: &mut self.timers,
+            ctx,
         }
     }
 
-    fn consumer_group_mut(&mut self, name: &str) -> Option<&mut ConsumerGroup> {
-        match self.groups.get_mut(name) {
+    fn consumer_group(&self, name: &str) -> Option<&ConsumerGroup> {
+        match self.groups.get(name) {
             Some(Group::Consumer(group)) => Some(group),
             Some(_) | None => None,
         }
@@ -196,46 +227,9 @@ impl Groups {
                 ctx.out.event(Event::Group(group.clone(), evicted));
                 self.fence_members(ctx, &group, &[member], RebalanceReason::MemberEvicted);
             }
-            Timer::Resolve { group } => self.resume_resolving(ctx, &group),
-        }
-    }
-
-    /// Starts the session and revocation timers of the group's members, after the partition has loaded.
-    pub(super) fn resume_consumer(&mut self, ctx: &mut CoordinatorContext, group: &str) {
-        let Some((group, Group::Consumer(state))) = self.groups.get_key_value(group) else {
-            return;
-        };
-        let group = group.clone();
-        let members = state.members.iter().map(|(id, member)| {
-            let revokes = member.current.state == MemberState::Unrevoked;
-            (id.clone(), revokes && !member.is_classic())
-        });
-        for (member, revokes) in members.collect::<Vec<_>>() {
-            self.await_heartbeat(ctx, &group, &member);
-            if revokes {
-                self.await_revocation(ctx, &group, &member);
-            }
-        }
-    }
-
-    /// Does nothing: a consumer group has no pending requests to fail, because even its classic members get their responses at once.
-    pub(super) fn release_consumer(
-        &mut self,
-        _ctx: &mut CoordinatorContext,
-        _group: &str,
-        _error: ErrorCode,
-    ) {
-    }
-
-    /// Records that topics or partitions have changed in the committed metadata. The next heartbeat of each subscribed group checks whether it
-    /// needs a new assignment.
-    pub(super) fn topics_changed(&mut self, _ctx: &mut CoordinatorContext, changed: &[Str]) {
-        let changed: BTreeSet<&Str> = changed.iter().collect();
-        for group in self.groups.values_mut() {
-            if let Group::Consumer(group) = group {
-                group.expressions.note_new_topics();
-                if group.topics.forget_hashes(&changed) {
-                    group.is_metadata_current = false;
+            Timer::Resolve { group } => {
+                if self.consumer_group(&group).is_some() {
+                    self.consumer(ctx, &group).resume_resolving();
                 }
             }
         }

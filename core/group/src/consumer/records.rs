@@ -20,9 +20,9 @@ use trialog_wire::{
 
 use super::expressions::Resolved;
 use super::member::{CurrentAssignment, Subscription};
-use super::{ConsumerGroup, Target, TopicPartition};
+use super::{ConsumerContext, ConsumerGroup, Target, TopicPartition};
 use crate::epochs::{LEAVE, MemberState, grouped, with_stored_epochs};
-use crate::{CoordinatorContext, Group, Groups};
+use crate::{Group, Groups, append, decode_written, encode};
 
 /// Every value of a consumer group has one version.
 const VERSION: i16 = 0;
@@ -59,89 +59,55 @@ impl ConsumerGroup {
 }
 
 /// Writing.
-impl Groups {
-    pub(super) fn put_epoch(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        epoch: i32,
-        hash: i64,
-    ) {
-        self.put(ctx, group_key(group), Some(group_value(epoch, hash)));
+impl ConsumerContext<'_, '_> {
+    /// Writes a record of this group, and applies it. Only [`Groups`] can delete the group itself.
+    fn put(&mut self, key: GroupRecordKey, value: Option<(GroupRecordValue, i16)>) {
+        let record = encode(&key, value.as_ref());
+        let (key, value) = decode_written(&record);
+        self.group.apply(&key, value);
+        append(self.ctx, record);
     }
 
-    pub(super) fn delete_partition_metadata(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
-        self.put(ctx, partition_metadata_key(group), None);
+    pub(super) fn put_epoch(&mut self, epoch: i32, hash: i64) {
+        self.put(group_key(self.name), Some(group_value(epoch, hash)));
     }
 
-    pub(super) fn put_subscription(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        member: &Str,
-        subscription: &Subscription,
-    ) {
+    pub(super) fn delete_partition_metadata(&mut self) {
+        self.put(partition_metadata_key(self.name), None);
+    }
+
+    pub(super) fn put_subscription(&mut self, member: &Str, subscription: &Subscription) {
         let value = subscription.value();
-        self.put(ctx, member_key(group, member), Some(value));
+        self.put(member_key(self.name, member), Some(value));
     }
 
     /// Writes the resolved topics of an expression, or with `None` a tombstone.
-    pub(super) fn put_expression(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        expression: &Str,
-        resolved: Option<&Resolved>,
-    ) {
+    pub(super) fn put_expression(&mut self, expression: &Str, resolved: Option<&Resolved>) {
         let value = resolved.map(Resolved::value);
-        self.put(ctx, expression_key(group, expression), value);
+        self.put(expression_key(self.name, expression), value);
     }
 
-    pub(super) fn put_current_assignment(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        member: &Str,
-        current: &CurrentAssignment,
-    ) {
+    pub(super) fn put_current_assignment(&mut self, member: &Str, current: &CurrentAssignment) {
         let value = current.value();
-        self.put(ctx, current_assignment_key(group, member), Some(value));
+        self.put(current_assignment_key(self.name, member), Some(value));
     }
 
-    pub(super) fn put_target(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        member: &Str,
-        target: &Target,
-    ) {
-        self.put(ctx, target_key(group, member), Some(target_value(target)));
+    pub(super) fn put_target(&mut self, member: &Str, target: &Target) {
+        self.put(target_key(self.name, member), Some(target_value(target)));
     }
 
-    pub(super) fn put_target_metadata(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        epoch: i32,
-        at: i64,
-    ) {
+    pub(super) fn put_target_metadata(&mut self, epoch: i32, at: i64) {
         self.put(
-            ctx,
-            target_metadata_key(group),
+            target_metadata_key(self.name),
             Some(target_metadata_value(epoch, at)),
         );
     }
 
     /// Writes a member's tombstones in the order that Apache Kafka's replay requires.
-    pub(super) fn delete_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        member: &Str,
-    ) {
-        self.put(ctx, current_assignment_key(group, member), None);
-        self.put(ctx, target_key(group, member), None);
-        self.put(ctx, member_key(group, member), None);
+    pub(super) fn delete_member(&mut self, member: &Str) {
+        self.put(current_assignment_key(self.name, member), None);
+        self.put(target_key(self.name, member), None);
+        self.put(member_key(self.name, member), None);
     }
 }
 
@@ -149,112 +115,28 @@ impl Groups {
 impl Groups {
     /// Replays a record of a consumer group, either loaded from the log or just written.
     pub(crate) fn replay_consumer(&mut self, key: GroupRecordKey, value: Option<GroupRecordValue>) {
-        use {GroupRecordKey as Key, GroupRecordValue as Value};
-        match (key, value) {
-            (Key::ConsumerGroupMetadata(key), Some(Value::ConsumerGroupMetadata(value))) => {
-                let group = self.replayed_group(&key.group_id);
-                group.epoch = value.epoch;
-                group.metadata_hash = value.metadata_hash;
+        let Some(name) = group_id_of(&key) else {
+            return;
+        };
+        if value.is_some() {
+            return self.consumer_group_or_new(name).apply(&key, value);
+        }
+        let deletes_group = matches!(key, GroupRecordKey::ConsumerGroupMetadata(_));
+        match self.groups.get_mut(name) {
+            Some(Group::Consumer(_)) if deletes_group => self.groups.remove(name),
+            // Compaction may have removed the group's records but not yet its offsets, whose replay
+            // has created a simple group.
+            Some(Group::Classic(group)) if deletes_group && group.is_simple() => {
+                self.groups.remove(name)
             }
-            // Compaction may have removed the group's records but not yet its offsets, whose replay has created a simple group.
-            (Key::ConsumerGroupMetadata(key), _)
-                if match self.groups.get(&key.group_id) {
-                    Some(Group::Consumer(_)) => true,
-                    Some(Group::Classic(group)) => group.is_simple(),
-                    Some(_) | None => false,
-                } =>
-            {
-                self.groups.remove(&key.group_id);
-            }
-            (Key::ConsumerGroupPartitionMetadata(key), Some(_)) => {
-                self.replayed_group(&key.group_id).has_partition_metadata = true;
-            }
-            (Key::ConsumerGroupPartitionMetadata(key), None) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id) {
-                    group.has_partition_metadata = false;
-                }
-            }
-            (
-                Key::ConsumerGroupMemberMetadata(key),
-                Some(Value::ConsumerGroupMemberMetadata(value)),
-            ) => {
-                let group = self.replayed_group(&key.group_id);
-                group.subscribe(&key.member_id, Subscription::of(&value));
-            }
-            (Key::ConsumerGroupMemberMetadata(key), _) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id) {
-                    group.remove_member(&key.member_id);
-                }
-            }
-            (
-                Key::ConsumerGroupRegularExpression(key),
-                Some(Value::ConsumerGroupRegularExpression(value)),
-            ) => {
-                let group = self.replayed_group(&key.group_id);
-                let mut topics = value.topics;
-                topics.sort_unstable();
-                topics.dedup();
-                let topics = topics.iter().map(|name| group.topics.interned(name));
-                let resolved = Resolved {
-                    topics: topics.collect(),
-                    version: value.version,
-                    timestamp: value.timestamp,
-                };
-                group.resolve(&key.regular_expression, Some(resolved));
-            }
-            (Key::ConsumerGroupRegularExpression(key), _) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id) {
-                    group.resolve(&key.regular_expression, None);
-                }
-            }
-            (
-                Key::ConsumerGroupTargetAssignmentMetadata(key),
-                Some(Value::ConsumerGroupTargetAssignmentMetadata(value)),
-            ) => {
-                let group = self.replayed_group(&key.group_id);
-                group.assignment_epoch = value.assignment_epoch;
-                group.assigned_at = value.assignment_timestamp;
-            }
-            (Key::ConsumerGroupTargetAssignmentMetadata(key), _) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id) {
-                    group.assignment_epoch = LEAVE;
-                    group.assigned_at = 0;
-                }
-            }
-            (
-                Key::ConsumerGroupTargetAssignmentMember(key),
-                Some(Value::ConsumerGroupTargetAssignmentMember(value)),
-            ) => {
-                let group = self.replayed_group(&key.group_id);
-                let member = group.interned_id(&key.member_id);
-                group.targets.insert(member, target(&value));
-            }
-            (Key::ConsumerGroupTargetAssignmentMember(key), _) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id) {
-                    group.targets.remove(&key.member_id);
-                }
-            }
-            (
-                Key::ConsumerGroupCurrentMemberAssignment(key),
-                Some(Value::ConsumerGroupCurrentMemberAssignment(value)),
-            ) => {
-                let group = self.replayed_group(&key.group_id);
-                group.set_current_assignment(&key.member_id, CurrentAssignment::of(&value));
-            }
-            (Key::ConsumerGroupCurrentMemberAssignment(key), _) => {
-                if let Some(group) = self.consumer_group_mut(&key.group_id)
-                    && group.members.contains_key(&key.member_id)
-                {
-                    group.set_current_assignment(&key.member_id, CurrentAssignment::deleted());
-                }
-            }
-            _ => {}
+            Some(Group::Consumer(group)) => group.apply(&key, None),
+            Some(_) | None => {}
         }
     }
 
-    /// The consumer group of a record, created if needed. It replaces a classic group of the same id, which is either a simple group or one
-    /// whose tombstone was compacted away.
-    fn replayed_group(&mut self, name: &Str) -> &mut ConsumerGroup {
+    /// The consumer group of this id, created if needed. It replaces a classic group of the same
+    /// id, which is either a simple group or one whose tombstone was compacted away.
+    pub(super) fn consumer_group_or_new(&mut self, name: &Str) -> &mut ConsumerGroup {
         if self.consumer_group(name).is_none() {
             let group = Group::Consumer(ConsumerGroup::default());
             self.groups.insert(name.detached(), group);
@@ -264,6 +146,98 @@ impl Groups {
             Some(_) | None => unreachable!("it was just made"),
         }
     }
+}
+
+impl ConsumerGroup {
+    fn apply(&mut self, key: &GroupRecordKey, value: Option<GroupRecordValue>) {
+        use {GroupRecordKey as Key, GroupRecordValue as Value};
+        match (key, value) {
+            (Key::ConsumerGroupMetadata(_), Some(Value::ConsumerGroupMetadata(value))) => {
+                self.epoch = value.epoch;
+                self.metadata_hash = value.metadata_hash;
+            }
+            (Key::ConsumerGroupPartitionMetadata(_), Some(_)) => {
+                self.has_partition_metadata = true;
+            }
+            (Key::ConsumerGroupPartitionMetadata(_), None) => {
+                self.has_partition_metadata = false;
+            }
+            (
+                Key::ConsumerGroupMemberMetadata(key),
+                Some(Value::ConsumerGroupMemberMetadata(value)),
+            ) => {
+                self.subscribe(&key.member_id, Subscription::of(&value));
+            }
+            (Key::ConsumerGroupMemberMetadata(key), _) => {
+                self.remove_member(&key.member_id);
+            }
+            (
+                Key::ConsumerGroupRegularExpression(key),
+                Some(Value::ConsumerGroupRegularExpression(value)),
+            ) => {
+                let mut topics = value.topics;
+                topics.sort_unstable();
+                topics.dedup();
+                let topics = topics.iter().map(|name| self.topics.interned(name));
+                let resolved = Resolved {
+                    topics: topics.collect(),
+                    version: value.version,
+                    timestamp: value.timestamp,
+                };
+                self.resolve(&key.regular_expression, Some(resolved));
+            }
+            (Key::ConsumerGroupRegularExpression(key), _) => {
+                self.resolve(&key.regular_expression, None);
+            }
+            (
+                Key::ConsumerGroupTargetAssignmentMetadata(_),
+                Some(Value::ConsumerGroupTargetAssignmentMetadata(value)),
+            ) => {
+                self.assignment_epoch = value.assignment_epoch;
+                self.assigned_at = value.assignment_timestamp;
+            }
+            (Key::ConsumerGroupTargetAssignmentMetadata(_), _) => {
+                self.assignment_epoch = LEAVE;
+                self.assigned_at = 0;
+            }
+            (
+                Key::ConsumerGroupTargetAssignmentMember(key),
+                Some(Value::ConsumerGroupTargetAssignmentMember(value)),
+            ) => {
+                let member = self.interned_id(&key.member_id);
+                self.targets.insert(member, target(&value));
+            }
+            (Key::ConsumerGroupTargetAssignmentMember(key), _) => {
+                self.targets.remove(&key.member_id);
+            }
+            (
+                Key::ConsumerGroupCurrentMemberAssignment(key),
+                Some(Value::ConsumerGroupCurrentMemberAssignment(value)),
+            ) => {
+                self.set_current_assignment(&key.member_id, CurrentAssignment::of(&value));
+            }
+            (Key::ConsumerGroupCurrentMemberAssignment(key), _)
+                if self.members.contains_key(&key.member_id) =>
+            {
+                self.set_current_assignment(&key.member_id, CurrentAssignment::deleted());
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The group id, if this is the key of a consumer group's record.
+fn group_id_of(key: &GroupRecordKey) -> Option<&Str> {
+    Some(match key {
+        GroupRecordKey::ConsumerGroupMetadata(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupPartitionMetadata(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupMemberMetadata(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupRegularExpression(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupTargetAssignmentMember(key) => &key.group_id,
+        GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key) => &key.group_id,
+        _ => return None,
+    })
 }
 
 fn group_key(group: &Str) -> GroupRecordKey {

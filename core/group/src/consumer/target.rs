@@ -12,30 +12,19 @@ use trialog_wire::ids::Uuid;
 use super::assignors::{Assignor, Group, Subscriber};
 use super::expressions::Expressions;
 use super::member::Subscription;
-use super::{ConsumerGroup, Target, settings};
+use super::{ConsumerContext, ConsumerGroup, Target, settings};
 use crate::epochs::is_recent;
 use crate::instrumentation::Mutant;
-use crate::{CoordinatorContext, Groups};
 
-impl Groups {
-    /// The assignor of a group, or the default if the group does not exist yet.
-    pub(super) fn assignor_of(&self, ctx: &CoordinatorContext, group: &Str) -> Assignor {
-        let group = self.consumer_group(group);
-        group.map_or_else(
-            || ConsumerGroup::default().assignor(ctx.config),
-            |group| group.assignor(ctx.config),
-        )
-    }
-
+impl ConsumerContext<'_, '_> {
     /// Computes a new target assignment if the group epoch is ahead of it, but at most once per `consumer.assignment.interval.ms`. Members that
     /// join in a burst are thus assigned together.
-    pub(super) fn assign_if_due(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        let Some(group) = self.consumer_group(name) else {
-            return;
-        };
-        let now = ctx.now.wall.0;
-        let interval = settings::ASSIGNMENT_INTERVAL.of(ctx, name);
-        if group.assignment_epoch >= group.epoch || is_recent(ctx, group.assigned_at, interval) {
+    pub(super) fn assign_if_due(&mut self) {
+        let group = &*self.group;
+        let now = self.ctx.now.wall.0;
+        let interval = settings::ASSIGNMENT_INTERVAL.of(self.ctx, self.name);
+        if group.assignment_epoch >= group.epoch || is_recent(self.ctx, group.assigned_at, interval)
+        {
             return;
         }
         let epoch = group.epoch;
@@ -43,13 +32,16 @@ impl Groups {
             generation: epoch,
             members: group.members.len(),
         };
-        ctx.out.event(Event::Group(name.clone(), completed));
-        let assignor = group.assignor(ctx.config);
-        let is_sticky = assignor == Assignor::Range || !ctx.mutants.has(Mutant::AssignFromScratch);
-        for (member, target) in group.changed_targets(assignor, is_sticky, ctx.image) {
-            self.put_target(ctx, name, &member, &target);
+        self.ctx
+            .out
+            .event(Event::Group(self.name.clone(), completed));
+        let assignor = group.assignor(self.ctx.config);
+        let is_sticky =
+            assignor == Assignor::Range || !self.ctx.mutants.has(Mutant::AssignFromScratch);
+        for (member, target) in group.changed_targets(assignor, is_sticky, self.ctx.image) {
+            self.put_target(&member, &target);
         }
-        self.put_target_metadata(ctx, name, epoch, now);
+        self.put_target_metadata(epoch, now);
     }
 }
 

@@ -4,11 +4,12 @@ use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDe
 use trialog_wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use trialog_wire::{ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, Str};
+use trialog_wire::{ErrorCode, OffsetCommitKey, OffsetDeleteRequest, OffsetDeleteResponse, Str};
 
 use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
-use super::key;
+use super::{Offsets, key};
 use crate::instrumentation::{Mark, Mutant};
+use crate::{append, encode};
 
 impl Groups {
     pub(crate) fn delete_offsets(
@@ -18,7 +19,10 @@ impl Groups {
         request: OffsetDeleteRequest,
     ) {
         let response = match self.check_offset_delete(&request.group_id) {
-            Ok(()) => self.delete_in_topics(ctx, &request),
+            Ok(()) => {
+                let group = &self.groups[&request.group_id];
+                self.offsets.delete_in_topics(ctx, group, &request)
+            }
             Err(error_code) => OffsetDeleteResponse {
                 error_code,
                 ..Default::default()
@@ -37,10 +41,13 @@ impl Groups {
             Some(Group::Consumer(_) | Group::Streams(_)) => Ok(()),
         }
     }
+}
 
+impl Offsets {
     fn delete_in_topics(
         &mut self,
         ctx: &mut CoordinatorContext,
+        state: &Group,
         request: &OffsetDeleteRequest,
     ) -> OffsetDeleteResponse {
         let image = ctx.image;
@@ -69,6 +76,7 @@ impl Groups {
                 error_code: if exists {
                     self.delete_offset(
                         ctx,
+                        state,
                         &request.group_id,
                         &topic.name,
                         partition.partition_index,
@@ -93,33 +101,36 @@ impl Groups {
     fn delete_offset(
         &mut self,
         ctx: &mut CoordinatorContext,
+        state: &Group,
         group: &Str,
         topic: &Str,
         partition: i32,
     ) -> ErrorCode {
-        if self
-            .groups
-            .get(group)
-            .is_some_and(|group| group.is_subscribed_to(topic))
-            && !ctx.mutants.has(Mutant::DeleteSubscribedOffsets)
-        {
+        if state.is_subscribed_to(topic) && !ctx.mutants.has(Mutant::DeleteSubscribedOffsets) {
             return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
         }
-        let is_pending = self.offsets.has_open_transaction(group, topic, partition);
+        let is_pending = self.has_open_transaction(group, topic, partition);
         if is_pending {
             ctx.mark(Mark::PendingOffsetDeleted);
         }
-        if self.offsets.has_committed(group, topic, partition)
+        if self.has_committed(group, topic, partition)
             || (is_pending && !ctx.mutants.has(Mutant::KeepDeletedPendingOffset))
         {
-            self.put(ctx, key(group, topic, partition), None);
+            self.put_tombstone(ctx, key(group, topic, partition));
         }
         ErrorCode::NONE
     }
+
     /// Writes a tombstone for each of the group's offsets, as part of deleting the group.
-    pub(crate) fn delete_all_offsets(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
-        for (topic, partition) in self.offsets.partitions(group) {
-            self.put(ctx, key(group, &topic, partition), None);
+    pub(crate) fn delete_all(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
+        for (topic, partition) in self.partitions(group) {
+            self.put_tombstone(ctx, key(group, &topic, partition));
         }
+    }
+
+    pub(super) fn put_tombstone(&mut self, ctx: &mut CoordinatorContext, key: OffsetCommitKey) {
+        let record = encode(&key.clone().into(), None);
+        self.replay(key, None, None);
+        append(ctx, record);
     }
 }

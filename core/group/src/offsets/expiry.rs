@@ -11,7 +11,7 @@ use trialog_base::time::Instant;
 use trialog_wire::Str;
 
 use super::super::{CoordinatorContext, Group, Groups, Timer};
-use super::{Committed, NO_EXPIRY, key};
+use super::{Committed, NO_EXPIRY, Offsets, key};
 use crate::instrumentation::{Mark, Mutant};
 
 /// How many offsets, topics and groups one step examines.
@@ -25,6 +25,31 @@ pub(super) struct Cleanup {
     /// Deleted topics that wait for the next scan; see [`Scan::deleted`].
     deleted: BTreeMap<Str, u64>,
     scan: Option<Scan>,
+}
+
+impl Cleanup {
+    /// The unfinished scan, or else a new one for the work that is due, which may be none.
+    fn take_scan(&mut self, now: Instant, interval: Duration) -> Scan {
+        let next = now + interval;
+        let next_check = self.next_check.get_or_insert(next);
+        self.scan.take().unwrap_or_else(|| {
+            let expire = *next_check <= now;
+            if expire {
+                *next_check = next;
+            }
+            Scan {
+                expire,
+                deleted: mem::take(&mut self.deleted),
+                cursor: Cursor::default(),
+            }
+        })
+    }
+
+    /// When to scan again: at once if work remains, or else at the next expiry check.
+    fn next_step(&self, now: Instant) -> Instant {
+        let is_idle = self.scan.is_none() && self.deleted.is_empty();
+        self.next_check.filter(|_| is_idle).unwrap_or(now)
+    }
 }
 
 /// A scan of all groups and their offsets.
@@ -149,38 +174,14 @@ impl Groups {
     pub(crate) fn expire_offsets(&mut self, ctx: &mut CoordinatorContext) {
         let now = ctx.now.mono;
         let interval = ctx.config.offsets_retention_check_interval_ms();
-        let next = now + Duration::from_millis(interval.unsigned_abs());
-        let cleanup = &mut self.offsets.cleanup;
-        let next_check = cleanup.next_check.get_or_insert(next);
-        let mut scan = cleanup.scan.take().unwrap_or_else(|| {
-            let expire = *next_check <= now;
-            if expire {
-                *next_check = next;
-            }
-            Scan {
-                expire,
-                deleted: mem::take(&mut cleanup.deleted),
-                cursor: Cursor::default(),
-            }
-        });
-        let mut due = *next_check;
+        let interval = Duration::from_millis(interval.unsigned_abs());
+        let mut scan = self.offsets.cleanup.take_scan(now, interval);
         let has_work = scan.expire || !scan.deleted.is_empty();
         if has_work && !self.scan(ctx, &mut scan) {
             self.offsets.cleanup.scan = Some(scan);
-            due = now;
         }
-        if !self.offsets.cleanup.deleted.is_empty() {
-            due = now;
-        }
+        let due = self.offsets.cleanup.next_step(now);
         self.timers.set(Timer::ExpireOffsets, due);
-    }
-
-    /// Starts deleting all offsets of these deleted topics.
-    pub(crate) fn forget_topics(&mut self, ctx: &mut CoordinatorContext, removed: &[Str]) {
-        let last = self.offsets.replayed;
-        let removed = removed.iter().map(|name| (name.detached(), last));
-        self.offsets.cleanup.deleted.extend(removed);
-        self.expire_offsets(ctx);
     }
 
     /// Scans one chunk. Returns true if the scan is complete.
@@ -215,12 +216,15 @@ impl Groups {
                     && !exposed.is_some_and(|group| group.is_repartition_topic(topic))
             };
             let start = |topic: &Str| start.filter(|_| !is_read(topic));
-            let found = self.scan_group((retention, start), scan, &name, after, &mut budget);
+            let found =
+                self.offsets
+                    .scan_group((retention, start), scan, &name, after, &mut budget);
             if scan.deleted.is_empty() && !found.to_delete.is_empty() {
                 ctx.mark(Mark::OffsetsExpired);
             }
             for (topic, partition) in found.to_delete {
-                self.put(ctx, key(&name, &topic, partition), None);
+                self.offsets
+                    .put_tombstone(ctx, key(&name, &topic, partition));
             }
             scan.cursor = match found.resume_after {
                 Some(after) => Cursor::Within(name, after),
@@ -241,6 +245,26 @@ impl Groups {
         if is_empty && !self.offsets.has_group(name) {
             self.delete_records(ctx, name);
         }
+    }
+
+    /// The first group after `after`, with members or offsets.
+    fn next_name(&self, after: Option<&Str>) -> Option<&Str> {
+        let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut groups = self.groups.range::<Str, _>((bound, Bound::Unbounded));
+        let next_group = groups.next().map(|(name, _)| name);
+        next_group
+            .into_iter()
+            .chain(self.offsets.next_group(after))
+            .min()
+    }
+}
+
+impl Offsets {
+    /// Makes the next scan delete all offsets of these deleted topics.
+    pub(crate) fn forget_topics(&mut self, removed: &[Str]) {
+        let last = self.replayed;
+        let removed = removed.iter().map(|name| (name.detached(), last));
+        self.cleanup.deleted.extend(removed);
     }
 
     /// Scans a group's offsets after `after` until the budget is spent. `start` gives the start of a topic's retention period, or `None` if
@@ -266,7 +290,7 @@ impl Groups {
             .group_offsets_after(name, after.as_ref(), rule)
             .take(*budget)
         {
-            let is_open = || self.offsets.has_open_transaction(name, topic, index);
+            let is_open = || self.has_open_transaction(name, topic, index);
             if rule.is_deleted(committed) || rule.has_expired(committed, retention) && !is_open() {
                 found.to_delete.push((topic.clone(), index));
             }
@@ -287,7 +311,7 @@ impl Groups {
         after: Option<&'a (Str, i32)>,
         rule: impl Fn(&Str) -> Rule + 'a,
     ) -> impl Iterator<Item = (&'a Str, i32, &'a Committed, Rule)> {
-        let topics = self.offsets.committed.group(name).into_iter();
+        let topics = self.committed.group(name).into_iter();
         let from = after.map_or(Bound::Unbounded, |(topic, _)| Bound::Included(topic));
         let topics = topics.flat_map(move |all| all.range::<Str, _>((from, Bound::Unbounded)));
         topics.flat_map(move |(topic, partitions)| {
@@ -304,26 +328,15 @@ impl Groups {
 
     /// The partitions of deleted topics that have only pending transactional offsets. These must not appear when the transaction commits.
     fn pending_in_deleted(&self, scan: &Scan, name: &Str) -> Vec<(Str, i32)> {
-        let topics = self.offsets.pending.group(name).into_iter().flatten();
+        let topics = self.pending.group(name).into_iter().flatten();
         let topics = topics.filter_map(|(topic, partitions)| {
             let last = *scan.deleted.get(topic)?;
             let partitions = partitions.iter().filter(move |(index, pending)| {
                 pending.values().any(|offset| offset.sequence <= last)
-                    && !self.offsets.has_committed(name, topic, **index)
+                    && !self.has_committed(name, topic, **index)
             });
             Some(partitions.map(|(index, _)| (topic.clone(), *index)))
         });
         topics.flatten().collect()
-    }
-
-    /// The first group after `after`, with members or offsets.
-    fn next_name(&self, after: Option<&Str>) -> Option<&Str> {
-        let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut groups = self.groups.range::<Str, _>((bound, Bound::Unbounded));
-        let next_group = groups.next().map(|(name, _)| name);
-        next_group
-            .into_iter()
-            .chain(self.offsets.next_group(after))
-            .min()
     }
 }

@@ -11,7 +11,7 @@ use trialog_wire::offset_fetch_response::{
 use trialog_wire::{ErrorCode, Str};
 
 use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
-use super::Committed;
+use super::{Committed, Offsets};
 
 /// From this version on a topic is named by its id.
 const TOPIC_IDS: i16 = 10;
@@ -39,11 +39,15 @@ impl Groups {
         let (topics, error_code) = match (self.check_fetch(&request), &request.topics) {
             (Err(error), _) => (Vec::new(), error),
             (Ok(()), Some(topics)) => {
-                let topics = self.fetch_some(ctx, &request, topics, with_ids, require_stable);
+                let topics =
+                    self.offsets
+                        .fetch_some(ctx, &request, topics, with_ids, require_stable);
                 (topics, ErrorCode::NONE)
             }
             (Ok(()), None) => {
-                let topics = self.fetch_all(ctx, &request, with_ids, require_stable);
+                let topics = self
+                    .offsets
+                    .fetch_all(ctx, &request, with_ids, require_stable);
                 (topics, ErrorCode::NONE)
             }
         };
@@ -67,7 +71,9 @@ impl Groups {
                 .check_fetch(request.member_id.as_deref(), request.member_epoch),
         }
     }
+}
 
+impl Offsets {
     fn fetch_some(
         &self,
         ctx: &CoordinatorContext,
@@ -119,7 +125,7 @@ impl Groups {
         with_ids: bool,
         require_stable: bool,
     ) -> Vec<OffsetFetchResponseTopics> {
-        let topics = self.offsets.committed.group(&request.group_id);
+        let topics = self.committed.group(&request.group_id);
         let topics = topics.into_iter().flatten().filter_map(|(name, offsets)| {
             let id = topic_id(ctx.image, name, with_ids)?;
             let topic_offsets = TopicOffsets::new(self, &request.group_id, name, require_stable);
@@ -158,9 +164,14 @@ struct TopicOffsets<'a> {
 }
 
 impl<'a> TopicOffsets<'a> {
-    fn new(groups: &'a Groups, group: &str, topic: &str, require_stable: bool) -> TopicOffsets<'a> {
-        let committed = groups.offsets.committed.group(group);
-        let pending = groups.offsets.pending.group(group);
+    fn new(
+        offsets: &'a Offsets,
+        group: &str,
+        topic: &str,
+        require_stable: bool,
+    ) -> TopicOffsets<'a> {
+        let committed = offsets.committed.group(group);
+        let pending = offsets.pending.group(group);
         TopicOffsets {
             committed: committed.and_then(|topics| topics.get(topic)),
             unstable: pending

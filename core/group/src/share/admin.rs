@@ -21,7 +21,10 @@ use trialog_wire::{
 
 use super::partitions::{Stored, check_repeated_id};
 use super::records::Entry;
-use super::{INITIAL_EPOCH, Rejection, Request, Response, ShareGroup, assignor, by_topic};
+use super::{
+    INITIAL_EPOCH, Rejection, Request, Response, ShareContext, ShareGroup, ShareGroups, assignor,
+    by_topic,
+};
 use crate::{CoordinatorContext, Groups, Mutant};
 
 const TYPE: &str = "share";
@@ -45,25 +48,6 @@ impl ShareGroup {
 }
 
 impl Groups {
-    /// The share groups whose state and type pass a filter.
-    pub(crate) fn list_share_groups(
-        &self,
-        passes: impl Fn(&str, &str) -> bool,
-    ) -> impl Iterator<Item = ListedGroup> {
-        let groups = self
-            .share
-            .groups
-            .iter()
-            .filter(move |(_, group)| passes(group.state(), TYPE));
-        groups.map(|(id, group)| ListedGroup {
-            group_id: id.clone(),
-            protocol_type: TYPE.into(),
-            group_state: group.state().into(),
-            group_type: TYPE.into(),
-            ..Default::default()
-        })
-    }
-
     pub(crate) fn describe_share_group(&self, ctx: &CoordinatorContext, id: &Str) -> Response {
         let group = match check_id(id).and_then(|()| self.share_group(id)) {
             Ok(group) => group,
@@ -108,15 +92,73 @@ impl Groups {
         })
     }
 
-    pub(super) fn alter_share_offsets(
+    /// While share groups are off, a consumer that joins under the id of one replaces it, as in
+    /// release 0.3. A broker of that release may lead the group's partition of
+    /// `__share_group_state`, so that state stays.
+    pub(crate) fn free_id_of_disabled_share_group(
         &mut self,
         ctx: &mut CoordinatorContext,
+        request: &crate::Request,
+    ) {
+        let id = match request {
+            crate::Request::JoinGroup(join) => &join.group_id,
+            crate::Request::ConsumerGroupHeartbeat(join) if join.member_epoch == 0 => {
+                &join.group_id
+            }
+            _ => return,
+        };
+        let Some(group) = self
+            .share
+            .groups
+            .get(id)
+            .filter(|_| ctx.image.share_version() == 0)
+        else {
+            return;
+        };
+        let id = &id.detached();
+        let members = Vec::from_iter(group.members.keys().cloned());
+        let mut group = self.share(ctx, id);
+        for member in members {
+            group.remove_member(&member, RebalanceReason::MemberLeft);
+        }
+        group.fail_request(ErrorCode::GROUP_ID_NOT_FOUND);
+        group.put_tombstones();
+        ctx.out.event(Event::Note {
+            level: Level::Warn,
+            message: format!(
+                "A consumer has taken over the id of the share group {id:?}. That group is deleted."
+            ),
+        });
+    }
+}
+
+impl ShareGroups {
+    /// The share groups whose state and type pass a filter.
+    pub(crate) fn list(
+        &self,
+        passes: impl Fn(&str, &str) -> bool,
+    ) -> impl Iterator<Item = ListedGroup> {
+        let groups = self
+            .groups
+            .iter()
+            .filter(move |(_, group)| passes(group.state(), TYPE));
+        groups.map(|(id, group)| ListedGroup {
+            group_id: id.clone(),
+            protocol_type: TYPE.into(),
+            group_state: group.state().into(),
+            group_type: TYPE.into(),
+            ..Default::default()
+        })
+    }
+}
+
+impl ShareContext<'_, '_> {
+    pub(super) fn alter_offsets(
+        &mut self,
         waiter: Waiter,
         request: &AlterShareGroupOffsetsRequest,
     ) -> Result<(), Rejection> {
-        let id = &request.group_id.detached();
-        check_id(id)?;
-        let group = self.share_group_or_new(ctx, id)?;
+        let group = self.share.groups.get(self.id);
         let epoch = group.map_or(INITIAL_EPOCH, |group| group.epoch);
         let mut stored = group.map_or(Ok(Stored::default()), ShareGroup::stored_for_change)?;
         if !stored.deleting.is_empty() {
@@ -125,7 +167,7 @@ impl Groups {
         let (mut response, mut starts) =
             (AlterShareGroupOffsetsResponse::default(), BTreeMap::new());
         for requested in &request.topics {
-            let topic = ctx.image.topics.by_name(&requested.topic_name);
+            let topic = self.ctx.image.topics.by_name(&requested.topic_name);
             let partitions = requested.partitions.iter().map(|partition| {
                 let partition_index = partition.partition_index;
                 let mut error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -151,21 +193,19 @@ impl Groups {
                     ..Default::default()
                 });
         }
-        check_repeated_id(id, starts.len())?;
+        check_repeated_id(self.id, starts.len())?;
         if starts.is_empty() {
-            ctx.reply(waiter, Response::AlterOffsets(response));
+            self.ctx.reply(waiter, Response::AlterOffsets(response));
             return Ok(());
         }
         // KAFKA-20910: the new state epoch fences the leaders that have loaded the old state.
-        let epoch = ctx.mutants.instead(
+        let epoch = self.ctx.mutants.instead(
             Mutant::ResetShareGroupInSameEpoch,
             epoch.saturating_add(1),
             || epoch,
         );
-        self.put_share_epoch(ctx, id, epoch);
-        self.initialize_share_state(
-            ctx,
-            id,
+        self.put_epoch(epoch);
+        self.initialize_state(
             &stored,
             starts,
             Some((waiter, Response::AlterOffsets(response).into())),
@@ -173,19 +213,17 @@ impl Groups {
         Ok(())
     }
 
-    pub(super) fn delete_share_offsets(
+    pub(super) fn delete_offsets(
         &mut self,
-        ctx: &mut CoordinatorContext,
         waiter: Waiter,
         request: &DeleteShareGroupOffsetsRequest,
     ) -> Result<(), Rejection> {
-        let id = &request.group_id.detached();
-        check_id(id)?;
-        let mut stored = self.share_group(id)?.stored_for_change()?;
+        let mut stored = self.share.groups[self.id].stored_for_change()?;
         let (mut response, mut topics) =
             (DeleteShareGroupOffsetsResponse::default(), BTreeSet::new());
         for requested in &request.topics {
-            let topic = ctx
+            let topic = self
+                .ctx
                 .image
                 .topics
                 .id(&requested.topic_name)
@@ -205,9 +243,7 @@ impl Groups {
                 });
         }
         stored.start_deleting(&topics);
-        self.delete_share_state(
-            ctx,
-            id,
+        self.delete_state(
             &stored,
             Some((waiter, Response::DeleteOffsets(response).into())),
         );
@@ -215,88 +251,42 @@ impl Groups {
     }
 
     /// Deletes the state of an existing share group, and then the group.
-    pub(crate) fn delete_share_group(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        waiter: Waiter,
-        id: &Str,
-    ) {
+    pub(crate) fn delete(&mut self, waiter: Waiter) {
         let response = crate::Response::DeleteGroup(DeletableGroupResult {
-            group_id: id.clone(),
+            group_id: self.id.clone(),
             ..Default::default()
         });
-        match self.share.groups[id].stored_for_change() {
+        match self.share.groups[self.id].stored_for_change() {
             Ok(mut stored) => {
                 stored.start_deleting(&stored.names.keys().copied().collect());
-                self.delete_share_state(ctx, &id.detached(), &stored, Some((waiter, response)));
+                self.delete_state(&stored, Some((waiter, response)));
             }
-            Err((error, _)) => ctx.reply(waiter, response.fail(error)),
+            Err((error, _)) => self.ctx.reply(waiter, response.fail(error)),
         }
     }
 
     /// Writes the tombstones of a group whose state is deleted, unless a member has joined meanwhile.
-    pub(super) fn remove_share_group(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        success: crate::Response,
-    ) -> crate::Response {
-        if !self.share.groups[id].members.is_empty() {
+    pub(super) fn remove_group(&mut self, success: crate::Response) -> crate::Response {
+        if !self.share.groups[self.id].members.is_empty() {
             return success.fail(ErrorCode::NON_EMPTY_GROUP);
         }
-        self.put_share_tombstones(ctx, id);
+        self.put_tombstones();
         success
     }
 
-    /// While share groups are off, a consumer that joins under the id of one replaces it, as in release 0.3. A broker of that release may
-    /// lead the group's partition of `__share_group_state`, so that state stays.
-    pub(crate) fn free_id_of_disabled_share_group(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        request: &crate::Request,
-    ) {
-        let id = match request {
-            crate::Request::JoinGroup(join) => &join.group_id,
-            crate::Request::ConsumerGroupHeartbeat(join) if join.member_epoch == 0 => {
-                &join.group_id
-            }
-            _ => return,
-        };
-        let Some(group) = self
-            .share
-            .groups
-            .get(id)
-            .filter(|_| ctx.image.share_version() == 0)
-        else {
-            return;
-        };
-        let id = &id.detached();
-        for member in Vec::from_iter(group.members.keys().cloned()) {
-            self.remove_share_member(ctx, id, &member, RebalanceReason::MemberLeft);
-        }
-        self.fail_share_request(ctx, id, ErrorCode::GROUP_ID_NOT_FOUND);
-        self.put_share_tombstones(ctx, id);
-        ctx.out.event(Event::Note {
-            level: Level::Warn,
-            message: format!(
-                "A consumer has taken over the id of the share group {id:?}. That group is deleted."
-            ),
-        });
-    }
-
-    fn put_share_tombstones(&mut self, ctx: &mut CoordinatorContext, id: &Str) {
+    fn put_tombstones(&mut self) {
         // Kafka needs each of them, in this order, even if the record was never written.
         for tombstone in [
             Entry::Assigned(None),
             Entry::Stored(None),
             Entry::Epoch(None),
         ] {
-            self.put_share(ctx, id, tombstone);
+            self.put(tombstone);
         }
     }
 }
 
-fn check_id(id: &str) -> Result<(), Rejection> {
+pub(super) fn check_id(id: &str) -> Result<(), Rejection> {
     match id.is_empty() {
         true => Err((ErrorCode::INVALID_GROUP_ID, "The group id is empty.")),
         false => Ok(()),

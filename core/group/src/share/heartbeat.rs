@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trialog_base::event::{Event, GroupEvent, RebalanceReason};
+use trialog_base::event::{GroupEvent, RebalanceReason};
 use trialog_metadata::Image;
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::Uuid;
@@ -16,11 +16,12 @@ use super::assignor::{Subscriber, assign};
 use super::partitions::check_repeated_id;
 use super::records::Entry;
 use super::{
-    INITIAL_EPOCH, Member, Partitions, Rejection, ShareGroup, Timer, by_topic, of_topic, settings,
+    INITIAL_EPOCH, Member, Partitions, Rejection, ShareContext, ShareGroup, Timer, by_topic,
+    of_topic, settings,
 };
-use crate::{CoordinatorContext, Groups, Mutant, RequestContext};
+use crate::{CoordinatorContext, Mutant, RequestContext};
 
-const JOIN: i32 = 0;
+pub(super) const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
 /// Whether a client may use `id` as the id of a member.
@@ -29,27 +30,22 @@ pub fn is_member_id(id: &str) -> bool {
     (1..=36).contains(&id.encode_utf16().count())
 }
 
-impl Groups {
-    pub(super) fn share_heartbeat(
+impl ShareContext<'_, '_> {
+    pub(super) fn heartbeat(
         &mut self,
-        ctx: &mut CoordinatorContext,
         request_ctx: &RequestContext,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<ShareGroupHeartbeatResponse, Rejection> {
-        validate(ctx, request).map_err(|message| (ErrorCode::INVALID_REQUEST, message))?;
-        let (id, member_id) = (&request.group_id.detached(), &request.member_id.detached());
-        let group = match request.member_epoch {
-            JOIN => self.share_group_or_new(ctx, id)?,
-            _ => Some(self.share_group(id)?),
-        };
-        let member = group.map_or(Ok(None), |group| group.admit(ctx, request))?;
+        let member_id = &request.member_id.detached();
+        let group = self.share.groups.get(self.id);
+        let member = group.map_or(Ok(None), |group| group.admit(self.ctx, request))?;
         let mut response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: LEAVE,
             ..Default::default()
         };
         if request.member_epoch == LEAVE {
-            self.remove_share_member(ctx, id, member_id, RebalanceReason::MemberLeft);
+            self.remove_member(member_id, RebalanceReason::MemberLeft);
             return Ok(response);
         }
 
@@ -66,36 +62,36 @@ impl Groups {
             let topics = metadata
                 .subscribed_topic_names
                 .iter()
-                .filter_map(|name| ctx.image.topics.by_name(name));
+                .filter_map(|name| self.ctx.image.topics.by_name(name));
             let added = topics.filter(|topic| {
                 group.is_none_or(|group| !group.stored.names.contains_key(&topic.id))
             });
-            check_repeated_id(id, added.map(|topic| topic.partitions.len()).sum())?;
+            check_repeated_id(self.id, added.map(|topic| topic.partitions.len()).sum())?;
         }
         if before != Some(&metadata) {
-            self.put_share(ctx, id, Entry::Subscription(member_id, Some(metadata)));
+            self.put(Entry::Subscription(member_id, Some(metadata)));
         }
-        let epoch_before = self.share.groups[id].epoch;
+        let epoch_before = self.share.groups[self.id].epoch;
         if let Some(reason) = reason {
-            self.start_share_rebalance(ctx, id, reason, Some(member_id));
+            self.start_rebalance(reason, Some(member_id));
         }
-        if std::mem::take(&mut self.share_group_mut(id).is_stale) || reason.is_some() {
-            if self.share.groups[id].is_outdated(ctx) {
-                self.start_share_rebalance(ctx, id, RebalanceReason::TopicsChanged, None);
+        if std::mem::take(&mut self.group_mut().is_stale) || reason.is_some() {
+            if self.share.groups[self.id].is_outdated(self.ctx) {
+                self.start_rebalance(RebalanceReason::TopicsChanged, None);
             }
-            self.update_share_partitions(ctx, id);
+            self.update_partitions();
         }
-        let settings = settings(ctx, id);
-        self.assign_share_partitions(ctx, id, settings.assignment_interval_ms);
+        let settings = settings(self.ctx, self.id);
+        self.assign_partitions(settings.assignment_interval_ms);
         // The member loses an unsubscribed or deleted topic even if the next assignment is not due.
-        let has_new_topics = reason.is_some() || self.share.groups[id].epoch != epoch_before;
-        let is_reassigned = self.reconcile_share_member(ctx, id, member_id, has_new_topics);
+        let has_new_topics = reason.is_some() || self.share.groups[self.id].epoch != epoch_before;
+        let is_reassigned = self.reconcile_member(member_id, has_new_topics);
         self.timers.set(
-            Timer::Session(id.clone(), member_id.clone()).into(),
-            ctx.now.mono + settings.session_timeout,
+            Timer::Session(self.id.clone(), member_id.clone()).into(),
+            self.ctx.now.mono + settings.session_timeout,
         );
 
-        let member = &self.share.groups[id].members[member_id];
+        let member = &self.share.groups[self.id].members[member_id];
         response.member_epoch = member.epoch;
         response.heartbeat_interval_ms = settings.heartbeat_interval_ms;
         if is_reassigned || has_lost_response || request.subscribed_topic_names.is_some() {
@@ -113,83 +109,58 @@ impl Groups {
         Ok(response)
     }
 
-    pub(super) fn remove_share_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        member: &Str,
-        reason: RebalanceReason,
-    ) {
+    pub(super) fn remove_member(&mut self, member: &Str, reason: RebalanceReason) {
         // Kafka can load the tombstones only in this order.
         for tombstone in [
             Entry::Current(member, None),
             Entry::Target(member, None),
             Entry::Subscription(member, None),
         ] {
-            self.put_share(ctx, id, tombstone);
+            self.put(tombstone);
         }
         self.timers
-            .cancel(&Timer::Session(id.clone(), member.clone()).into());
-        self.start_share_rebalance(ctx, id, reason, Some(member));
-        let group = &self.share.groups[id];
+            .cancel(&Timer::Session(self.id.clone(), member.clone()).into());
+        self.start_rebalance(reason, Some(member));
+        let group = &self.share.groups[self.id];
         if group.members.is_empty() {
             // KAFKA-20442: the next member need not wait for the assignment interval.
-            self.put_share(ctx, id, Entry::Assigned(Some((group.epoch, 0))));
+            self.put(Entry::Assigned(Some((group.epoch, 0))));
         }
     }
 
-    fn start_share_rebalance(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        reason: RebalanceReason,
-        member: Option<&Str>,
-    ) {
-        let generation = self.share.groups[id].epoch;
-        ctx.out.event(Event::Group(
-            id.clone(),
-            GroupEvent::RebalanceStarted {
-                generation,
-                reason,
-                member: member.cloned(),
-            },
-        ));
-        self.put_share_epoch(ctx, id, generation.saturating_add(1));
+    fn start_rebalance(&mut self, reason: RebalanceReason, member: Option<&Str>) {
+        let generation = self.share.groups[self.id].epoch;
+        self.report(GroupEvent::RebalanceStarted {
+            generation,
+            reason,
+            member: member.cloned(),
+        });
+        self.put_epoch(generation.saturating_add(1));
     }
 
-    pub(super) fn put_share_epoch(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        mut epoch: i32,
-    ) {
-        let group = self.share.groups.get(id);
+    pub(super) fn put_epoch(&mut self, mut epoch: i32) {
+        let group = self.share.groups.get(self.id);
         let is_new = group.is_none_or(|group| group.epoch == INITIAL_EPOCH);
         if is_new
             && epoch <= self.share.deleted_epoch
-            && !ctx.mutants.has(Mutant::ReuseDeletedShareEpoch)
+            && !self.ctx.mutants.has(Mutant::ReuseDeletedShareEpoch)
         {
             epoch = self.share.deleted_epoch + 1;
         }
-        let hash = group.map_or(0, |group| group.current_hash(ctx.image));
-        self.put_share(ctx, id, Entry::Epoch(Some((epoch, hash))));
+        let hash = group.map_or(0, |group| group.current_hash(self.ctx.image));
+        self.put(Entry::Epoch(Some((epoch, hash))));
     }
 
     /// Computes the target assignment, if it is behind the group epoch and the last one is old enough.
-    fn assign_share_partitions(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        interval_ms: i64,
-    ) {
-        let (group, now) = (&self.share.groups[id], ctx.now.wall.0);
+    fn assign_partitions(&mut self, interval_ms: i64) {
+        let (group, now) = (&self.share.groups[self.id], self.ctx.now.wall.0);
         if group.assigned.is_some_and(|(epoch, at)| {
             epoch >= group.epoch || (0..interval_ms).contains(&now.saturating_sub(at))
         }) {
             return;
         }
         let members = group.members.iter().map(|(id, member)| Subscriber {
-            topics: member.topic_ids(ctx.image),
+            topics: member.topic_ids(self.ctx.image),
             previous: group.target.get(id),
         });
         let members = Vec::from_iter(members);
@@ -197,38 +168,29 @@ impl Groups {
             .members
             .keys()
             .cloned()
-            .zip(assign(&members, &group.assignable(ctx)));
+            .zip(assign(&members, &group.assignable(self.ctx)));
         let changed = Vec::from_iter(
             targets.filter(|(member, target)| group.target.get(member) != Some(target)),
         );
         let (generation, members) = (group.epoch, members.len());
         for (member, target) in changed {
-            self.put_share(ctx, id, Entry::Target(&member, Some(&target)));
+            self.put(Entry::Target(&member, Some(&target)));
         }
-        self.put_share(ctx, id, Entry::Assigned(Some((generation, now))));
-        ctx.out.event(Event::Group(
-            id.clone(),
-            GroupEvent::RebalanceCompleted {
-                generation,
-                members,
-            },
-        ));
+        self.put(Entry::Assigned(Some((generation, now))));
+        self.report(GroupEvent::RebalanceCompleted {
+            generation,
+            members,
+        });
     }
 
     /// Gives a member its target assignment. True if its partitions have changed.
-    fn reconcile_share_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        member_id: &Str,
-        has_new_topics: bool,
-    ) -> bool {
-        let group = &self.share.groups[id];
+    fn reconcile_member(&mut self, member_id: &Str, has_new_topics: bool) -> bool {
+        let group = &self.share.groups[self.id];
         let (member, epoch) = (&group.members[member_id], group.assignment_epoch());
         if member.epoch == epoch && !has_new_topics {
             return false;
         }
-        let topics = member.topic_ids(ctx.image);
+        let topics = member.topic_ids(self.ctx.image);
         let target = group.target.get(member_id).into_iter().flatten();
         let next = Member {
             epoch,
@@ -244,7 +206,7 @@ impl Groups {
             ..Member::default()
         };
         let is_reassigned = next.assignment != member.assignment;
-        self.put_share(ctx, id, Entry::Current(member_id, Some(&next)));
+        self.put(Entry::Current(member_id, Some(&next)));
         is_reassigned
     }
 }
@@ -321,7 +283,7 @@ impl Member {
     }
 }
 
-fn validate(
+pub(super) fn validate(
     ctx: &CoordinatorContext,
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<(), &'static str> {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
-use trialog_machine::IdMap;
+use trialog_machine::{IdMap, Timers};
 use trialog_metadata::{Image, Topic};
 use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, ShareGroupMemberMetadataValue, Str};
@@ -44,19 +44,27 @@ pub enum Timer {
     Request(Str),
 }
 
+impl Timer {
+    pub(crate) fn group(&self) -> &Str {
+        match self {
+            Timer::Session(id, _) | Timer::Partitions(id) | Timer::Request(id) => id,
+        }
+    }
+}
+
 /// The share groups of one partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShareGroups {
-    pub groups: IdMap<ShareGroup>,
+    groups: IdMap<ShareGroup>,
     /// The number of share partitions of all groups.
-    pub partitions: usize,
+    partitions: usize,
     /// The highest epoch of the deleted groups whose records were replayed. A new group starts
     /// above it, so that its state fences the late writes for a predecessor of the same id.
     deleted_epoch: i32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ShareGroup {
+struct ShareGroup {
     epoch: i32,
     /// A hash of the subscribed topics at the last change of the epoch.
     metadata_hash: i64,
@@ -106,11 +114,6 @@ impl ShareGroup {
         self.assigned.map_or(INITIAL_EPOCH, |(epoch, _)| epoch)
     }
 
-    /// The sorted topic names of a member.
-    pub(crate) fn subscription(&self, member: &Str) -> Option<&[Str]> {
-        Some(&self.members.get(member)?.metadata.subscribed_topic_names)
-    }
-
     /// The subscribed topics that exist, ordered by name.
     fn subscribed_topics<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a Topic> + use<'a> {
         let mut topics = BTreeMap::new();
@@ -144,7 +147,33 @@ impl Member {
     }
 }
 
+/// The share group of one id, with the timers and the coordinator context, for one call.
+///
+/// It borrows all share groups, because its records create and delete the group, and change the
+/// totals.
+pub(crate) struct ShareContext<'a, 't> {
+    id: &'a Str,
+    share: &'a mut ShareGroups,
+    timers: &'a mut Timers<crate::Timer>,
+    ctx: &'a mut CoordinatorContext<'t>,
+}
+
 impl Groups {
+    /// Borrows a share group, which need not exist. Timers keep `id`, so it must not be part of a
+    /// request frame.
+    pub(crate) fn share<'a, 't>(
+        &'a mut self,
+        ctx: &'a mut CoordinatorContext<'t>,
+        id: &'a Str,
+    ) -> ShareContext<'a, 't> {
+        ShareContext {
+            id,
+            share: &mut self.share,
+            timers: &mut self.timers,
+            ctx,
+        }
+    }
+
     /// The partitions for which a share group has delivery state.
     #[must_use]
     pub fn share_partitions(&self, id: &str) -> Option<&Partitions> {
@@ -193,14 +222,26 @@ impl Groups {
         request: &Request,
     ) {
         let waiter = request_ctx.waiter;
-        let result = match request {
-            Request::Heartbeat(request) => self
-                .share_heartbeat(ctx, request_ctx, request)
-                .map(|response| ctx.reply(waiter, Response::Heartbeat(response))),
-            Request::Describe(id) => return ctx.reply(waiter, self.describe_share_group(ctx, id)),
-            Request::AlterOffsets(request) => self.alter_share_offsets(ctx, waiter, request),
-            Request::DeleteOffsets(request) => self.delete_share_offsets(ctx, waiter, request),
-        };
+        let id = &request.group_id().detached();
+        let result = self
+            .admit_share_request(ctx, id, request)
+            .and_then(|()| match request {
+                Request::Heartbeat(request) => {
+                    let response = self.share(ctx, id).heartbeat(request_ctx, request)?;
+                    ctx.reply(waiter, Response::Heartbeat(response));
+                    Ok(())
+                }
+                Request::Describe(_) => {
+                    ctx.reply(waiter, self.describe_share_group(ctx, id));
+                    Ok(())
+                }
+                Request::AlterOffsets(request) => {
+                    self.share(ctx, id).alter_offsets(waiter, request)
+                }
+                Request::DeleteOffsets(request) => {
+                    self.share(ctx, id).delete_offsets(waiter, request)
+                }
+            });
         if let Err((error, message)) = result {
             ctx.reply(
                 waiter,
@@ -208,47 +249,6 @@ impl Groups {
                     .empty_response()
                     .with_error(error, Some(message.into())),
             );
-        }
-    }
-
-    /// Starts the sessions after a load, and repeats what the previous coordinator has left unfinished.
-    pub(crate) fn resume_share_groups(&mut self, ctx: &CoordinatorContext) {
-        for (id, group) in self.share.groups.iter() {
-            let deadline = ctx.now.mono + settings(ctx, id).session_timeout;
-            for member in group.members.keys() {
-                self.timers
-                    .set(Timer::Session(id.clone(), member.clone()).into(), deadline);
-            }
-            self.timers
-                .set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
-        }
-    }
-
-    pub(crate) fn on_share_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
-        match timer {
-            Timer::Session(id, member) => {
-                let evicted = GroupEvent::MemberEvicted {
-                    member: member.clone(),
-                    reason: EvictionReason::SessionTimeout,
-                };
-                ctx.out.event(Event::Group(id.clone(), evicted));
-                self.remove_share_member(ctx, &id, &member, RebalanceReason::MemberEvicted);
-            }
-            Timer::Partitions(id) => self.update_share_partitions(ctx, &id),
-            Timer::Request(id) => {
-                self.fail_share_request(ctx, &id, ErrorCode::COORDINATOR_NOT_AVAILABLE)
-            }
-        }
-    }
-
-    /// Some topics were created, extended or deleted.
-    pub(crate) fn on_share_topics(&mut self, ctx: &CoordinatorContext) {
-        for (id, group) in self.share.groups.range_mut::<Str, _>(..) {
-            group.is_stale = true;
-            if group.stored.has_deleted_topic(ctx.image) {
-                self.timers
-                    .set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
-            }
         }
     }
 
@@ -268,29 +268,102 @@ impl Groups {
             })
     }
 
-    /// The share group of a request that may create it; `None` if it is new.
-    fn share_group_or_new(
+    /// Validates a request, and checks that its share group exists or that it may create one.
+    fn admit_share_request(
         &self,
         ctx: &mut CoordinatorContext,
         id: &Str,
-    ) -> Result<Option<&ShareGroup>, Rejection> {
-        if self.share.groups.contains_key(id) || self.groups.contains_key(id) {
-            return self.share_group(id).map(Some);
+        request: &Request,
+    ) -> Result<(), Rejection> {
+        let may_create = if let Request::Heartbeat(request) = request {
+            heartbeat::validate(ctx, request)
+                .map_err(|message| (ErrorCode::INVALID_REQUEST, message))?;
+            request.member_epoch == heartbeat::JOIN
+        } else {
+            admin::check_id(id)?;
+            matches!(request, Request::AlterOffsets(_))
+        };
+        if !may_create || self.share.contains(id) || self.groups.contains_key(id) {
+            return self.share_group(id).map(drop);
         }
         let rejection = (
             ErrorCode::POLICY_VIOLATION,
             "The coordinator has reached a limit, and accepts no new group.",
         );
-        self.check_limits(ctx, id)
-            .map(|()| None)
-            .map_err(|_| rejection)
+        self.check_limits(ctx, id).map_err(|_| rejection)
+    }
+}
+
+impl ShareGroups {
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.groups.contains_key(id)
     }
 
-    fn share_group_mut(&mut self, id: &str) -> &mut ShareGroup {
-        self.share
-            .groups
-            .get_mut(id)
-            .expect("the caller has found or written the group")
+    /// The number of groups, as their limit counts them.
+    pub(crate) fn weight(&self) -> usize {
+        self.groups.weight()
+    }
+
+    pub(crate) fn partition_count(&self) -> usize {
+        self.partitions
+    }
+
+    /// The sorted topic names of a member.
+    pub(crate) fn subscription(&self, id: &Str, member: &Str) -> Option<&[Str]> {
+        let member = self.groups.get(id)?.members.get(member)?;
+        Some(&member.metadata.subscribed_topic_names)
+    }
+
+    /// Starts the sessions after a load, and repeats what the previous coordinator has left
+    /// unfinished.
+    pub(crate) fn resume(&self, ctx: &CoordinatorContext, timers: &mut Timers<crate::Timer>) {
+        for (id, group) in self.groups.iter() {
+            let deadline = ctx.now.mono + settings(ctx, id).session_timeout;
+            for member in group.members.keys() {
+                timers.set(Timer::Session(id.clone(), member.clone()).into(), deadline);
+            }
+            timers.set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
+        }
+    }
+
+    /// Some topics were created, extended or deleted.
+    pub(crate) fn on_topics(
+        &mut self,
+        ctx: &CoordinatorContext,
+        timers: &mut Timers<crate::Timer>,
+    ) {
+        for (id, group) in self.groups.range_mut::<Str, _>(..) {
+            group.is_stale = true;
+            if group.stored.has_deleted_topic(ctx.image) {
+                timers.set(Timer::Partitions(id.clone()).into(), ctx.now.mono);
+            }
+        }
+    }
+}
+
+impl ShareContext<'_, '_> {
+    pub(crate) fn on_timer(&mut self, timer: &Timer) {
+        match timer {
+            Timer::Session(_, member) => {
+                let evicted = GroupEvent::MemberEvicted {
+                    member: member.clone(),
+                    reason: EvictionReason::SessionTimeout,
+                };
+                self.report(evicted);
+                self.remove_member(member, RebalanceReason::MemberEvicted);
+            }
+            Timer::Partitions(_) => self.update_partitions(),
+            Timer::Request(_) => self.fail_request(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        }
+    }
+
+    fn report(&mut self, event: GroupEvent) {
+        self.ctx.out.event(Event::Group(self.id.clone(), event));
+    }
+
+    fn group_mut(&mut self) -> &mut ShareGroup {
+        let group = self.share.groups.get_mut(self.id);
+        group.expect("the caller has found or written the group")
     }
 }
 

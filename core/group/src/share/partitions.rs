@@ -12,7 +12,7 @@ use trialog_wire::ids::Uuid;
 use trialog_wire::{ErrorCode, Str};
 
 use super::records::Entry;
-use super::{Partitions, Rejection, Timer};
+use super::{Partitions, Rejection, ShareContext, ShareGroup, ShareGroups, Timer};
 use crate::instrumentation::Mutant;
 use crate::{CoordinatorContext, Groups, Response};
 
@@ -132,129 +132,6 @@ pub(super) struct Change {
 }
 
 impl Groups {
-    /// Starts the deletions or initializations that are due, unless a change is in progress.
-    pub(super) fn update_share_partitions(&mut self, ctx: &mut CoordinatorContext, id: &Str) {
-        let Some(group) = self
-            .share
-            .groups
-            .get(id)
-            .filter(|group| group.change.is_none())
-        else {
-            return;
-        };
-        let (mut stored, topics) = (group.stored.clone(), &ctx.image.topics);
-        // The share coordinators drop the state of a deleted topic by themselves.
-        stored.retain(|topic| topics.by_id(*topic).is_some());
-        // The offsets of an interrupted reset are not stored. Its client has got no confirmation, and repeats it.
-        stored
-            .initializing
-            .retain(|partition| !stored.initialized.contains(partition));
-        if !stored.deleting.is_empty() {
-            return self.delete_share_state(ctx, id, &stored, None);
-        }
-        for topic in group.subscribed_topics(ctx.image) {
-            // Partitions that were added during a topic's first initialization wait for its end,
-            // because the stored intent could not tell them from the original ones.
-            if !stored.knows(topic.id) && has_topic(&stored.initializing, topic.id) {
-                continue;
-            }
-            for index in topic.partitions.keys() {
-                if !stored.initialized.contains(&(topic.id, *index)) {
-                    stored.start_initializing(topic, *index);
-                }
-            }
-        }
-        if stored.initializing.is_empty() {
-            return self.put_stored(ctx, id, &stored);
-        }
-        // A new partition of a known topic may have records before its first fetch, which `latest`
-        // would skip.
-        let starts = stored.initializing.iter().map(|partition @ (topic, _)| {
-            let is_added =
-                stored.knows(*topic) && !ctx.mutants.has(Mutant::ResetAddedSharePartition);
-            (*partition, if is_added { 0 } else { NO_START })
-        });
-        let starts = starts.collect();
-        self.initialize_share_state(ctx, id, &stored, starts, None);
-    }
-
-    /// Writes `stored`, and then sets these start offsets.
-    pub(super) fn initialize_share_state(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        stored: &Stored,
-        starts: BTreeMap<(Uuid, i32), i64>,
-        request: Option<(Waiter, Response)>,
-    ) {
-        let state_epoch = self.share.groups[id].epoch;
-        let calls = starts
-            .into_iter()
-            .map(|(partition, start)| (partition, StateChange::Initialize { state_epoch, start }));
-        self.put_stored(ctx, id, stored);
-        self.start_change(ctx, id, false, calls.collect(), request);
-    }
-
-    /// Writes `stored`, and then deletes the state of its deleting topics.
-    pub(super) fn delete_share_state(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &Str,
-        stored: &Stored,
-        request: Option<(Waiter, Response)>,
-    ) {
-        let topics = stored
-            .deleting
-            .iter()
-            .filter_map(|topic| ctx.image.topics.by_id(*topic));
-        let calls = topics
-            .flat_map(|topic| {
-                topic
-                    .partitions
-                    .keys()
-                    .map(|index| ((topic.id, *index), StateChange::Delete))
-            })
-            .collect();
-        self.put_stored(ctx, id, stored);
-        self.start_change(ctx, id, true, calls, request);
-    }
-
-    fn start_change(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        is_deletion: bool,
-        calls: Vec<((Uuid, i32), StateChange)>,
-        request: Option<(Waiter, Response)>,
-    ) {
-        let id = ctx.new_id();
-        let change = Change {
-            id,
-            is_deletion,
-            missing: calls.len(),
-            succeeded: Partitions::new(),
-            error: None,
-            request,
-        };
-        if calls.is_empty() {
-            return self.finish_change(ctx, group, change);
-        }
-        if change.request.is_some() {
-            self.timers.set(
-                Timer::Request(group.clone()).into(),
-                ctx.now.mono + REQUEST_TIMEOUT,
-            );
-        }
-        self.share_group_mut(group).change = Some(change);
-        ctx.actions
-            .extend(calls.into_iter().map(|(partition, change)| StateCall {
-                group: group.clone(),
-                id,
-                partition,
-                change,
-            }));
-    }
-
     /// Takes the result of a [`StateCall`].
     pub fn on_share_state(
         &mut self,
@@ -276,12 +153,128 @@ impl Groups {
             Err(error) => change.error = Some(error),
         }
         if let Some(change) = group.change.take_if(|change| change.missing == 0) {
-            self.finish_change(ctx, group_id, change);
+            self.share(ctx, group_id).finish_change(change);
         }
     }
+}
 
-    fn finish_change(&mut self, ctx: &mut CoordinatorContext, id: &Str, change: Change) {
-        let group = &self.share.groups[id];
+impl ShareContext<'_, '_> {
+    /// Starts the deletions or initializations that are due, unless a change is in progress.
+    pub(super) fn update_partitions(&mut self) {
+        let Some(group) = self
+            .share
+            .groups
+            .get(self.id)
+            .filter(|group| group.change.is_none())
+        else {
+            return;
+        };
+        let (mut stored, topics) = (group.stored.clone(), &self.ctx.image.topics);
+        // The share coordinators drop the state of a deleted topic by themselves.
+        stored.retain(|topic| topics.by_id(*topic).is_some());
+        // The offsets of an interrupted reset are not stored. Its client has got no confirmation, and repeats it.
+        stored
+            .initializing
+            .retain(|partition| !stored.initialized.contains(partition));
+        if !stored.deleting.is_empty() {
+            return self.delete_state(&stored, None);
+        }
+        for topic in group.subscribed_topics(self.ctx.image) {
+            // Partitions that were added during a topic's first initialization wait for its end,
+            // because the stored intent could not tell them from the original ones.
+            if !stored.knows(topic.id) && has_topic(&stored.initializing, topic.id) {
+                continue;
+            }
+            for index in topic.partitions.keys() {
+                if !stored.initialized.contains(&(topic.id, *index)) {
+                    stored.start_initializing(topic, *index);
+                }
+            }
+        }
+        if stored.initializing.is_empty() {
+            return self.put_stored(&stored);
+        }
+        // A new partition of a known topic may have records before its first fetch, which `latest`
+        // would skip.
+        let starts = stored.initializing.iter().map(|partition @ (topic, _)| {
+            let is_added =
+                stored.knows(*topic) && !self.ctx.mutants.has(Mutant::ResetAddedSharePartition);
+            (*partition, if is_added { 0 } else { NO_START })
+        });
+        let starts = starts.collect();
+        self.initialize_state(&stored, starts, None);
+    }
+
+    /// Writes `stored`, and then sets these start offsets.
+    pub(super) fn initialize_state(
+        &mut self,
+        stored: &Stored,
+        starts: BTreeMap<(Uuid, i32), i64>,
+        request: Option<(Waiter, Response)>,
+    ) {
+        let state_epoch = self.share.groups[self.id].epoch;
+        let calls = starts
+            .into_iter()
+            .map(|(partition, start)| (partition, StateChange::Initialize { state_epoch, start }));
+        self.put_stored(stored);
+        self.start_change(false, calls.collect(), request);
+    }
+
+    /// Writes `stored`, and then deletes the state of its deleting topics.
+    pub(super) fn delete_state(&mut self, stored: &Stored, request: Option<(Waiter, Response)>) {
+        let topics = stored
+            .deleting
+            .iter()
+            .filter_map(|topic| self.ctx.image.topics.by_id(*topic));
+        let calls = topics
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .keys()
+                    .map(|index| ((topic.id, *index), StateChange::Delete))
+            })
+            .collect();
+        self.put_stored(stored);
+        self.start_change(true, calls, request);
+    }
+
+    fn start_change(
+        &mut self,
+        is_deletion: bool,
+        calls: Vec<((Uuid, i32), StateChange)>,
+        request: Option<(Waiter, Response)>,
+    ) {
+        let id = self.ctx.new_id();
+        let change = Change {
+            id,
+            is_deletion,
+            missing: calls.len(),
+            succeeded: Partitions::new(),
+            error: None,
+            request,
+        };
+        if calls.is_empty() {
+            return self.finish_change(change);
+        }
+        if change.request.is_some() {
+            self.timers.set(
+                Timer::Request(self.id.clone()).into(),
+                self.ctx.now.mono + REQUEST_TIMEOUT,
+            );
+        }
+        self.group_mut().change = Some(change);
+        self.ctx
+            .actions
+            .extend(calls.into_iter().map(|(partition, change)| StateCall {
+                group: self.id.clone(),
+                id,
+                partition,
+                change,
+            }));
+    }
+
+    fn finish_change(&mut self, change: Change) {
+        let group = &self.share.groups[self.id];
         let (mut stored, epoch) = (group.stored.clone(), group.epoch);
         // After a partial failure all partitions are repeated. Otherwise the failed ones of a new
         // topic would look like additions to a known one.
@@ -293,58 +286,61 @@ impl Groups {
                 .retain(|partition| !change.succeeded.contains(partition));
             stored.initialized.extend(change.succeeded);
         }
-        self.put_stored(ctx, id, &stored);
+        self.put_stored(&stored);
         // A deleted group of the same id has left state with a higher epoch, whose value the response does not have.
         if change.error == Some(ErrorCode::FENCED_STATE_EPOCH) {
-            self.put_share_epoch(
-                ctx,
-                id,
-                epoch.saturating_add(epoch.clamp(1, EPOCH_STEP_MAX)),
-            );
+            self.put_epoch(epoch.saturating_add(epoch.clamp(1, EPOCH_STEP_MAX)));
         }
         let pause = match change.error {
             None => Duration::ZERO,
             Some(ErrorCode::POLICY_VIOLATION) => LIMIT_BACKOFF,
             Some(_) => RETRY_BACKOFF,
         };
-        self.timers
-            .set(Timer::Partitions(id.clone()).into(), ctx.now.mono + pause);
+        self.timers.set(
+            Timer::Partitions(self.id.clone()).into(),
+            self.ctx.now.mono + pause,
+        );
         if let Some((waiter, response)) = change.request {
             let response = match response {
                 _ if change.error.is_some() => response.fail(ErrorCode::COORDINATOR_NOT_AVAILABLE),
-                Response::DeleteGroup(_) => self.remove_share_group(ctx, id, response),
+                Response::DeleteGroup(_) => self.remove_group(response),
                 _ => response,
             };
-            ctx.reply(waiter, response);
+            self.ctx.reply(waiter, response);
         }
     }
 
-    fn put_stored(&mut self, ctx: &mut CoordinatorContext, id: &Str, stored: &Stored) {
-        let group = self.share_group_mut(id);
+    fn put_stored(&mut self, stored: &Stored) {
+        let group = self.group_mut();
         if group.stored != *stored {
             group.is_stale = true;
-            self.put_share(ctx, id, Entry::Stored(Some(stored)));
+            self.put(Entry::Stored(Some(stored)));
         }
     }
 
-    pub(super) fn fail_share_request(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        id: &str,
-        error: ErrorCode,
-    ) {
-        let group = self.share.groups.get_mut(id);
-        if let Some((waiter, response)) =
-            group.and_then(|group| group.change.as_mut()?.request.take())
+    pub(super) fn fail_request(&mut self, error: ErrorCode) {
+        if let Some(group) = self.share.groups.get_mut(self.id) {
+            group.fail_request(self.ctx, error);
+        }
+    }
+}
+
+impl ShareGroups {
+    /// Fails the admin requests that wait for a change, before the partition is unloaded.
+    pub(crate) fn release(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
+        for group in self.groups.values_mut() {
+            group.fail_request(ctx, error);
+        }
+    }
+}
+
+impl ShareGroup {
+    /// Fails the admin request that waits for the change in progress, if there is one.
+    fn fail_request(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
+        if let Some(change) = &mut self.change
+            && let Some((waiter, response)) = change.request.take()
         {
             ctx.reply(waiter, response.fail(error));
-        }
-    }
-
-    /// Fails the admin requests that wait for a change, before the partition is unloaded.
-    pub(crate) fn release_share_groups(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
-        for id in Vec::from_iter(self.share.groups.keys().cloned()) {
-            self.fail_share_request(ctx, &id, error);
         }
     }
 }

@@ -8,8 +8,8 @@ use trialog_wire::share_group_target_assignment_member_value::TopicPartition;
 use trialog_wire::{self as wire, GroupRecordKey as Key, GroupRecordValue as Value, Str};
 
 use super::partitions::Stored;
-use super::{Member, Partitions, ShareGroup, ShareGroups, by_topic};
-use crate::{CoordinatorContext, Groups};
+use super::{Member, Partitions, ShareContext, ShareGroup, ShareGroups, by_topic};
+use crate::{append, decode_written, encode};
 
 /// The epoch that new groups inherit wraps here, so that each has enough epochs left.
 const INHERITED_EPOCH_LIMIT: i32 = 1 << 30;
@@ -60,10 +60,14 @@ impl Entry<'_> {
     }
 }
 
-impl Groups {
-    pub(super) fn put_share(&mut self, ctx: &mut CoordinatorContext, id: &Str, entry: Entry) {
-        let (key, value) = entry.encode(id);
-        self.put(ctx, key, value);
+impl ShareContext<'_, '_> {
+    /// Writes a record of this group, and applies it.
+    pub(super) fn put(&mut self, entry: Entry) {
+        let (key, value) = entry.encode(self.id);
+        let record = encode(&key, value.as_ref());
+        let (key, value) = decode_written(&record);
+        self.share.replay(self.id, &key, value);
+        append(self.ctx, record);
     }
 }
 
@@ -127,7 +131,7 @@ impl ShareGroups {
         }
         let encoded = entries.into_iter().map(|entry| entry.encode(id));
         encoded
-            .map(|(key, value)| crate::encode(&key, value.as_ref()))
+            .map(|(key, value)| encode(&key, value.as_ref()))
             .collect()
     }
 }

@@ -5,30 +5,28 @@ use trialog_base::event::{Event, GroupEvent, RebalanceReason};
 use trialog_wire::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 use super::records::{Key, current_value, target_value};
-use super::{Timer, settings};
+use super::{StreamsContext, Timer, settings};
 use crate::epochs::{MemberState, Rejection, STATIC_LEAVE, millis};
 use crate::instrumentation::Mutant;
-use crate::{CoordinatorContext, Groups};
 
-impl Groups {
-    pub(super) fn leave_streams_group(
+impl StreamsContext<'_, '_> {
+    pub(super) fn leave(
         &mut self,
-        ctx: &mut CoordinatorContext,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsGroupHeartbeatResponse, Rejection> {
-        let (name, id) = (&request.group_id, &request.member_id);
-        self.existing_streams_group(name)?
+        let id = &request.member_id;
+        self.group
             .roster()
             .member(id, request.instance_id.as_ref())?;
-        let group = self.admitted(name);
+        let group = &mut *self.group;
         group.note_reports(request);
         if request.member_epoch == STATIC_LEAVE {
             let value = current_value(&group.members[id].current.suspended());
-            self.put_streams(ctx, name, Key::Current(id), value);
-            self.cancel_streams_timer(name, id, RebalanceTimeout);
-            self.end_shutdown_if_stopped(ctx, name);
+            self.put(Key::Current(id), value);
+            self.cancel_timer(id, RebalanceTimeout);
+            self.end_shutdown_if_stopped();
         } else {
-            self.fence_streams_member(ctx, name, id, RebalanceReason::MemberLeft);
+            self.fence_member(id, RebalanceReason::MemberLeft);
         }
         Ok(StreamsGroupHeartbeatResponse {
             member_id: id.clone(),
@@ -38,51 +36,35 @@ impl Groups {
     }
 
     /// Moves a static member's metadata and assignments to its new member id.
-    pub(super) fn replace_streams_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
-        old: &Str,
-        new: &Str,
-    ) {
-        let group = self.admitted(name);
+    pub(super) fn replace_member(&mut self, old: &Str, new: &Str) {
+        let group = &*self.group;
         let member = group.members[old].clone();
         let target = group.targets.get(old).cloned().unwrap_or_default();
         // If the new id is that of another member, its tasks need new owners.
         if old != new && group.members.contains_key(new) {
-            self.fence_streams_member(ctx, name, new, RebalanceReason::MemberLeft);
+            self.fence_member(new, RebalanceReason::MemberLeft);
         }
-        self.remove_streams_member(ctx, name, old);
-        self.put_streams(ctx, name, Key::Member(new), member.metadata);
-        self.put_streams(ctx, name, Key::Target(new), target_value(&target));
-        self.put_streams(
-            ctx,
-            name,
+        self.remove_member(old);
+        self.put(Key::Member(new), member.metadata);
+        self.put(Key::Target(new), target_value(&target));
+        self.put(
             Key::Current(new),
             current_value(&member.current.inherited()),
         );
     }
 
-    pub(crate) fn on_streams_timer(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        Timer {
-            group,
-            member,
-            timeout,
-        }: Timer,
-    ) {
+    pub(crate) fn on_timer(&mut self, timer: &Timer) {
         let evicted = GroupEvent::MemberEvicted {
-            member: member.clone(),
-            reason: timeout,
+            member: timer.member.clone(),
+            reason: timer.timeout,
         };
-        ctx.out.event(Event::Group(group.clone(), evicted));
-        self.fence_streams_member(ctx, &group, &member, RebalanceReason::MemberEvicted);
+        self.ctx.out.event(Event::Group(self.name.clone(), evicted));
+        self.fence_member(&timer.member, RebalanceReason::MemberEvicted);
     }
 
     /// Starts the timers of the group's members, after the partition has loaded.
-    pub(crate) fn resume_streams(&mut self, ctx: &CoordinatorContext, name: &Str) {
-        let members = self.admitted(name).members.iter();
+    pub(crate) fn resume(&mut self) {
+        let members = self.group.members.iter();
         let members = members.map(|(id, member)| {
             (
                 id.clone(),
@@ -91,71 +73,56 @@ impl Groups {
             )
         });
         for (id, is_revoking) in Vec::from_iter(members) {
-            self.start_streams_timer(ctx, name, &id, SessionTimeout);
+            self.start_timer(&id, SessionTimeout);
             if is_revoking {
-                self.start_streams_timer(ctx, name, &id, RebalanceTimeout);
+                self.start_timer(&id, RebalanceTimeout);
             }
         }
     }
 
-    pub(super) fn start_streams_timer(
-        &mut self,
-        ctx: &CoordinatorContext,
-        name: &Str,
-        id: &Str,
-        timeout: EvictionReason,
-    ) {
+    pub(super) fn start_timer(&mut self, id: &Str, timeout: EvictionReason) {
         let ms = match timeout {
-            SessionTimeout => settings::SESSION_TIMEOUT.of(ctx, name),
-            RebalanceTimeout => self.admitted(name).members[id]
-                .metadata
-                .rebalance_timeout_ms
-                .into(),
+            SessionTimeout => settings::SESSION_TIMEOUT.of(self.ctx, self.name),
+            RebalanceTimeout => self.group.members[id].metadata.rebalance_timeout_ms.into(),
         };
         // A timer must not keep a request frame in memory.
         self.timers.set(
-            timer(name.detached(), id.detached(), timeout),
-            ctx.now.mono + millis(ms),
+            timer(self.name.clone(), id.detached(), timeout),
+            self.ctx.now.mono + millis(ms),
         );
     }
 
-    pub(super) fn cancel_streams_timer(&mut self, name: &Str, id: &Str, timeout: EvictionReason) {
+    pub(super) fn cancel_timer(&mut self, id: &Str, timeout: EvictionReason) {
         self.timers
-            .cancel(&timer(name.clone(), id.clone(), timeout));
+            .cancel(&timer(self.name.clone(), id.clone(), timeout));
     }
 
     /// Removes a member, and bumps the group epoch so that its tasks are reassigned.
-    fn fence_streams_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
-        id: &Str,
-        reason: RebalanceReason,
-    ) {
-        self.remove_streams_member(ctx, name, id);
-        let metadata = self.admitted(name).metadata.clone();
-        self.bump_streams_epoch(ctx, name, metadata, reason, Some(id));
-        self.end_shutdown_if_stopped(ctx, name);
-        if self.admitted(name).members.is_empty() {
+    fn fence_member(&mut self, id: &Str, reason: RebalanceReason) {
+        self.remove_member(id);
+        let metadata = self.group.metadata.clone();
+        self.bump_epoch(metadata, reason, Some(id));
+        self.end_shutdown_if_stopped();
+        if self.group.members.is_empty() {
             // The next start need not wait for the assignment interval.
-            self.complete_assignment(ctx, name, 0);
+            self.complete_assignment(0);
         }
     }
 
     /// An application may start again once all its members have left, even if static members keep their tasks.
-    fn end_shutdown_if_stopped(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        let group = self.admitted(name);
+    fn end_shutdown_if_stopped(&mut self) {
+        let group = &mut *self.group;
         let mut members = group.members.values();
         group.shutdown_requester.take_if(|_| {
             members.all(|member| member.current.epoch == STATIC_LEAVE)
-                && !ctx.mutants.has(Mutant::KeepShutdownRequest)
+                && !self.ctx.mutants.has(Mutant::KeepShutdownRequest)
         });
     }
 
-    fn remove_streams_member(&mut self, ctx: &mut CoordinatorContext, name: &Str, id: &Str) {
-        self.delete_streams_member(ctx, name, id);
+    fn remove_member(&mut self, id: &Str) {
+        self.delete_member(id);
         for timeout in [SessionTimeout, RebalanceTimeout] {
-            self.cancel_streams_timer(name, id, timeout);
+            self.cancel_timer(id, timeout);
         }
     }
 }

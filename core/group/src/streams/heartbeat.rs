@@ -10,7 +10,7 @@ use trialog_wire::{
 
 use super::records::Key;
 use super::task::{from_lists, to_lists};
-use super::{HeartbeatResult, StreamsGroup, Task, Topology, admission, settings};
+use super::{HeartbeatResult, StreamsContext, StreamsGroup, Task, Topology, admission, settings};
 use crate::epochs::{JOIN, LEAVE, Rejection, STATIC_LEAVE, millis};
 use crate::instrumentation::{Mark, Mutant};
 use crate::{CoordinatorContext, Group, Groups, RequestContext, Response};
@@ -44,9 +44,11 @@ impl Groups {
     ) {
         let result =
             admission::check(ctx, request).and_then(|topology| match request.member_epoch {
-                LEAVE | STATIC_LEAVE => self
-                    .leave_streams_group(ctx, request)
-                    .map(HeartbeatResult::of),
+                LEAVE | STATIC_LEAVE => {
+                    self.existing_streams_group(&request.group_id)?;
+                    let mut group = self.streams(ctx, &request.group_id);
+                    group.leave(request).map(HeartbeatResult::of)
+                }
                 _ => self.renew_streams_member(ctx, request_ctx, request, topology),
             });
         let response = match result {
@@ -56,12 +58,6 @@ impl Groups {
             }
         };
         ctx.reply(request_ctx.waiter, response);
-    }
-
-    /// The group of a request that has passed its validation.
-    pub(super) fn admitted(&mut self, name: &str) -> &mut StreamsGroup {
-        self.streams_group_mut(name)
-            .expect("the group was found or created")
     }
 
     /// Handles a join, which has a `topology`, or a regular heartbeat.
@@ -80,24 +76,11 @@ impl Groups {
         if let Some(topology) = topology {
             self.open_streams_group(ctx, name, &topology);
         }
+        let mut group = self.streams(ctx, name);
         if let Some(replaced) = replaced {
-            self.replace_streams_member(ctx, name, &replaced, id);
+            group.replace_member(&replaced, id);
         }
-        let change = self.update_streams_member(ctx, request_ctx, request);
-        self.bump_streams_epoch_if_due(ctx, name, change.map(|reason| (reason, id)));
-        self.admitted(name).note_reports(request);
-        self.assign_tasks_if_due(ctx, name);
-        let is_reassigned = self.reconcile_tasks(ctx, name, id, joins, owned.as_deref());
-        self.start_streams_timer(ctx, name, id, EvictionReason::SessionTimeout);
-
-        let group = self.admitted(name);
-        // Unlike Kafka, repeat the tasks for a member that reports others: it may have lost the response that had them.
-        let differs =
-            |owned: Vec<Task>| !owned.iter().eq(group.members[id].current.assigned.keys());
-        let has_tasks = joins
-            || is_reassigned
-            || owned.is_some_and(differs) && !ctx.mutants.has(Mutant::OmitRepeatedTasks);
-        Ok(group.result(ctx, request_ctx.version, request, has_tasks))
+        Ok(group.heartbeat(request_ctx, request, joins, owned))
     }
 
     /// Creates the group if it does not exist. It replaces an empty classic group, and keeps that group's offsets.
@@ -110,17 +93,25 @@ impl Groups {
         if let Some(Group::Classic(_)) = self.groups.get(name) {
             ctx.mark(Mark::ClassicGroupBecameStreams);
             if self.offsets.has_group(name) && ctx.mutants.has(Mutant::DropOffsetsOfClassicGroup) {
-                self.delete_all_offsets(ctx, name);
+                self.offsets.delete_all(ctx, name);
             }
             self.release_classic(ctx, name, ErrorCode::UNKNOWN_MEMBER_ID);
             self.delete_records(ctx, name);
         }
-        if self
-            .streams_group(name)
-            .is_none_or(|group| group.topology.is_none())
-        {
+        if self.streams_group(name).is_none() {
+            let group = Group::Streams(Box::new(StreamsGroup::new()));
+            self.groups.insert(name.detached(), group);
+        }
+        self.streams(ctx, name).prepare_join(topology);
+    }
+}
+
+impl StreamsContext<'_, '_> {
+    /// Stores the first member's topology, and starts the initial delay of an empty group.
+    fn prepare_join(&mut self, topology: &Topology) {
+        if self.group.topology.is_none() {
             let mut value = topology.value().clone();
-            if ctx.mutants.has(Mutant::NormalizeStoredTopology) {
+            if self.ctx.mutants.has(Mutant::NormalizeStoredTopology) {
                 let changelogs = value
                     .subtopologies
                     .iter_mut()
@@ -128,27 +119,50 @@ impl Groups {
                 changelogs
                     .for_each(|topic| topic.topic_configs.sort_by_key(|config| config.key.clone()));
             }
-            self.put_streams(ctx, name, Key::Topology, value);
+            self.put(Key::Topology, value);
         }
-        let group = self.admitted(name);
-        if group.members.is_empty() && !group.is_in_initial_delay(ctx) {
-            group.assign_after = Some(ctx.now.mono + millis(settings::INITIAL_DELAY.of(ctx, name)));
+        let group = &mut *self.group;
+        if group.members.is_empty() && !group.is_in_initial_delay(self.ctx) {
+            group.assign_after =
+                Some(self.ctx.now.mono + millis(settings::INITIAL_DELAY.of(self.ctx, self.name)));
         }
     }
 
-    /// Writes the member's metadata if it is new or has changed. Returns why that needs a new group epoch, if it does.
-    fn update_streams_member(
+    /// Handles a join or a regular heartbeat that has passed its validation.
+    fn heartbeat(
         &mut self,
-        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
+        request: &StreamsGroupHeartbeatRequest,
+        joins: bool,
+        owned: Option<Vec<Task>>,
+    ) -> Box<HeartbeatResult> {
+        let id = &request.member_id;
+        let change = self.update_member(request_ctx, request);
+        self.bump_epoch_if_due(change.map(|reason| (reason, id)));
+        self.group.note_reports(request);
+        self.assign_tasks_if_due();
+        let is_reassigned = self.reconcile_tasks(id, joins, owned.as_deref());
+        self.start_timer(id, EvictionReason::SessionTimeout);
+
+        let group = &mut *self.group;
+        // Unlike Kafka, repeat the tasks for a member that reports others: it may have lost the
+        // response that had them.
+        let differs =
+            |owned: Vec<Task>| !owned.iter().eq(group.members[id].current.assigned.keys());
+        let has_tasks = joins
+            || is_reassigned
+            || owned.is_some_and(differs) && !self.ctx.mutants.has(Mutant::OmitRepeatedTasks);
+        group.result(self.ctx, request_ctx.version, request, has_tasks)
+    }
+
+    /// Writes the member's metadata if it is new or has changed. Returns why that needs a new group epoch, if it does.
+    fn update_member(
+        &mut self,
         request_ctx: &RequestContext,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Option<RebalanceReason> {
-        let (name, id) = (&request.group_id, &request.member_id);
-        let before = self
-            .admitted(name)
-            .members
-            .get(id)
-            .map(|member| &member.metadata);
+        let id = &request.member_id;
+        let before = self.group.members.get(id).map(|member| &member.metadata);
         let after = updated(before.cloned().unwrap_or_default(), request_ctx, request);
         let reason = match before {
             None => Some(RebalanceReason::MemberJoined),
@@ -161,7 +175,7 @@ impl Groups {
             }
             Some(_) => Some(RebalanceReason::SubscriptionChanged),
         };
-        self.put_streams(ctx, name, Key::Member(id), after);
+        self.put(Key::Member(id), after);
         reason
     }
 }

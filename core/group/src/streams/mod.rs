@@ -20,9 +20,11 @@ mod task;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use trialog_base::event::EvictionReason;
 use trialog_base::time::Instant;
+use trialog_machine::Timers;
 use trialog_wire::create_topics_request::CreatableTopic;
 use trialog_wire::{
     Str, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
@@ -34,7 +36,7 @@ pub use settings::{ASSIGNOR, unknown_assignors};
 pub use status::StatusCode;
 
 use crate::epochs::{Roster, Topics};
-use crate::{Group, Groups};
+use crate::{CoordinatorContext, Group, Groups};
 use layout::Layout;
 use membership::Member;
 use task::Task;
@@ -58,6 +60,12 @@ pub struct Timer {
     group: Str,
     member: Str,
     timeout: EvictionReason,
+}
+
+impl Timer {
+    pub(crate) fn group(&self) -> &Str {
+        &self.group
+    }
 }
 
 /// One streams group.
@@ -148,16 +156,37 @@ impl StreamsGroup {
     }
 }
 
+/// A streams group, borrowed together with the timers and the coordinator context for one call.
+pub(crate) struct StreamsContext<'a, 't> {
+    /// The stored copy of the group id, which keeps no request frame in memory.
+    name: &'a Str,
+    group: &'a mut StreamsGroup,
+    timers: &'a mut Timers<crate::Timer>,
+    ctx: &'a mut CoordinatorContext<'t>,
+}
+
 impl Groups {
-    fn streams_group(&self, name: &str) -> Option<&StreamsGroup> {
-        let Group::Streams(group) = self.groups.get(name)? else {
-            return None;
+    /// Borrows a streams group that the caller has found or created.
+    pub(crate) fn streams<'a, 't>(
+        &'a mut self,
+        ctx: &'a mut CoordinatorContext<'t>,
+        name: &str,
+    ) -> StreamsContext<'a, 't> {
+        let only = (Bound::Included(name), Bound::Included(name));
+        let Some((name, Group::Streams(group))) = self.groups.range_mut::<str, _>(only).next()
+        else {
+            panic!("{name} is not a streams group");
         };
-        Some(group)
+        StreamsContext {
+            name,
+            group,
+            timers: &mut self.timers,
+            ctx,
+        }
     }
 
-    fn streams_group_mut(&mut self, name: &str) -> Option<&mut StreamsGroup> {
-        let Group::Streams(group) = self.groups.get_mut(name)? else {
+    fn streams_group(&self, name: &str) -> Option<&StreamsGroup> {
+        let Group::Streams(group) = self.groups.get(name)? else {
             return None;
         };
         Some(group)

@@ -5,27 +5,22 @@ use trialog_wire::{Str, StreamsGroupMetadataValue, StreamsGroupTargetAssignmentM
 
 use super::assignor::{self, Candidate};
 use super::records::{Key, current_value, target_value};
-use super::{Layout, Member, StreamsGroup, Target, Task, settings};
+use super::{Layout, Member, StreamsContext, StreamsGroup, Target, Task, settings};
+use crate::CoordinatorContext;
 use crate::epochs::{CurrentAssignment, Goal, JOIN, MemberState, Unit, is_recent};
 use crate::instrumentation::{Mark, Mutant};
-use crate::{CoordinatorContext, Groups};
 
 /// `validated_topology_epoch` while the topics are not ready.
 const NOT_VALIDATED: i32 = -1;
 
-impl Groups {
+impl StreamsContext<'_, '_> {
     /// Starts a new group epoch after a `change` of a member, or if the topics or the settings have changed.
-    pub(super) fn bump_streams_epoch_if_due(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
-        change: Option<(RebalanceReason, &Str)>,
-    ) {
-        let group = self.admitted(name);
+    pub(super) fn bump_epoch_if_due(&mut self, change: Option<(RebalanceReason, &Str)>) {
+        let group = &mut *self.group;
         let mut metadata = group.metadata.clone();
         if let (None, Some(topology)) = (&group.layout, &group.topology) {
-            let layout = Layout::new(topology, ctx.image, ctx.mutants);
-            metadata.metadata_hash = group.topics.hash(ctx.image);
+            let layout = Layout::new(topology, self.ctx.image, self.ctx.mutants);
+            metadata.metadata_hash = group.topics.hash(self.ctx.image);
             metadata.validated_topology_epoch = layout
                 .problem
                 .as_ref()
@@ -33,21 +28,19 @@ impl Groups {
             group.layout = Some(Box::new(layout));
         }
         let have_topics_changed = metadata != group.metadata;
-        metadata.last_assignment_configs = Some(settings::assignment_configs(ctx, name));
+        metadata.last_assignment_configs = Some(settings::assignment_configs(self.ctx, self.name));
         let (reason, member) = match change {
             Some((reason, member)) => (reason, Some(member)),
             None if have_topics_changed => (RebalanceReason::TopicsChanged, None),
             None if metadata != group.metadata => (RebalanceReason::SubscriptionChanged, None),
             None => return,
         };
-        self.bump_streams_epoch(ctx, name, metadata, reason, member);
+        self.bump_epoch(metadata, reason, member);
     }
 
     /// Writes `metadata` with the next epoch, which makes a new target assignment due.
-    pub(super) fn bump_streams_epoch(
+    pub(super) fn bump_epoch(
         &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
         mut metadata: StreamsGroupMetadataValue,
         reason: RebalanceReason,
         member: Option<&Str>,
@@ -57,21 +50,21 @@ impl Groups {
             reason,
             member: member.cloned(),
         };
-        ctx.out.event(Event::Group(name.clone(), started));
+        self.ctx.out.event(Event::Group(self.name.clone(), started));
         metadata.epoch += 1;
-        self.put_streams(ctx, name, Key::Group, metadata);
+        self.put(Key::Group, metadata);
     }
 
     /// Computes a new target assignment if the group epoch is ahead of it. Members that join in a burst are assigned together.
-    pub(super) fn assign_tasks_if_due(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
-        let group = self.admitted(name);
+    pub(super) fn assign_tasks_if_due(&mut self) {
+        let group = &*self.group;
         let (epoch, last) = (group.metadata.epoch, &group.assignment);
         let must_wait = || {
-            group.is_in_initial_delay(ctx)
+            group.is_in_initial_delay(self.ctx)
                 || is_recent(
-                    ctx,
+                    self.ctx,
                     last.assignment_timestamp,
-                    settings::ASSIGNMENT_INTERVAL.of(ctx, name),
+                    settings::ASSIGNMENT_INTERVAL.of(self.ctx, self.name),
                 )
         };
         // Members take the assignment's epoch, so one that they cannot use must not stay.
@@ -82,46 +75,43 @@ impl Groups {
             generation: epoch,
             members: group.members.len(),
         };
-        ctx.out.event(Event::Group(name.clone(), completed));
-        let standbys = usize::try_from(settings::STANDBY_REPLICAS.of(ctx, name)).unwrap_or(0);
+        self.ctx
+            .out
+            .event(Event::Group(self.name.clone(), completed));
+        let standbys =
+            usize::try_from(settings::STANDBY_REPLICAS.of(self.ctx, self.name)).unwrap_or(0);
         let targets = group.changed_targets(standbys, true);
-        let targets = ctx
+        let targets = self
+            .ctx
             .mutants
             .instead(Mutant::AssignTasksFromScratch, targets, || {
                 group.changed_targets(standbys, false)
             });
         for (id, target) in targets {
-            self.put_streams(ctx, name, Key::Target(&id), target_value(&target));
+            self.put(Key::Target(&id), target_value(&target));
         }
-        self.complete_assignment(ctx, name, ctx.now.wall.0);
+        self.complete_assignment(self.ctx.now.wall.0);
     }
 
     /// Records that the targets are those of the group epoch.
-    pub(super) fn complete_assignment(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
-        assignment_timestamp: i64,
-    ) {
-        let assignment_epoch = self.admitted(name).metadata.epoch;
+    pub(super) fn complete_assignment(&mut self, assignment_timestamp: i64) {
+        let assignment_epoch = self.group.metadata.epoch;
         let value = StreamsGroupTargetAssignmentMetadataValue {
             assignment_epoch,
             assignment_timestamp,
             ..Default::default()
         };
-        self.put_streams(ctx, name, Key::Assignment, value);
+        self.put(Key::Assignment, value);
     }
 
     /// Moves a member towards its target assignment. Returns true if its assigned tasks changed.
     pub(super) fn reconcile_tasks(
         &mut self,
-        ctx: &mut CoordinatorContext,
-        name: &Str,
         id: &Str,
         joins: bool,
         owned: Option<&[Task]>,
     ) -> bool {
-        let group = &*self.admitted(name);
+        let group = &*self.group;
         let Member {
             metadata, current, ..
         } = &group.members[id];
@@ -133,14 +123,18 @@ impl Groups {
         let next = group.reconciled(id, joins, owned, |task, other, owner| {
             are_active(task, other) || is_sibling(owner)
         });
-        let next = ctx
+        let next = self
+            .ctx
             .mutants
             .instead(Mutant::AssignTaskBeforeRevoked, next, || {
                 group.reconciled(id, joins, owned, |_, _, owner| is_sibling(owner))
             });
-        let next = ctx.mutants.instead(Mutant::IgnoreTaskProcess, next, || {
-            group.reconciled(id, joins, owned, |task, other, _| are_active(task, other))
-        });
+        let next = self
+            .ctx
+            .mutants
+            .instead(Mutant::IgnoreTaskProcess, next, || {
+                group.reconciled(id, joins, owned, |task, other, _| are_active(task, other))
+            });
         if next == *current {
             return false;
         }
@@ -151,14 +145,12 @@ impl Groups {
             .flat_map(Task::other_roles)
             .any(|task| current.assigned.contains_key(&task))
         {
-            ctx.mark(Mark::TaskRoleChanged);
+            self.ctx.mark(Mark::TaskRoleChanged);
         }
-        self.put_streams(ctx, name, Key::Current(id), current_value(&next));
+        self.put(Key::Current(id), current_value(&next));
         match next.state {
-            MemberState::Unrevoked => {
-                self.start_streams_timer(ctx, name, id, EvictionReason::RebalanceTimeout)
-            }
-            _ => self.cancel_streams_timer(name, id, EvictionReason::RebalanceTimeout),
+            MemberState::Unrevoked => self.start_timer(id, EvictionReason::RebalanceTimeout),
+            _ => self.cancel_timer(id, EvictionReason::RebalanceTimeout),
         }
         is_reassigned
     }

@@ -14,10 +14,10 @@ use trialog_wire::{
 };
 
 use super::task::{ROLES, Role, from_lists, to_lists};
-use super::{StreamsGroup, Target, Task, Topology};
+use super::{StreamsContext, StreamsGroup, Target, Task, Topology};
 use crate::epochs::{CurrentAssignment, LEAVE, MemberState, Topics, with_stored_epochs};
 use crate::instrumentation::Mutant;
-use crate::{CoordinatorContext, Group, Groups};
+use crate::{CoordinatorContext, Group, Groups, append, encode};
 
 /// Every value of a streams group has one version.
 pub(super) const VERSION: i16 = 0;
@@ -63,27 +63,6 @@ pub(crate) fn is_streams_key(key: &GroupRecordKey) -> bool {
 }
 
 impl Groups {
-    pub(super) fn put_streams(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        key: Key,
-        value: impl Into<GroupRecordValue>,
-    ) {
-        self.put(ctx, key.in_group(group), Some((value.into(), VERSION)));
-    }
-
-    pub(super) fn delete_streams_member(
-        &mut self,
-        ctx: &mut CoordinatorContext,
-        group: &Str,
-        id: &Str,
-    ) {
-        for key in [Key::Current(id), Key::Target(id), Key::Member(id)] {
-            self.put(ctx, key.in_group(group), None);
-        }
-    }
-
     /// Deletes a group that has no members, but not its offsets.
     pub(crate) fn delete_streams_group(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
         let mut keys = [Key::Assignment, Key::Group, Key::Topology];
@@ -101,10 +80,7 @@ impl Groups {
         key: &GroupRecordKey,
         value: Option<&[u8]>,
     ) -> Result<(), DecodeError> {
-        // The state keeps the strings of the value, which must not keep its batch in memory.
-        let value = value
-            .map(|value| key.decode_value(Bytes::copy_from_slice(value)))
-            .transpose()?;
+        let value = decode_detached(key, value)?;
         let Some((name, key)) = Key::parse(key) else {
             return Ok(());
         };
@@ -114,10 +90,8 @@ impl Groups {
             (Some(Group::Classic(group)), Key::Group, None) if group.is_simple() => {
                 self.groups.remove(name)
             }
-            (Some(Group::Streams(group)), key, value) => {
-                group.apply(key, value.map(|(value, _)| value))
-            }
-            (_, key, Some((value, _))) => {
+            (Some(Group::Streams(group)), key, value) => group.apply(key, value),
+            (_, key, Some(value)) => {
                 let mut group = Box::new(StreamsGroup::new());
                 group.apply(key, Some(value));
                 self.groups.insert(name.detached(), Group::Streams(group));
@@ -125,6 +99,28 @@ impl Groups {
             (_, _, None) => {}
         }
         Ok(())
+    }
+}
+
+impl StreamsContext<'_, '_> {
+    pub(super) fn put(&mut self, key: Key, value: impl Into<GroupRecordValue>) {
+        self.write(key, Some((value.into(), VERSION)));
+    }
+
+    pub(super) fn delete_member(&mut self, id: &Str) {
+        for key in [Key::Current(id), Key::Target(id), Key::Member(id)] {
+            self.write(key, None);
+        }
+    }
+
+    /// Writes a record, and applies its encoded value, as a replay would.
+    fn write(&mut self, key: Key, value: Option<(GroupRecordValue, i16)>) {
+        let record_key = key.in_group(self.name);
+        let record = encode(&record_key, value.as_ref());
+        let value = decode_detached(&record_key, record.value.as_deref());
+        self.group
+            .apply(key, value.expect("the value was just encoded"));
+        append(self.ctx, record);
     }
 }
 
@@ -196,6 +192,15 @@ impl StreamsGroup {
         }
         self.topology = topology.map(Box::new);
     }
+}
+
+/// The state keeps the strings of the value, which must not keep its batch in memory.
+fn decode_detached(
+    key: &GroupRecordKey,
+    value: Option<&[u8]>,
+) -> Result<Option<GroupRecordValue>, DecodeError> {
+    let value = value.map(|value| key.decode_value(Bytes::copy_from_slice(value)));
+    Ok(value.transpose()?.map(|(value, _)| value))
 }
 
 pub(super) fn target_value(target: &Target) -> GroupRecordValue {
