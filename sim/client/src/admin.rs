@@ -14,11 +14,12 @@ use trialog_core::wire::Str;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition, next_of_name};
 use trialog_sim_base::net::ToClient;
+use trialog_sim_check::Checker;
 use trialog_sim_model::admin::FORWARDED;
 
-use crate::Cx;
 use crate::leaders::Leaders;
 use crate::session::{Session, SessionEvent};
+use crate::{Client, Cx};
 pub use settings::{NewTopic, Settings, TaskKind};
 
 /// One admin operation.
@@ -143,43 +144,6 @@ impl Admin {
         self.next = self.next.min(now);
     }
 
-    pub fn name(&self) -> String {
-        "the admin".to_owned()
-    }
-
-    pub fn describe_wait(&self) -> String {
-        format!(
-            "connected: {}, still to do: {:?}",
-            self.session.is_up(),
-            self.tasks
-        )
-    }
-
-    pub fn wind_down(&mut self, now: u64) {
-        self.stopped = true;
-        self.next = now;
-        // Groups must discover new partitions even when nothing else triggers a rebalance.
-        let lasting = self.topics.iter().map(|new| new.id);
-        let is_growing = |topic: TopicNo| {
-            let mut tasks = self.tasks.iter();
-            tasks.any(|task| matches!(task, Task::Grow(of, _) if *of == topic))
-        };
-        let lasting = lasting
-            .filter(|topic| !self.settings.deleted_topics.contains(topic) && !is_growing(*topic));
-        let grown = lasting.filter_map(|topic| Some((topic, self.partitions.get(&topic)? + 1)));
-        let grown: Vec<Task> = grown
-            .map(|(topic, count)| Task::Grow(topic, count))
-            .collect();
-        if self.settings.does(TaskKind::AddPartitions) {
-            self.tasks.extend(grown);
-        }
-        self.tasks.push_back(Task::List);
-    }
-
-    pub fn is_done(&self) -> bool {
-        self.stopped && self.tasks.is_empty() && self.has_final_listing
-    }
-
     /// The response to the request in flight is lost. In a cluster, the broker may keep forwarding the request to the controller.
     fn on_lost(&mut self, cx: &Cx<'_>) {
         let deletes = matches!(self.tasks.front(), Some(Task::Delete(_)));
@@ -212,41 +176,6 @@ impl Admin {
             replication_factor: old.replication_factor,
             configs,
         })
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-        self.on_lost(cx);
-        // The last request may still be in transit, and would affect any topic that has the name when it arrives.
-        self.next = self.next.max(cx.now + SECOND);
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        let wake = self.session.next_wake();
-        match self.session.is_up() && !self.busy && !(self.stopped && self.tasks.is_empty()) {
-            true => wake.min(self.next),
-            false => wake,
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                SessionEvent::Up => {}
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    self.busy = false;
-                    self.on_response(cx, &tag, version, frame);
-                }
-                SessionEvent::Lost(_) => self.on_lost(cx),
-            }
-        }
-        if self.session.is_up() && !self.busy && self.next <= cx.now {
-            self.send_next(cx);
-        }
     }
 
     fn send_next(&mut self, cx: &mut Cx<'_>) {
@@ -292,5 +221,79 @@ impl Admin {
         };
         self.attempts += 1;
         self.send(cx, task);
+    }
+}
+
+impl Client for Admin {
+    fn name(&self) -> String {
+        "the admin".to_owned()
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    self.busy = false;
+                    self.on_response(cx, &tag, version, frame);
+                }
+                SessionEvent::Lost(_) => self.on_lost(cx),
+            }
+        }
+        if self.session.is_up() && !self.busy && self.next <= cx.now {
+            self.send_next(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        let wake = self.session.next_wake();
+        match self.session.is_up() && !self.busy && !(self.stopped && self.tasks.is_empty()) {
+            true => wake.min(self.next),
+            false => wake,
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+        self.on_lost(cx);
+        // The last request may still be in transit, and would affect any topic that has the name when it arrives.
+        self.next = self.next.max(cx.now + SECOND);
+    }
+
+    fn wind_down(&mut self, now: u64) {
+        self.stopped = true;
+        self.next = now;
+        // Groups must discover new partitions even when nothing else triggers a rebalance.
+        let lasting = self.topics.iter().map(|new| new.id);
+        let is_growing = |topic: TopicNo| {
+            let mut tasks = self.tasks.iter();
+            tasks.any(|task| matches!(task, Task::Grow(of, _) if *of == topic))
+        };
+        let lasting = lasting
+            .filter(|topic| !self.settings.deleted_topics.contains(topic) && !is_growing(*topic));
+        let grown = lasting.filter_map(|topic| Some((topic, self.partitions.get(&topic)? + 1)));
+        let grown: Vec<Task> = grown
+            .map(|(topic, count)| Task::Grow(topic, count))
+            .collect();
+        if self.settings.does(TaskKind::AddPartitions) {
+            self.tasks.extend(grown);
+        }
+        self.tasks.push_back(Task::List);
+    }
+
+    fn is_done(&self, _checker: &Checker) -> bool {
+        self.stopped && self.tasks.is_empty() && self.has_final_listing
+    }
+
+    fn describe_wait(&self) -> String {
+        format!(
+            "connected: {}, still to do: {:?}",
+            self.session.is_up(),
+            self.tasks
+        )
     }
 }

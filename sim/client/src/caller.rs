@@ -12,8 +12,8 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records;
 
-use crate::Cx;
 use crate::session::{Profile, Session, SessionEvent};
+use crate::{Client, Cx};
 
 pub use response::values;
 
@@ -242,23 +242,14 @@ impl Caller {
     pub fn take_output(&mut self) -> Option<String> {
         self.output.take()
     }
+}
 
-    pub fn name(&self) -> String {
+impl Client for Caller {
+    fn name(&self) -> String {
         "the caller".to_owned()
     }
 
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        match self.waiting.is_some() && self.session.is_up() {
-            true => 0,
-            false => self.session.next_wake(),
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         for session_event in self.session.on_event(cx, event) {
             match session_event {
                 SessionEvent::Up => {}
@@ -281,5 +272,16 @@ impl Caller {
         {
             self.send(cx, call);
         }
+    }
+
+    fn next_wake(&self) -> u64 {
+        match self.waiting.is_some() && self.session.is_up() {
+            true => 0,
+            false => self.session.next_wake(),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
     }
 }

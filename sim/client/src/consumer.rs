@@ -26,9 +26,9 @@ use trialog_sim_base::net::ToClient;
 use trialog_sim_check::Checker;
 use trialog_sim_model::lookup::Target;
 
-use crate::Cx;
 use crate::leaders::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
+use crate::{Client, Cx};
 
 /// The upper limit of `fetch.max.wait.ms` once the consumer must make progress by a deadline.
 const LONG_WAIT_MS: i32 = 500;
@@ -187,138 +187,6 @@ impl Consumer {
             reset_last: false,
             stopped: false,
             must_reconnect: false,
-        }
-    }
-
-    pub fn name(&self) -> String {
-        match self.settings.verifies {
-            true => format!("the final consumer c{}", self.number),
-            false => format!("consumer c{}", self.number),
-        }
-    }
-
-    pub fn describe_wait(&self) -> String {
-        let descriptions: Vec<String> = self
-            .positions
-            .iter()
-            .map(|(tp, position)| {
-                format!(
-                    "{tp} {:?} of {:?}{}",
-                    position.offset,
-                    position.high_watermark,
-                    if position.has_response {
-                        ""
-                    } else {
-                        ", silent"
-                    }
-                )
-            })
-            .collect();
-        format!(
-            "connected: {}, {}",
-            self.session.is_up(),
-            descriptions.join("; ")
-        )
-    }
-
-    pub fn wind_down(&mut self, _now: u64) {
-        self.stopped = true;
-        self.next_seek = u64::MAX;
-        // Progress has a deadline, so from now on the consumer's own settings must not slow it down.
-        self.settings.max_bytes = self.settings.max_bytes.max(1 << 20);
-        self.settings.partition_max_bytes = self.settings.partition_max_bytes.max(1 << 20);
-        self.settings.min_bytes = 1;
-        self.must_reconnect = self.settings.max_wait_ms > LONG_WAIT_MS;
-        self.settings.max_wait_ms = self.settings.max_wait_ms.min(LONG_WAIT_MS);
-        self.settings.pause = self.settings.pause.min(20 * MILLISECOND);
-        for position in self.positions.values_mut() {
-            position.has_response = false;
-        }
-        // A session may omit a partition that has nothing new, so start with a full fetch.
-        self.fetch = FetchSession::default();
-    }
-
-    /// Whether it has read all committed records, and has fetched every partition successfully since the faults ended.
-    pub fn is_done(&self, checker: &Checker) -> bool {
-        if self.settings.verifies {
-            return self.positions.values().all(|position| position.done);
-        }
-        self.stopped
-            && self.positions.iter().all(|(tp, position)| {
-                let read = match position.offset {
-                    FetchOffset::Unknown => false,
-                    FetchOffset::At(at) => at >= checker.committed_end(*tp),
-                };
-                (read && position.has_response) || checker.may_be_unavailable(*tp)
-            })
-    }
-
-    /// The final consumer may be at the high watermark, waiting for records that are known to exist above it. At the deadline it reports its
-    /// position as the log end, so that any committed records beyond it count as lost rather than late.
-    pub fn on_deadline(&mut self, checker: &mut Checker) {
-        for (tp, position) in &mut self.positions {
-            if let FetchOffset::At(at) = position.offset
-                && self.settings.verifies
-                && !position.done
-                && position.high_watermark == Some(at)
-                && at < checker.known_end(*tp)
-            {
-                position.done = true;
-                checker.read_to_end(*tp, position.start, at);
-            }
-        }
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-        let kept: Vec<TopicPartition> = self.positions.keys().copied().collect();
-        self.positions = positions(&kept);
-        self.fetch = FetchSession::default();
-        self.topics.clear();
-        self.leaders.expire_preferred(u64::MAX);
-        self.busy = false;
-        self.next_metadata_at = Some(0);
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        if self.must_reconnect {
-            return 0;
-        }
-        let mut wake = self.session.next_wake();
-        if self.session.is_up() && !self.busy && !self.positions.is_empty() {
-            wake = wake.min(self.not_before);
-            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
-        }
-        wake
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        if std::mem::take(&mut self.must_reconnect) {
-            self.session.restart(cx);
-            self.busy = false;
-            return;
-        }
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    self.busy = false;
-                    self.on_response(cx, tag, version, frame);
-                }
-                SessionEvent::Lost(_) => {
-                    self.busy = false;
-                    self.fetch = FetchSession::default();
-                    self.leaders.expire_preferred(u64::MAX);
-                }
-            }
-        }
-        self.adopt_recreated_topics(cx);
-        if self.session.is_up() && !self.busy && !self.positions.is_empty() {
-            self.send_next(cx);
         }
     }
 
@@ -630,6 +498,140 @@ impl Consumer {
         self.busy =
             self.session
                 .request_with_extra_timeout(cx, &body, Tag::Fetch(requested), waits);
+    }
+}
+
+impl Client for Consumer {
+    fn name(&self) -> String {
+        match self.settings.verifies {
+            true => format!("the final consumer c{}", self.number),
+            false => format!("consumer c{}", self.number),
+        }
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        if std::mem::take(&mut self.must_reconnect) {
+            self.session.restart(cx);
+            self.busy = false;
+            return;
+        }
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    self.busy = false;
+                    self.on_response(cx, tag, version, frame);
+                }
+                SessionEvent::Lost(_) => {
+                    self.busy = false;
+                    self.fetch = FetchSession::default();
+                    self.leaders.expire_preferred(u64::MAX);
+                }
+            }
+        }
+        self.adopt_recreated_topics(cx);
+        if self.session.is_up() && !self.busy && !self.positions.is_empty() {
+            self.send_next(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        if self.must_reconnect {
+            return 0;
+        }
+        let mut wake = self.session.next_wake();
+        if self.session.is_up() && !self.busy && !self.positions.is_empty() {
+            wake = wake.min(self.not_before);
+            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
+        }
+        wake
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+        let kept: Vec<TopicPartition> = self.positions.keys().copied().collect();
+        self.positions = positions(&kept);
+        self.fetch = FetchSession::default();
+        self.topics.clear();
+        self.leaders.expire_preferred(u64::MAX);
+        self.busy = false;
+        self.next_metadata_at = Some(0);
+    }
+
+    fn wind_down(&mut self, _now: u64) {
+        self.stopped = true;
+        self.next_seek = u64::MAX;
+        // Progress has a deadline, so from now on the consumer's own settings must not slow it down.
+        self.settings.max_bytes = self.settings.max_bytes.max(1 << 20);
+        self.settings.partition_max_bytes = self.settings.partition_max_bytes.max(1 << 20);
+        self.settings.min_bytes = 1;
+        self.must_reconnect = self.settings.max_wait_ms > LONG_WAIT_MS;
+        self.settings.max_wait_ms = self.settings.max_wait_ms.min(LONG_WAIT_MS);
+        self.settings.pause = self.settings.pause.min(20 * MILLISECOND);
+        for position in self.positions.values_mut() {
+            position.has_response = false;
+        }
+        // A session may omit a partition that has nothing new, so start with a full fetch.
+        self.fetch = FetchSession::default();
+    }
+
+    /// Whether it has read all committed records, and has fetched every partition successfully since the faults ended.
+    fn is_done(&self, checker: &Checker) -> bool {
+        if self.settings.verifies {
+            return self.positions.values().all(|position| position.done);
+        }
+        self.stopped
+            && self.positions.iter().all(|(tp, position)| {
+                let read = match position.offset {
+                    FetchOffset::Unknown => false,
+                    FetchOffset::At(at) => at >= checker.committed_end(*tp),
+                };
+                (read && position.has_response) || checker.may_be_unavailable(*tp)
+            })
+    }
+
+    fn describe_wait(&self) -> String {
+        let descriptions: Vec<String> = self
+            .positions
+            .iter()
+            .map(|(tp, position)| {
+                format!(
+                    "{tp} {:?} of {:?}{}",
+                    position.offset,
+                    position.high_watermark,
+                    if position.has_response {
+                        ""
+                    } else {
+                        ", silent"
+                    }
+                )
+            })
+            .collect();
+        format!(
+            "connected: {}, {}",
+            self.session.is_up(),
+            descriptions.join("; ")
+        )
+    }
+
+    /// The final consumer may be at the high watermark, waiting for records that are known to exist above it. At the deadline it reports its
+    /// position as the log end, so that any committed records beyond it count as lost rather than late.
+    fn on_deadline(&mut self, checker: &mut Checker) {
+        for (tp, position) in &mut self.positions {
+            if let FetchOffset::At(at) = position.offset
+                && self.settings.verifies
+                && !position.done
+                && position.high_watermark == Some(at)
+                && at < checker.known_end(*tp)
+            {
+                position.done = true;
+                checker.read_to_end(*tp, position.start, at);
+            }
+        }
     }
 }
 

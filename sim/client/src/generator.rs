@@ -23,7 +23,9 @@ const TRANSACTIONAL: i16 = 0x10;
 /// The names that exist in a cluster, apart from those in its metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Entities {
+    /// Group ids.
     pub groups: Vec<Str>,
+    /// The ids of transactional producers.
     pub transactional_ids: Vec<Str>,
 }
 

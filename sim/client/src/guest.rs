@@ -26,6 +26,7 @@ const MISSING_TOPIC: &str = "guarded but missing";
 pub(crate) const NEW_TOPIC: &str = "guarded-new";
 /// The guests' group and transactional id.
 pub const ID: &str = "guarded-id";
+/// The guests, each with its address and the ACL hosts that match it.
 pub const USERS: [User; 3] = [
     User {
         name: "alice",
@@ -49,6 +50,7 @@ const MARKER: &[u8] = b"guest#";
 /// Which node and listener get a request, and which node authorizes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
+    /// Any broker, which handles it itself.
     AnyBroker,
     /// The leader of [`TOPIC`].
     Leader,
@@ -61,18 +63,24 @@ pub enum Route {
 /// One request, in the latest version of its API.
 #[derive(Clone, Debug)]
 pub struct Call {
+    /// The API of the request.
     pub api: ApiKey,
     /// The request without its length prefix.
     pub frame: Bytes,
+    /// Where it is sent.
     pub route: Route,
+    /// When the ACLs permit it.
     pub condition: Condition,
 }
 
 /// A guest's position in [`TOPIC`], and its fetch session.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
+    /// The next offset to fetch.
     pub offset: i64,
+    /// The id of the fetch session; 0 for none.
     pub session_id: i32,
+    /// The session epoch of the next request.
     pub session_epoch: i32,
     /// The session has the current offset, so the next request need not name the partition.
     pub is_known: bool,
@@ -111,6 +119,7 @@ fn needs(user: User, right: Right) -> Condition {
     Condition::Has(user, vec![vec![right]])
 }
 
+/// Creates [`TOPIC`].
 pub fn create_topic(replication_factor: i16) -> Call {
     let topic = message!(create_topics_request::CreatableTopic {
         name: TOPIC.into(),

@@ -25,6 +25,9 @@ pub mod session;
 pub mod streams;
 pub mod voters;
 
+use std::any::Any;
+use std::fmt::Debug;
+
 use bytes::Bytes;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -95,202 +98,70 @@ fn idle_pause(empty_polls: u64) -> u64 {
     empty_polls.saturating_sub(2).min(20) * 10 * MILLISECOND
 }
 
-/// Any client.
-#[derive(Clone, Debug)]
-pub enum Client {
-    /// Sends records.
-    Producer(producer::Producer),
-    /// Reads manually assigned partitions.
-    Consumer(consumer::Consumer),
-    /// Reads the partitions that its group assigns to it.
-    Member(Box<group::GroupConsumer>),
-    /// Misbehaves in a group, and sends every group API.
-    GroupFuzzer(Box<group::fuzzer::GroupFuzzer>),
-    /// Runs the tasks that its streams group assigns to it.
-    Streams(Box<streams::Instance>),
-    /// Writes transactions.
-    TxnWriter(Box<pipeline::writer::Writer>),
-    /// Reads committed transactions.
-    TxnReader(Box<pipeline::reader::Reader>),
-    /// Sends the transaction APIs in any order.
-    TxnFuzzer(Box<pipeline::fuzzer::Fuzzer>),
-    /// Feeds, consumes or administers a share group.
-    Queue(Box<queue::QueueClient>),
-    /// Creates, grows and deletes topics.
-    Admin(admin::Admin),
-    /// Sets quotas.
-    QuotaAdmin(quota_admin::QuotaAdmin),
-    /// Sets replication throttles and cordons.
-    ReplicationAdmin(replication_admin::ReplicationAdmin),
-    /// Makes the calls of a script.
-    Caller(caller::Caller),
-    /// Tests one broker in the liveness phases.
-    Probe(probe::Probe),
-    /// Sends malformed requests.
-    Misbehaving(misbehaving::MisbehavingClient),
-}
+/// A simulated client process. The defaults suit a client that need not make progress.
+pub trait Client: CloneClient + Any + Debug + Send {
+    /// The client's name in messages.
+    fn name(&self) -> String;
 
-impl Client {
     /// Handles a network event, or (`None`) the timer of [`Client::next_wake`].
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        match self {
-            Client::Producer(producer) => producer.on_event(cx, event),
-            Client::Consumer(consumer) => consumer.on_event(cx, event),
-            Client::Member(member) => member.on_event(cx, event),
-            Client::Streams(instance) => instance.on_event(cx, event),
-            Client::TxnWriter(writer) => writer.on_event(cx, event),
-            Client::TxnReader(reader) => reader.on_event(cx, event),
-            Client::TxnFuzzer(fuzzer) => fuzzer.on_event(cx, event),
-            Client::GroupFuzzer(fuzzer) => fuzzer.on_event(cx, event),
-            Client::Queue(client) => client.on_event(cx, event),
-            Client::Admin(admin) => admin.on_event(cx, event),
-            Client::QuotaAdmin(admin) => admin.on_event(cx, event),
-            Client::ReplicationAdmin(admin) => admin.on_event(cx, event),
-            Client::Caller(caller) => caller.on_event(cx, event),
-            Client::Probe(probe) => probe.on_event(cx, event),
-            Client::Misbehaving(client) => client.on_event(cx, event),
-        }
-    }
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>);
 
     /// The time at which the client must be called even without an event.
-    #[must_use]
-    pub fn next_wake(&self) -> u64 {
-        match self {
-            Client::Producer(producer) => producer.next_wake(),
-            Client::Consumer(consumer) => consumer.next_wake(),
-            Client::Member(member) => member.next_wake(),
-            Client::Streams(instance) => instance.next_wake(),
-            Client::TxnWriter(writer) => writer.next_wake(),
-            Client::TxnReader(reader) => reader.next_wake(),
-            Client::TxnFuzzer(fuzzer) => fuzzer.next_wake(),
-            Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
-            Client::Queue(client) => client.next_wake(),
-            Client::Admin(admin) => admin.next_wake(),
-            Client::QuotaAdmin(admin) => admin.next_wake(),
-            Client::ReplicationAdmin(admin) => admin.next_wake(),
-            Client::Caller(caller) => caller.next_wake(),
-            Client::Probe(probe) => probe.next_wake(),
-            Client::Misbehaving(client) => client.next_wake(),
-        }
-    }
-
-    /// Called when the faults have ended: the client finishes its outstanding work and starts no more.
-    pub fn wind_down(&mut self, now: u64) {
-        match self {
-            Client::Producer(producer) => producer.wind_down(now),
-            Client::Consumer(consumer) => consumer.wind_down(now),
-            Client::Member(member) => member.wind_down(now),
-            Client::Streams(instance) => instance.wind_down(),
-            Client::TxnWriter(writer) => writer.wind_down(),
-            Client::TxnReader(reader) => reader.wind_down(),
-            Client::TxnFuzzer(fuzzer) => fuzzer.wind_down(),
-            Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
-            Client::Queue(client) => client.wind_down(),
-            Client::Admin(admin) => admin.wind_down(now),
-            Client::QuotaAdmin(admin) => admin.wind_down(now),
-            Client::ReplicationAdmin(admin) => admin.wind_down(now),
-            Client::Misbehaving(client) => client.wind_down(),
-            Client::Caller(_) | Client::Probe(_) => {}
-        }
-    }
-
-    /// After [`Client::wind_down`]: whether the client has made the required progress.
-    #[must_use]
-    pub fn is_done(&self, checker: &Checker) -> bool {
-        match self {
-            Client::Producer(producer) => producer.is_done(checker),
-            Client::Consumer(consumer) => consumer.is_done(checker),
-            Client::Member(member) => member.is_done(checker),
-            Client::Streams(instance) => instance.is_done(),
-            Client::TxnWriter(writer) => writer.is_done(),
-            Client::TxnReader(reader) => reader.is_done(checker),
-            Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => true,
-            Client::Queue(client) => client.outstanding().is_none(),
-            Client::Admin(admin) => admin.is_done(),
-            Client::ReplicationAdmin(_) => true,
-            Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => true,
-        }
-    }
-
-    /// Called when the time for progress has run out: a final consumer that still waits for records reports the log end that it found.
-    pub fn on_deadline(&mut self, checker: &mut Checker) {
-        match self {
-            Client::Consumer(consumer) => consumer.on_deadline(checker),
-            Client::Producer(_)
-            | Client::Member(_)
-            | Client::Streams(_)
-            | Client::TxnWriter(_)
-            | Client::TxnReader(_)
-            | Client::TxnFuzzer(_)
-            | Client::Queue(_)
-            | Client::GroupFuzzer(_)
-            | Client::Admin(_)
-            | Client::QuotaAdmin(_)
-            | Client::ReplicationAdmin(_)
-            | Client::Caller(_)
-            | Client::Probe(_)
-            | Client::Misbehaving(_) => {}
-        }
-    }
-
-    /// The client's name in messages.
-    #[must_use]
-    pub fn name(&self) -> String {
-        match self {
-            Client::Producer(producer) => producer.name(),
-            Client::Consumer(consumer) => consumer.name(),
-            Client::Member(member) => member.name(),
-            Client::Streams(instance) => instance.name(),
-            Client::TxnWriter(writer) => writer.name(),
-            Client::TxnReader(reader) => reader.name(),
-            Client::TxnFuzzer(_) => "a transaction fuzzer".to_owned(),
-            Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
-            Client::Queue(client) => client.name(),
-            Client::Admin(admin) => admin.name(),
-            Client::QuotaAdmin(_) => "the quota admin".to_owned(),
-            Client::ReplicationAdmin(_) => "the replication admin".to_owned(),
-            Client::Caller(caller) => caller.name(),
-            Client::Probe(probe) => probe.name(),
-            Client::Misbehaving(_) => "a misbehaving client".to_owned(),
-        }
-    }
+    fn next_wake(&self) -> u64;
 
     /// Simulates a crash and restart of the client's process.
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        match self {
-            Client::Producer(producer) => producer.restart(cx),
-            Client::Consumer(consumer) => consumer.restart(cx),
-            Client::Member(member) => member.restart(cx),
-            Client::Streams(instance) => instance.restart(cx),
-            Client::TxnWriter(writer) => writer.restart(cx),
-            Client::TxnReader(reader) => reader.restart(cx),
-            Client::TxnFuzzer(fuzzer) => fuzzer.restart(cx),
-            Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
-            Client::Queue(client) => client.restart(cx),
-            Client::Admin(admin) => admin.restart(cx),
-            Client::QuotaAdmin(admin) => admin.restart(cx),
-            Client::ReplicationAdmin(admin) => admin.restart(cx),
-            Client::Caller(caller) => caller.restart(cx),
-            Client::Probe(probe) => probe.restart(cx),
-            Client::Misbehaving(client) => client.restart(cx),
-        }
+    fn restart(&mut self, cx: &mut Cx<'_>);
+
+    /// Called when the faults have ended: the client finishes its work and starts no more.
+    fn wind_down(&mut self, _now: u64) {}
+
+    /// After [`Client::wind_down`]: whether the client has made the required progress.
+    fn is_done(&self, _checker: &Checker) -> bool {
+        true
     }
 
     /// Describes the client's outstanding work, for the report of a stall.
+    fn describe_wait(&self) -> String {
+        String::new()
+    }
+
+    /// Called when the time for progress has run out, before a stall is reported.
+    fn on_deadline(&mut self, _checker: &mut Checker) {}
+}
+
+impl dyn Client {
+    /// Whether the client is a `T`.
     #[must_use]
-    pub fn describe_wait(&self) -> String {
-        match self {
-            Client::Producer(producer) => producer.describe_wait(),
-            Client::Consumer(consumer) => consumer.describe_wait(),
-            Client::Member(member) => member.describe_wait(),
-            Client::Streams(instance) => instance.describe_wait(),
-            Client::TxnWriter(writer) => writer.describe_wait(),
-            Client::TxnReader(reader) => reader.describe_wait(),
-            Client::GroupFuzzer(_) | Client::TxnFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
-            Client::Queue(client) => client.outstanding().unwrap_or_default(),
-            Client::Admin(admin) => admin.describe_wait(),
-            Client::ReplicationAdmin(_) => String::new(),
-            Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => String::new(),
-        }
+    pub fn is<T: Client>(&self) -> bool {
+        (self as &dyn Any).is::<T>()
+    }
+
+    /// The client, if it is a `T`.
+    #[must_use]
+    pub fn downcast_ref<T: Client>(&self) -> Option<&T> {
+        (self as &dyn Any).downcast_ref()
+    }
+
+    /// The client, if it is a `T`.
+    pub fn downcast_mut<T: Client>(&mut self) -> Option<&mut T> {
+        (self as &mut dyn Any).downcast_mut()
+    }
+}
+
+/// Lets a world be cloned with its clients. A client only derives `Clone`.
+pub trait CloneClient {
+    /// Clones the client into a new box.
+    fn clone_client(&self) -> Box<dyn Client>;
+}
+
+impl<T: Client + Clone> CloneClient for T {
+    fn clone_client(&self) -> Box<dyn Client> {
+        Box::new(self.clone())
+    }
+}
+
+impl Clone for Box<dyn Client> {
+    fn clone(&self) -> Self {
+        self.as_ref().clone_client()
     }
 }

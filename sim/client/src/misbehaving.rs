@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 
-use crate::{Cx, Line, NetAction};
+use crate::{Client, Cx, Line, NetAction};
 
 /// Nanoseconds after which it closes the connection itself.
 const IDLE_TIMEOUT: u64 = 10 * SECOND;
@@ -37,25 +37,19 @@ impl MisbehavingClient {
         }
     }
 
-    pub fn next_wake(&self) -> u64 {
-        match self.phase {
-            Phase::Away { .. } if self.stopped => u64::MAX,
-            Phase::Away { until } | Phase::Connecting { until } | Phase::Sent { until } => until,
-        }
+    fn leave(&mut self, cx: &mut Cx<'_>) {
+        let spread = cx.below(self.interval + MILLISECOND, 1);
+        let until = cx.now + self.interval / 2 + spread;
+        self.phase = Phase::Away { until };
+    }
+}
+
+impl Client for MisbehavingClient {
+    fn name(&self) -> String {
+        "a misbehaving client".to_owned()
     }
 
-    pub fn wind_down(&mut self) {
-        self.stopped = true;
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        if !matches!(self.phase, Phase::Away { .. }) {
-            cx.actions.push(NetAction::Close(Line::First));
-        }
-        self.leave(cx);
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         let until = cx.now + IDLE_TIMEOUT;
         match (event, self.phase) {
             (Some(ToClient::Connected), _) => {
@@ -80,10 +74,22 @@ impl MisbehavingClient {
         }
     }
 
-    fn leave(&mut self, cx: &mut Cx<'_>) {
-        let spread = cx.below(self.interval + MILLISECOND, 1);
-        let until = cx.now + self.interval / 2 + spread;
-        self.phase = Phase::Away { until };
+    fn next_wake(&self) -> u64 {
+        match self.phase {
+            Phase::Away { .. } if self.stopped => u64::MAX,
+            Phase::Away { until } | Phase::Connecting { until } | Phase::Sent { until } => until,
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        if !matches!(self.phase, Phase::Away { .. }) {
+            cx.actions.push(NetAction::Close(Line::First));
+        }
+        self.leave(cx);
+    }
+
+    fn wind_down(&mut self, _now: u64) {
+        self.stopped = true;
     }
 }
 

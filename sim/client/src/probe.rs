@@ -23,8 +23,8 @@ use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records::{self, Outgoing, RecordId};
 
-use crate::Cx;
 use crate::session::{Profile, Session, SessionEvent};
+use crate::{Client, Cx};
 
 /// The pause between two rounds of requests, in nanoseconds.
 pub const BACKOFF: u64 = 200 * MILLISECOND;
@@ -108,48 +108,6 @@ impl Probe {
             "broker {} responded to {api} with {code}",
             self.broker
         ))
-    }
-
-    pub fn name(&self) -> String {
-        format!("the probe of broker {}", self.broker)
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        match self.session.is_up() && self.session.in_flight() == 0 {
-            _ if self.targets.is_empty() => u64::MAX,
-            true => self.next_round_at,
-            false => self.session.next_wake(),
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        // On its own, the session would reconnect to any broker.
-        if event.is_none() && self.session.connect_to(cx, self.broker) {
-            return;
-        }
-        for session_event in self.session.on_event(cx, event) {
-            if let SessionEvent::Response {
-                tag,
-                version,
-                frame,
-            } = session_event
-            {
-                self.on_response(cx, tag, version, frame);
-            }
-        }
-        if self.session.is_up() && self.next_wake() <= cx.now {
-            self.next_round_at = cx.now + BACKOFF;
-            let request = MetadataRequest {
-                topics: None,
-                allow_auto_topic_creation: false,
-                ..Default::default()
-            };
-            self.session.request(cx, &request, Sent::Metadata);
-        }
     }
 
     fn on_response(
@@ -319,5 +277,49 @@ impl Probe {
             ..Default::default()
         };
         self.session.request(cx, &request, Sent::Commit(partition));
+    }
+}
+
+impl Client for Probe {
+    fn name(&self) -> String {
+        format!("the probe of broker {}", self.broker)
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        // On its own, the session would reconnect to any broker.
+        if event.is_none() && self.session.connect_to(cx, self.broker) {
+            return;
+        }
+        for session_event in self.session.on_event(cx, event) {
+            if let SessionEvent::Response {
+                tag,
+                version,
+                frame,
+            } = session_event
+            {
+                self.on_response(cx, tag, version, frame);
+            }
+        }
+        if self.session.is_up() && self.next_wake() <= cx.now {
+            self.next_round_at = cx.now + BACKOFF;
+            let request = MetadataRequest {
+                topics: None,
+                allow_auto_topic_creation: false,
+                ..Default::default()
+            };
+            self.session.request(cx, &request, Sent::Metadata);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        match self.session.is_up() && self.session.in_flight() == 0 {
+            _ if self.targets.is_empty() => u64::MAX,
+            true => self.next_round_at,
+            false => self.session.next_wake(),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
     }
 }

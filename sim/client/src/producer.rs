@@ -26,9 +26,9 @@ use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
 use trialog_sim_check::Checker;
 use trialog_sim_model::topics::TopicState;
 
-use crate::Cx;
 use crate::leaders::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
+use crate::{Client, Cx};
 
 /// The behaviour of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,116 +197,6 @@ impl Producer {
             is_looking_up: false,
             stopped: false,
             error: None,
-        }
-    }
-
-    pub fn name(&self) -> String {
-        format!("producer p{}", self.number)
-    }
-
-    pub fn describe_wait(&self) -> String {
-        let pending: Vec<String> = self
-            .partitions
-            .iter()
-            .filter(|(_, partition)| partition.needs_final_ack || !partition.queue.is_empty())
-            .map(|(tp, partition)| format!("{tp}: {} batches", partition.queue.len()))
-            .collect();
-        format!(
-            "connected: {}, producer id: {:?}, last error: {:?}, waits for {}",
-            self.session.is_up(),
-            self.id,
-            self.error,
-            pending.join(", ")
-        )
-    }
-
-    pub fn is_done(&self, checker: &Checker) -> bool {
-        let done =
-            |partition: &PartitionState| partition.queue.is_empty() && !partition.needs_final_ack;
-        let mut partitions = self.partitions.iter();
-        self.stopped
-            && partitions.all(|(tp, partition)| done(partition) || checker.may_be_unavailable(*tp))
-    }
-
-    /// From now on it writes only one more batch to each partition, to prove that the partition is writable.
-    pub fn wind_down(&mut self, now: u64) {
-        self.stopped = true;
-        self.next_batch = now;
-        for partition in self.partitions.values_mut() {
-            partition.needs_final_ack = true;
-        }
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        for partition in self.partitions.values_mut() {
-            for batch in partition.queue.drain(..) {
-                cx.checker.gave_up(&batch.ids());
-            }
-            *partition = PartitionState {
-                needs_final_ack: partition.needs_final_ack,
-                ..PartitionState::default()
-            };
-        }
-        self.session.restart(cx);
-        self.id = None;
-        self.topics.clear();
-        self.next_metadata_at = Some(0);
-        self.is_looking_up = false;
-        let ordered = self.settings.idempotent || self.settings.max_in_flight == 1;
-        let codec = self.settings.codec;
-        self.number = cx
-            .checker
-            .add_producer(self.settings.idempotent, ordered, codec);
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        let mut wake = self.session.next_wake();
-        if self.partitions.is_empty() {
-            return wake;
-        }
-        wake = wake.min(self.next_batch);
-        if self.session.is_up() && !self.is_looking_up {
-            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
-            if self.settings.idempotent && self.id.is_none() {
-                wake = wake.min(self.next_init_at);
-            }
-        }
-        for batch in self
-            .partitions
-            .values()
-            .flat_map(|partition| partition.queue.front())
-        {
-            wake = wake.min(batch.created_at + self.settings.delivery_timeout);
-            if let State::Waiting { not_before } = batch.state
-                && self.session.is_up()
-                && !self.is_moving
-                && not_before > 0
-            {
-                wake = wake.min(not_before);
-            }
-        }
-        wake
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => self.on_response(cx, tag, version, frame),
-                SessionEvent::Lost(tags) => self.on_lost(cx, tags),
-            }
-        }
-        self.adopt_recreated_topics(cx);
-        self.expire(cx);
-        self.make_batches(cx);
-        if self.session.is_up() {
-            self.request_metadata_or_id(cx);
-            self.rotate(cx);
-            self.drain(cx);
         }
     }
 
@@ -719,6 +609,118 @@ impl Producer {
             });
             partition.sequence += i32::try_from(batch.records.len()).unwrap_or(0);
         }
+    }
+}
+
+impl Client for Producer {
+    fn name(&self) -> String {
+        format!("producer p{}", self.number)
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => self.on_response(cx, tag, version, frame),
+                SessionEvent::Lost(tags) => self.on_lost(cx, tags),
+            }
+        }
+        self.adopt_recreated_topics(cx);
+        self.expire(cx);
+        self.make_batches(cx);
+        if self.session.is_up() {
+            self.request_metadata_or_id(cx);
+            self.rotate(cx);
+            self.drain(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        let mut wake = self.session.next_wake();
+        if self.partitions.is_empty() {
+            return wake;
+        }
+        wake = wake.min(self.next_batch);
+        if self.session.is_up() && !self.is_looking_up {
+            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
+            if self.settings.idempotent && self.id.is_none() {
+                wake = wake.min(self.next_init_at);
+            }
+        }
+        for batch in self
+            .partitions
+            .values()
+            .flat_map(|partition| partition.queue.front())
+        {
+            wake = wake.min(batch.created_at + self.settings.delivery_timeout);
+            if let State::Waiting { not_before } = batch.state
+                && self.session.is_up()
+                && !self.is_moving
+                && not_before > 0
+            {
+                wake = wake.min(not_before);
+            }
+        }
+        wake
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        for partition in self.partitions.values_mut() {
+            for batch in partition.queue.drain(..) {
+                cx.checker.gave_up(&batch.ids());
+            }
+            *partition = PartitionState {
+                needs_final_ack: partition.needs_final_ack,
+                ..PartitionState::default()
+            };
+        }
+        self.session.restart(cx);
+        self.id = None;
+        self.topics.clear();
+        self.next_metadata_at = Some(0);
+        self.is_looking_up = false;
+        let ordered = self.settings.idempotent || self.settings.max_in_flight == 1;
+        let codec = self.settings.codec;
+        self.number = cx
+            .checker
+            .add_producer(self.settings.idempotent, ordered, codec);
+    }
+
+    /// From now on it writes only one more batch to each partition, to prove that the partition is writable.
+    fn wind_down(&mut self, now: u64) {
+        self.stopped = true;
+        self.next_batch = now;
+        for partition in self.partitions.values_mut() {
+            partition.needs_final_ack = true;
+        }
+    }
+
+    fn is_done(&self, checker: &Checker) -> bool {
+        let done =
+            |partition: &PartitionState| partition.queue.is_empty() && !partition.needs_final_ack;
+        let mut partitions = self.partitions.iter();
+        self.stopped
+            && partitions.all(|(tp, partition)| done(partition) || checker.may_be_unavailable(*tp))
+    }
+
+    fn describe_wait(&self) -> String {
+        let pending: Vec<String> = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.needs_final_ack || !partition.queue.is_empty())
+            .map(|(tp, partition)| format!("{tp}: {} batches", partition.queue.len()))
+            .collect();
+        format!(
+            "connected: {}, producer id: {:?}, last error: {:?}, waits for {}",
+            self.session.is_up(),
+            self.id,
+            self.error,
+            pending.join(", ")
+        )
     }
 }
 

@@ -13,7 +13,7 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
 
 use crate::session::{Session, SessionEvent};
-use crate::{Cx, Profile};
+use crate::{Client, Cx, Profile};
 
 /// A quota's key, and the values to draw from.
 pub type Kind = (&'static str, &'static [f64]);
@@ -71,49 +71,6 @@ impl QuotaAdmin {
         self.session.is_up() && self.session.in_flight() == 0
     }
 
-    pub fn next_wake(&self) -> u64 {
-        match self.can_send() {
-            true => self.next_at,
-            false => self.session.next_wake(),
-        }
-    }
-
-    pub fn wind_down(&mut self, now: u64) {
-        (self.is_stopped, self.interval, self.next_at) = (true, SECOND, now);
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            if let SessionEvent::Response {
-                tag,
-                version,
-                frame,
-            } = session_event
-            {
-                self.on_response(cx, tag, version, frame);
-            }
-        }
-        if !self.can_send() || cx.now < self.next_at {
-            return;
-        }
-        self.next_at = cx.now + self.interval / 2 + cx.below(self.interval + 1, 1);
-        if self.is_stopped || self.targets.is_empty() || cx.below(5, 2) == 0 {
-            self.session
-                .request(cx, &DescribeClientQuotasRequest::default(), Tag::Describe);
-        } else {
-            let entries = vec![self.draw_change(cx)];
-            self.session.request(
-                cx,
-                &message!(AlterClientQuotasRequest { entries }),
-                Tag::Alter,
-            );
-        }
-    }
-
     fn draw_change(&self, cx: &mut Cx<'_>) -> alter::EntryData {
         let (client, (key, values)) = self.targets[cx.below(self.targets.len() as u64, 3) as usize];
         let value = values.get(cx.below(values.len() as u64 + 1, 4) as usize);
@@ -167,6 +124,55 @@ impl QuotaAdmin {
         let message = format!("a valid request to {tag:?} quotas returned {error}");
         cx.checker.violate(Invariant::Protocol, message);
         Some(())
+    }
+}
+
+impl Client for QuotaAdmin {
+    fn name(&self) -> String {
+        "the quota admin".to_owned()
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            if let SessionEvent::Response {
+                tag,
+                version,
+                frame,
+            } = session_event
+            {
+                self.on_response(cx, tag, version, frame);
+            }
+        }
+        if !self.can_send() || cx.now < self.next_at {
+            return;
+        }
+        self.next_at = cx.now + self.interval / 2 + cx.below(self.interval + 1, 1);
+        if self.is_stopped || self.targets.is_empty() || cx.below(5, 2) == 0 {
+            self.session
+                .request(cx, &DescribeClientQuotasRequest::default(), Tag::Describe);
+        } else {
+            let entries = vec![self.draw_change(cx)];
+            self.session.request(
+                cx,
+                &message!(AlterClientQuotasRequest { entries }),
+                Tag::Alter,
+            );
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        match self.can_send() {
+            true => self.next_at,
+            false => self.session.next_wake(),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+    }
+
+    fn wind_down(&mut self, now: u64) {
+        (self.is_stopped, self.interval, self.next_at) = (true, SECOND, now);
     }
 }
 

@@ -12,7 +12,7 @@ use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
 
 use crate::session::{Session, SessionEvent};
-use crate::{Cx, Profile};
+use crate::{Client, Cx, Profile};
 
 const RATE_PROPERTIES: [&str; 2] = [
     "leader.replication.throttled.rate",
@@ -76,24 +76,53 @@ impl ReplicationAdmin {
         self.session.is_up() && self.session.in_flight() == 0
     }
 
-    pub fn next_wake(&self) -> u64 {
-        match self.can_send() {
-            true => self.next_at,
-            false => self.session.next_wake(),
+    /// The changes of the cluster's defaults, and of one broker's own rates.
+    fn draw_rates(&mut self, cx: &mut Cx<'_>) -> (Vec<Change>, Vec<Change>) {
+        if self.is_stopped {
+            let removals = || RATE_PROPERTIES.map(|name| (name, None)).to_vec();
+            return (removals(), removals());
         }
+        self.changes += 1;
+        let name = RATE_PROPERTIES[cx.below(2, 6) as usize];
+        let mut rate = |choices: u64, serial: u64| {
+            let rate = RATES.get(cx.below(choices, 7) as usize);
+            rate.map(|rate| (rate + serial.min(*rate)).to_string())
+        };
+        let default = rate(8, 2 * self.changes);
+        let broker_rate = rate(18, 2 * self.changes + 1);
+        (vec![(name, default)], vec![(name, broker_rate)])
     }
 
-    pub fn wind_down(&mut self, now: u64) {
-        if !std::mem::replace(&mut self.is_stopped, true) {
-            self.next_at = now;
+    fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        uncordoned: Option<i32>,
+        version: i16,
+        frame: bytes::Bytes,
+    ) -> Option<()> {
+        type Request = IncrementalAlterConfigsRequest;
+        let response = Session::<Option<i32>>::decode::<Request>(cx, version, frame)?;
+        let mut results = response.responses.iter();
+        let Some(failed) = results.find(|result| result.error_code != ErrorCode::NONE) else {
+            self.cordoned.take_if(|broker| uncordoned == Some(*broker));
+            return Some(());
+        };
+        if !failed.error_code.is_retriable() {
+            let (error, reason) = (failed.error_code, &failed.error_message);
+            let message =
+                format!("a valid change of throttles or cordons returned {error}: {reason:?}");
+            cx.checker.violate(Invariant::Protocol, message);
         }
+        Some(())
+    }
+}
+
+impl Client for ReplicationAdmin {
+    fn name(&self) -> String {
+        "the replication admin".to_owned()
     }
 
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         for session_event in self.session.on_event(cx, event) {
             if let SessionEvent::Response {
                 tag,
@@ -146,44 +175,21 @@ impl ReplicationAdmin {
         self.session.request(cx, &request, uncordoned);
     }
 
-    /// The changes of the cluster's defaults, and of one broker's own rates.
-    fn draw_rates(&mut self, cx: &mut Cx<'_>) -> (Vec<Change>, Vec<Change>) {
-        if self.is_stopped {
-            let removals = || RATE_PROPERTIES.map(|name| (name, None)).to_vec();
-            return (removals(), removals());
+    fn next_wake(&self) -> u64 {
+        match self.can_send() {
+            true => self.next_at,
+            false => self.session.next_wake(),
         }
-        self.changes += 1;
-        let name = RATE_PROPERTIES[cx.below(2, 6) as usize];
-        let mut rate = |choices: u64, serial: u64| {
-            let rate = RATES.get(cx.below(choices, 7) as usize);
-            rate.map(|rate| (rate + serial.min(*rate)).to_string())
-        };
-        let default = rate(8, 2 * self.changes);
-        let broker_rate = rate(18, 2 * self.changes + 1);
-        (vec![(name, default)], vec![(name, broker_rate)])
     }
 
-    fn on_response(
-        &mut self,
-        cx: &mut Cx<'_>,
-        uncordoned: Option<i32>,
-        version: i16,
-        frame: bytes::Bytes,
-    ) -> Option<()> {
-        type Request = IncrementalAlterConfigsRequest;
-        let response = Session::<Option<i32>>::decode::<Request>(cx, version, frame)?;
-        let mut results = response.responses.iter();
-        let Some(failed) = results.find(|result| result.error_code != ErrorCode::NONE) else {
-            self.cordoned.take_if(|broker| uncordoned == Some(*broker));
-            return Some(());
-        };
-        if !failed.error_code.is_retriable() {
-            let (error, reason) = (failed.error_code, &failed.error_message);
-            let message =
-                format!("a valid change of throttles or cordons returned {error}: {reason:?}");
-            cx.checker.violate(Invariant::Protocol, message);
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+    }
+
+    fn wind_down(&mut self, now: u64) {
+        if !std::mem::replace(&mut self.is_stopped, true) {
+            self.next_at = now;
         }
-        Some(())
     }
 }
 

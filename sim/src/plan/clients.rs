@@ -199,11 +199,11 @@ impl Clients {
         topics: &[NewTopic],
         config: &Config,
         checker: &mut Checker,
-    ) -> Vec<(ClientId, Client)> {
+    ) -> Vec<(ClientId, Box<dyn Client>)> {
         trialog_sim_client::names::declare_names(topics.iter().map(|topic| topic.id), checker);
         let throttles = !self.replication_admins.is_empty();
         let admin = Admin::new(self.admin.clone(), topics.to_vec(), throttles);
-        let mut clients = vec![(ADMIN, Client::Admin(admin))];
+        let mut clients: Vec<(ClientId, Box<dyn Client>)> = vec![(ADMIN, Box::new(admin))];
         // A producer's number in the checker is its client id, until it restarts.
         for id in 0..CLIENT_IDS {
             let Some(producer) = self.producers.iter().find(|producer| producer.id == id) else {
@@ -215,13 +215,10 @@ impl Clients {
                 producer.idempotent || producer.max_in_flight == 1,
                 producer.codec,
             );
-            clients.push((id, Client::Producer(Producer::new(producer.clone()))));
+            clients.push((id, Box::new(Producer::new(producer.clone()))));
         }
         for consumer in &self.consumers {
-            clients.push((
-                consumer.id,
-                Client::Consumer(Consumer::new(consumer.clone())),
-            ));
+            clients.push((consumer.id, Box::new(Consumer::new(consumer.clone()))));
         }
         for group in &self.groups {
             checker.group_rules(
@@ -240,7 +237,7 @@ impl Clients {
         for queue in &self.queues {
             for member in &queue.members {
                 let client = QueueClient::new(queue, member, checker);
-                clients.push((member.id, Client::Queue(Box::new(client))));
+                clients.push((member.id, Box::new(client)));
             }
         }
         for pipeline in &self.pipelines {
@@ -248,47 +245,44 @@ impl Clients {
                 clients.push((
                     member.id,
                     match member.role {
-                        Role::Reader => Client::TxnReader(Box::new(Reader::new(pipeline, member))),
+                        Role::Reader => Box::new(Reader::new(pipeline, member)),
                         Role::Fuzzer => {
                             let replicas = config.transaction_state_log_replication_factor() as i16;
                             let fuzzer =
                                 Fuzzer::new(pipeline, member, replicas, can_expire, checker);
-                            Client::TxnFuzzer(Box::new(fuzzer))
+                            Box::new(fuzzer)
                         }
                         Role::Source | Role::Copier => {
                             let writer = Writer::new(pipeline, member, can_expire, checker);
-                            Client::TxnWriter(Box::new(writer))
+                            Box::new(writer)
                         }
                     },
                 ));
             }
         }
         for fuzzer in &self.fuzzers {
-            clients.push((
-                fuzzer.id,
-                Client::GroupFuzzer(Box::new(GroupFuzzer::new(fuzzer.clone()))),
-            ));
+            clients.push((fuzzer.id, Box::new(GroupFuzzer::new(fuzzer.clone()))));
         }
         for application in &self.streams {
             for member in &application.members {
                 let instance = Instance::new(application, member);
-                clients.push((member.id, Client::Streams(Box::new(instance))));
+                clients.push((member.id, Box::new(instance)));
             }
         }
         for client in &self.malformed {
             clients.push((
                 client.id,
-                Client::Misbehaving(MisbehavingClient::new(client.interval.0)),
+                Box::new(MisbehavingClient::new(client.interval.0)),
             ));
         }
         for settings in &self.quota_admins {
             checker.expect_quotas();
             let admin = QuotaAdmin::new(settings, self.quota_targets());
-            clients.push((settings.id, Client::QuotaAdmin(admin)));
+            clients.push((settings.id, Box::new(admin)));
         }
         for settings in &self.replication_admins {
             let admin = ReplicationAdmin::new(settings);
-            clients.push((settings.id, Client::ReplicationAdmin(admin)));
+            clients.push((settings.id, Box::new(admin)));
         }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
             checker.set_unobserved(topic.id);
@@ -353,7 +347,7 @@ impl Group {
         }
     }
 
-    fn build(&self, member: &Member, config: &Config) -> Client {
+    fn build(&self, member: &Member, config: &Config) -> Box<dyn Client> {
         let protocols = self.protocols.iter().map(|protocol| match protocol {
             GroupProtocol::Consumer => Protocol::Consumer,
             GroupProtocol::Range => Protocol::Classic(vec![Strategy::Range]),
@@ -381,11 +375,11 @@ impl Group {
             metadata_age: member.metadata_max_age.0,
             stay: member.restart_interval.0,
         };
-        Client::Member(Box::new(GroupConsumer::new(
+        Box::new(GroupConsumer::new(
             settings,
             member.connection,
             member.id as u32,
-        )))
+        ))
     }
 }
 

@@ -125,7 +125,7 @@ impl Runner {
         };
         runner.env.host.checker.exempt_scenario();
         for id in [CALLER, OTHER] {
-            clients::add(&mut runner.env, id, Client::Caller(Caller::new()));
+            clients::add(&mut runner.env, id, Box::new(Caller::new()));
         }
         runner
     }
@@ -395,24 +395,8 @@ impl Runner {
 }
 
 /// The clients of a scenario are its callers.
-fn caller(client: &mut Client) -> &mut Caller {
-    match client {
-        Client::Caller(caller) => caller,
-        Client::Producer(_)
-        | Client::Consumer(_)
-        | Client::Member(_)
-        | Client::GroupFuzzer(_)
-        | Client::Admin(_)
-        | Client::Probe(_)
-        | Client::Streams(_)
-        | Client::TxnWriter(_)
-        | Client::TxnReader(_)
-        | Client::TxnFuzzer(_)
-        | Client::Queue(_)
-        | Client::QuotaAdmin(_)
-        | Client::ReplicationAdmin(_)
-        | Client::Misbehaving(_) => {
-            unreachable!("the clients of a script are its callers")
-        }
-    }
+fn caller(client: &mut dyn Client) -> &mut Caller {
+    client
+        .downcast_mut()
+        .expect("the clients of a script are its callers")
 }

@@ -186,11 +186,11 @@ fn clients_must_finish_in_time() {
             .clients
             .producers
             .remove(0);
-        let mut producer = Client::Producer(Producer::new(settings));
+        let mut producer: Box<dyn Client> = Box::new(Producer::new(settings));
         producer.wind_down(0);
         producer
     };
-    let drain = |client: Option<Client>, late: bool| {
+    let drain = |client: Option<Box<dyn Client>>, late: bool| {
         let mut world = started();
         if let Some(client) = client {
             clients::add(&mut world.env, 2, client);
@@ -393,7 +393,8 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
     let plan = crate::Options::default().plan(1);
-    world.env.host.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
+    let admin = Admin::new(plan.clients.admin, plan.topics, false);
+    world.env.host.clients.slot_mut(1).client = Box::new(admin);
     clients::restart(&mut world.env, 1, true);
     let back = world.env.now;
     while world.env.host.checker.topic(T.topic).is_none() {

@@ -17,7 +17,7 @@ use trialog_sim_model::topics::TopicState;
 
 use super::{Consumer, FetchOffset, FetchSession, OffsetQuery, Tag};
 use crate::session::Session;
-use crate::{Cx, idle_pause};
+use crate::{Client, Cx, idle_pause};
 
 /// A ListOffsets timestamp. KIP-1023.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;

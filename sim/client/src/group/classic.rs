@@ -15,6 +15,7 @@ use super::assignor::{self, Strategy, Subscription};
 use super::{
     Cx, GroupConsumer, Invariant, MILLISECOND, Phase, Protocol, RequestKind, SentRequest, Session,
 };
+use crate::Client;
 
 const CONSUMER: &str = "consumer";
 

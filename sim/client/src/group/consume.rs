@@ -25,6 +25,7 @@ use trialog_sim_model::observation::Poll;
 use super::{
     Cx, GroupConsumer, Invariant, MILLISECOND, Protocol, RequestKind, SECOND, SentRequest, Session,
 };
+use crate::Client;
 use crate::idle_pause;
 
 /// `ListOffsets`: the first offset.

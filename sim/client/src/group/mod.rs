@@ -24,7 +24,7 @@ use trialog_sim_check::{Checker, CommitNo, Member};
 
 use crate::leaders::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
-use crate::{Cx, Line};
+use crate::{Client, Cx, Line};
 
 use assignor::Strategy;
 use consume::Position;
@@ -231,21 +231,6 @@ impl GroupConsumer {
         }
     }
 
-    pub fn name(&self) -> String {
-        format!("member m{} of group {}", self.number, self.settings.group)
-    }
-
-    pub fn describe_wait(&self) -> String {
-        format!(
-            "connected: {}, {:?} in generation {}, last error: {:?}, has {:?}",
-            self.session.is_up(),
-            self.phase,
-            self.epoch,
-            self.error,
-            self.owned
-        )
-    }
-
     fn member(&self, cx: &Cx<'_>) -> Member {
         Member {
             group: self.settings.group,
@@ -281,45 +266,6 @@ impl GroupConsumer {
             Protocol::Consumer => self.revocation_from.min(sent_at),
         };
         session.min(rebalance_from + with_margin(self.settings.rebalance_timeout_ms))
-    }
-
-    pub fn wind_down(&mut self, now: u64) {
-        self.stopped = true;
-        self.leaves_at = u64::MAX;
-        self.away_until = self.away_until.min(now);
-        self.next_metadata_at = now;
-        self.settings.metadata_age = 10 * SECOND;
-        // Poll fast enough to catch up.
-        self.settings.poll_interval = self.settings.poll_interval.min(20 * MILLISECOND);
-        for position in self.owned.values_mut() {
-            position.has_response = false;
-        }
-    }
-
-    /// Whether it is stable, has read and committed all committed records of its partitions, and its group has assigned every partition.
-    pub fn is_done(&self, checker: &Checker) -> bool {
-        let settled = |(tp, position): (&TopicPartition, &Position)| {
-            checker.may_be_unavailable(*tp)
-                || (position.has_response && position.is_committed_to(checker.committed_end(*tp)))
-        };
-        if self.away_until == u64::MAX {
-            return true;
-        }
-        self.stopped
-            && self.phase == Phase::Stable
-            && self.owned.iter().all(settled)
-            && checker.is_fully_assigned(self.settings.group, &self.settings.topics)
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.disconnect(cx);
-        self.abandon_join(cx.now);
-        self.lose_all(cx);
-        self.forget_member();
-        self.member_id = Str::EMPTY;
-        self.incarnation += 1;
-        self.topics.clear();
-        self.next_metadata_at = 0;
     }
 
     /// Crashes the member's process permanently.
@@ -405,76 +351,11 @@ impl GroupConsumer {
         }
     }
 
-    pub fn next_wake(&self) -> u64 {
-        let wake = self.session.next_wake().min(self.reader.next_wake());
-        let mut due = u64::MAX;
-        if self.session.is_up() && !self.busy {
-            due = match self.phase {
-                Phase::Stable if self.has_coordinator => self.next_metadata_at.min(self.leaves_at),
-                Phase::Stable | Phase::Outside | Phase::Joined(_) => 0,
-            };
-            due = due.min(self.next_heartbeat).min(self.next_commit_due());
-            if self.needs_committed_offsets() {
-                due = due.min(self.next_poll);
-            }
-        }
-        if self.can_read() {
-            due = due.min(self.next_poll);
-        }
-        wake.min(due.max(self.not_before)).max(self.away_until)
-    }
-
     /// Whether it may fetch now.
     fn can_read(&self) -> bool {
         let is_free = self.reader.is_up() && !self.reading;
         let has_offsets = !self.owned.is_empty() && !self.needs_committed_offsets();
         is_free && has_offsets && self.phase == Phase::Stable && !self.commit_first
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        if self.away_until > cx.now {
-            return;
-        }
-        for session_event in self.reader.on_event(cx, event.clone()) {
-            match session_event {
-                SessionEvent::Up => {}
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    self.reading = false;
-                    self.on_response(cx, tag, version, frame);
-                }
-                SessionEvent::Lost(_) => (self.reading, self.has_moved_reader) = (false, false),
-            }
-        }
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                // It chose this node deliberately, so the coordinator need not be looked up again.
-                SessionEvent::Up if self.session.node().is_some() => self.on_connected(cx),
-                SessionEvent::Up => self.has_coordinator = false,
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    self.busy = false;
-                    self.on_response(cx, tag, version, frame);
-                }
-                SessionEvent::Lost(_) => {
-                    self.busy = false;
-                    self.needs_full_heartbeat = true;
-                    self.abandon_join(cx.now);
-                }
-            }
-        }
-        if self.session.is_up() && !self.busy && self.not_before <= cx.now {
-            self.busy = self.send_next(cx);
-        }
-        if self.can_read() && self.next_poll <= cx.now && self.not_before <= cx.now {
-            self.reading = self.read(cx);
-        }
     }
 
     /// Sends the next request, if one is due.
@@ -607,5 +488,126 @@ impl GroupConsumer {
                 cx.checker.violate(Invariant::Protocol, message);
             }
         }
+    }
+}
+
+impl Client for GroupConsumer {
+    fn name(&self) -> String {
+        format!("member m{} of group {}", self.number, self.settings.group)
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        if self.away_until > cx.now {
+            return;
+        }
+        for session_event in self.reader.on_event(cx, event.clone()) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    self.reading = false;
+                    self.on_response(cx, tag, version, frame);
+                }
+                SessionEvent::Lost(_) => (self.reading, self.has_moved_reader) = (false, false),
+            }
+        }
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                // It chose this node deliberately, so the coordinator need not be looked up again.
+                SessionEvent::Up if self.session.node().is_some() => self.on_connected(cx),
+                SessionEvent::Up => self.has_coordinator = false,
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    self.busy = false;
+                    self.on_response(cx, tag, version, frame);
+                }
+                SessionEvent::Lost(_) => {
+                    self.busy = false;
+                    self.needs_full_heartbeat = true;
+                    self.abandon_join(cx.now);
+                }
+            }
+        }
+        if self.session.is_up() && !self.busy && self.not_before <= cx.now {
+            self.busy = self.send_next(cx);
+        }
+        if self.can_read() && self.next_poll <= cx.now && self.not_before <= cx.now {
+            self.reading = self.read(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        let wake = self.session.next_wake().min(self.reader.next_wake());
+        let mut due = u64::MAX;
+        if self.session.is_up() && !self.busy {
+            due = match self.phase {
+                Phase::Stable if self.has_coordinator => self.next_metadata_at.min(self.leaves_at),
+                Phase::Stable | Phase::Outside | Phase::Joined(_) => 0,
+            };
+            due = due.min(self.next_heartbeat).min(self.next_commit_due());
+            if self.needs_committed_offsets() {
+                due = due.min(self.next_poll);
+            }
+        }
+        if self.can_read() {
+            due = due.min(self.next_poll);
+        }
+        wake.min(due.max(self.not_before)).max(self.away_until)
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.disconnect(cx);
+        self.abandon_join(cx.now);
+        self.lose_all(cx);
+        self.forget_member();
+        self.member_id = Str::EMPTY;
+        self.incarnation += 1;
+        self.topics.clear();
+        self.next_metadata_at = 0;
+    }
+
+    fn wind_down(&mut self, now: u64) {
+        self.stopped = true;
+        self.leaves_at = u64::MAX;
+        self.away_until = self.away_until.min(now);
+        self.next_metadata_at = now;
+        self.settings.metadata_age = 10 * SECOND;
+        // Poll fast enough to catch up.
+        self.settings.poll_interval = self.settings.poll_interval.min(20 * MILLISECOND);
+        for position in self.owned.values_mut() {
+            position.has_response = false;
+        }
+    }
+
+    /// Whether it is stable, has read and committed all committed records of its partitions, and its group has assigned every partition.
+    fn is_done(&self, checker: &Checker) -> bool {
+        let settled = |(tp, position): (&TopicPartition, &Position)| {
+            checker.may_be_unavailable(*tp)
+                || (position.has_response && position.is_committed_to(checker.committed_end(*tp)))
+        };
+        if self.away_until == u64::MAX {
+            return true;
+        }
+        self.stopped
+            && self.phase == Phase::Stable
+            && self.owned.iter().all(settled)
+            && checker.is_fully_assigned(self.settings.group, &self.settings.topics)
+    }
+
+    fn describe_wait(&self) -> String {
+        format!(
+            "connected: {}, {:?} in generation {}, last error: {:?}, has {:?}",
+            self.session.is_up(),
+            self.phase,
+            self.epoch,
+            self.error,
+            self.owned
+        )
     }
 }

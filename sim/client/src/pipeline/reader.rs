@@ -7,7 +7,7 @@ use trialog_sim_check::{Checker, Stream};
 
 use super::link::{Link, Outcome, Target};
 use super::{Member, Pipeline, records};
-use crate::Cx;
+use crate::{Client, Cx};
 
 /// See the module documentation.
 #[derive(Clone, Debug)]
@@ -36,11 +36,27 @@ impl Reader {
         }
     }
 
-    pub fn next_wake(&self) -> u64 {
-        self.link.next_wake()
+    fn move_on(&mut self, cx: &mut Cx<'_>) {
+        let mut streams = self.positions.keys();
+        let next = streams.find(|stream| **stream > self.current);
+        self.current = next.copied().unwrap_or(self.pipeline.stream(false, 0));
+        let pause = cx.below(2 * self.settings.interval.0, 2);
+        self.link.pause(cx.now, cx.paced(pause));
+        if !self.is_winding_down && cx.below(8, 3) == 0 {
+            let back = cx.below(30, 4) as i64;
+            let position = self.positions.entry(self.current).or_default();
+            *position = (*position - back).max(0);
+        }
+    }
+}
+
+impl Client for Reader {
+    fn name(&self) -> String {
+        let (id, pipeline) = (self.settings.id, self.pipeline.id);
+        format!("reader {id} of pipeline {pipeline}")
     }
 
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         for outcome in self.link.on_event(cx, &self.pipeline, event) {
             let (stream, from) = (self.current, self.positions[&self.current]);
             let fetched = match outcome {
@@ -70,42 +86,28 @@ impl Reader {
         }
     }
 
-    fn move_on(&mut self, cx: &mut Cx<'_>) {
-        let mut streams = self.positions.keys();
-        let next = streams.find(|stream| **stream > self.current);
-        self.current = next.copied().unwrap_or(self.pipeline.stream(false, 0));
-        let pause = cx.below(2 * self.settings.interval.0, 2);
-        self.link.pause(cx.now, cx.paced(pause));
-        if !self.is_winding_down && cx.below(8, 3) == 0 {
-            let back = cx.below(30, 4) as i64;
-            let position = self.positions.entry(self.current).or_default();
-            *position = (*position - back).max(0);
-        }
-    }
-
-    pub fn wind_down(&mut self) {
-        self.is_winding_down = true;
+    fn next_wake(&self) -> u64 {
+        self.link.next_wake()
     }
 
     /// Starts again at offset 0.
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
+    fn restart(&mut self, cx: &mut Cx<'_>) {
         self.link.restart(cx);
         self.positions
             .values_mut()
             .for_each(|position| *position = 0);
     }
 
-    pub fn is_done(&self, checker: &Checker) -> bool {
+    fn wind_down(&mut self, _now: u64) {
+        self.is_winding_down = true;
+    }
+
+    fn is_done(&self, checker: &Checker) -> bool {
         let mut positions = self.positions.iter();
         positions.all(|(stream, position)| checker.is_stream_read(*stream, *position))
     }
 
-    pub fn name(&self) -> String {
-        let (id, pipeline) = (self.settings.id, self.pipeline.id);
-        format!("reader {id} of pipeline {pipeline}")
-    }
-
-    pub fn describe_wait(&self) -> String {
+    fn describe_wait(&self) -> String {
         let positions = self.positions.iter();
         let positions = positions.map(|(stream, position)| format!("{stream} at {position}"));
         Vec::from_iter(positions).join(", ")

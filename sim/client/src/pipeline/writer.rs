@@ -24,7 +24,7 @@ use trialog_sim_check::{Checker, Consumed, Stream, TxnNo, TxnRecord};
 use super::link::{Link, Outcome, decode, is_retriable};
 use super::requests::{Sender, Step, error_of};
 use super::{Member, Pipeline, Role, records};
-use crate::{Cx, Line, NetAction};
+use crate::{Client, Cx, Line, NetAction};
 
 const NO_PRODUCER: (i64, i16) = (-1, -1);
 
@@ -102,36 +102,6 @@ impl Writer {
             process: Process::default(),
             pipeline: pipeline.clone(),
             settings,
-        }
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        let late = self.late.as_ref().map_or(u64::MAX, |late| late.at);
-        match self.phase {
-            Phase::Stopped => late,
-            Phase::Running | Phase::WindingDown => late.min(self.link.next_wake()),
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        self.deliver_late(cx, event.as_ref().filter(|_| cx.line == Line::Second));
-        if self.phase == Phase::Stopped {
-            return;
-        }
-        for outcome in self.link.on_event(cx, &self.pipeline, event) {
-            let continues = match outcome {
-                Outcome::Response(version, frame) => self.on_response(cx, version, frame),
-                Outcome::Lost => self.on_lost(cx),
-            };
-            if !continues {
-                break;
-            }
-        }
-        if self.process.steps.is_empty() && self.link.is_idle(cx.now) {
-            self.plan(cx);
-        }
-        if self.phase != Phase::Stopped && self.link.is_idle(cx.now) {
-            self.send_next(cx);
         }
     }
 
@@ -549,27 +519,59 @@ impl Writer {
             .set_writer(self.pipeline.id, is_source, self.settings.id, false);
         self.link.restart(cx);
     }
+}
 
-    pub fn wind_down(&mut self) {
+impl Client for Writer {
+    fn name(&self) -> String {
+        format!("producer {} ({})", self.settings.id, self.transactional_id)
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        self.deliver_late(cx, event.as_ref().filter(|_| cx.line == Line::Second));
+        if self.phase == Phase::Stopped {
+            return;
+        }
+        for outcome in self.link.on_event(cx, &self.pipeline, event) {
+            let continues = match outcome {
+                Outcome::Response(version, frame) => self.on_response(cx, version, frame),
+                Outcome::Lost => self.on_lost(cx),
+            };
+            if !continues {
+                break;
+            }
+        }
+        if self.process.steps.is_empty() && self.link.is_idle(cx.now) {
+            self.plan(cx);
+        }
+        if self.phase != Phase::Stopped && self.link.is_idle(cx.now) {
+            self.send_next(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        let late = self.late.as_ref().map_or(u64::MAX, |late| late.at);
+        match self.phase {
+            Phase::Stopped => late,
+            Phase::Running | Phase::WindingDown => late.min(self.link.next_wake()),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.link.restart(cx);
+        self.process = Process::default();
+    }
+
+    fn wind_down(&mut self, _now: u64) {
         if self.phase == Phase::Running {
             self.phase = Phase::WindingDown;
         }
     }
 
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.link.restart(cx);
-        self.process = Process::default();
-    }
-
-    pub fn is_done(&self) -> bool {
+    fn is_done(&self, _checker: &Checker) -> bool {
         self.phase == Phase::Stopped
     }
 
-    pub fn name(&self) -> String {
-        format!("producer {} ({})", self.settings.id, self.transactional_id)
-    }
-
-    pub fn describe_wait(&self) -> String {
+    fn describe_wait(&self) -> String {
         let Process {
             steps, positions, ..
         } = &self.process;

@@ -12,8 +12,8 @@ use trialog_sim_base::names::topic_named;
 use trialog_sim_model::topics::TopicState;
 
 use super::{PartitionState, Producer, Tag};
-use crate::Cx;
 use crate::session::Session;
+use crate::{Client, Cx};
 
 impl Producer {
     pub(super) fn on_response(

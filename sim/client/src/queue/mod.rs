@@ -14,7 +14,7 @@ use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::{Checker, ShareRules, Stream};
 
-use crate::{Cx, Line, Profile};
+use crate::{Client, Cx, Line, Profile};
 use link::{Link, Reply};
 
 /// The topic `queue-<id>`, its share group `workers-<id>`, and the dead-letter topic `dlq.queue-<id>`.
@@ -186,7 +186,45 @@ impl QueueClient {
         }
     }
 
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, mut event: Option<ToClient>) {
+    fn on_reply(&mut self, cx: &mut Cx<'_>, index: usize, reply: &Reply) {
+        let (common, link) = (&self.common, &mut self.links[index]);
+        let succeeded = match &mut self.behaviour {
+            Behaviour::Owner(owner) => owner.on_reply(cx, common, link, reply),
+            Behaviour::Worker(worker) => worker.on_reply(cx, common, link, reply),
+            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_reply(cx, reply),
+            Behaviour::Resetter(resetter, _) => resetter.on_reply(cx, common, link, reply),
+            Behaviour::StateFuzzer(fuzzer) => fuzzer.on_reply(cx, common, link, reply),
+        };
+        if succeeded.is_none() {
+            link.retry(cx);
+        }
+    }
+
+    /// What the client still waits for; `None` once it is done. The owner waits on behalf of the workers.
+    fn outstanding(&self) -> Option<String> {
+        match &self.behaviour {
+            Behaviour::Owner(owner) => owner.outstanding(&self.common.queue),
+            Behaviour::Resetter(_, idle) => idle.outstanding(&self.common),
+            Behaviour::Worker(_) | Behaviour::StateFuzzer(_) => None,
+        }
+    }
+}
+
+impl Client for QueueClient {
+    fn name(&self) -> String {
+        let Common {
+            queue, settings, ..
+        } = &self.common;
+        let role = match settings.role {
+            Role::Owner => "owner",
+            Role::Worker => "worker",
+            Role::Resetter => "resetter",
+            Role::StateFuzzer => "state fuzzer",
+        };
+        format!("{role} {} of queue {}", settings.id, queue.id)
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, mut event: Option<ToClient>) {
         for index in 0..self.links.len() {
             let event = event.take_if(|_| index == cx.line as usize);
             if let Some(reply) = self.links[index].on_event(cx, event) {
@@ -214,21 +252,7 @@ impl QueueClient {
         }
     }
 
-    fn on_reply(&mut self, cx: &mut Cx<'_>, index: usize, reply: &Reply) {
-        let (common, link) = (&self.common, &mut self.links[index]);
-        let succeeded = match &mut self.behaviour {
-            Behaviour::Owner(owner) => owner.on_reply(cx, common, link, reply),
-            Behaviour::Worker(worker) => worker.on_reply(cx, common, link, reply),
-            Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_reply(cx, reply),
-            Behaviour::Resetter(resetter, _) => resetter.on_reply(cx, common, link, reply),
-            Behaviour::StateFuzzer(fuzzer) => fuzzer.on_reply(cx, common, link, reply),
-        };
-        if succeeded.is_none() {
-            link.retry(cx);
-        }
-    }
-
-    pub fn next_wake(&self) -> u64 {
+    fn next_wake(&self) -> u64 {
         self.links
             .iter()
             .map(Link::next_wake)
@@ -236,11 +260,7 @@ impl QueueClient {
             .unwrap_or(u64::MAX)
     }
 
-    pub fn wind_down(&mut self) {
-        self.common.is_winding_down = true;
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
+    fn restart(&mut self, cx: &mut Cx<'_>) {
         self.links.iter_mut().for_each(|link| link.restart(cx));
         match &mut self.behaviour {
             Behaviour::Worker(worker) => worker.restart(),
@@ -251,25 +271,15 @@ impl QueueClient {
         }
     }
 
-    /// What the client still waits for; `None` once it is done. The owner waits on behalf of the workers.
-    pub(crate) fn outstanding(&self) -> Option<String> {
-        match &self.behaviour {
-            Behaviour::Owner(owner) => owner.outstanding(&self.common.queue),
-            Behaviour::Resetter(_, idle) => idle.outstanding(&self.common),
-            Behaviour::Worker(_) | Behaviour::StateFuzzer(_) => None,
-        }
+    fn wind_down(&mut self, _now: u64) {
+        self.common.is_winding_down = true;
     }
 
-    pub fn name(&self) -> String {
-        let Common {
-            queue, settings, ..
-        } = &self.common;
-        let role = match settings.role {
-            Role::Owner => "owner",
-            Role::Worker => "worker",
-            Role::Resetter => "resetter",
-            Role::StateFuzzer => "state fuzzer",
-        };
-        format!("{role} {} of queue {}", settings.id, queue.id)
+    fn is_done(&self, _checker: &Checker) -> bool {
+        self.outstanding().is_none()
+    }
+
+    fn describe_wait(&self) -> String {
+        self.outstanding().unwrap_or_default()
     }
 }

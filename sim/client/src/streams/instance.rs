@@ -11,11 +11,12 @@ use trialog_core::wire::{
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::message;
 use trialog_sim_base::net::ToClient;
+use trialog_sim_check::Checker;
 
 use super::thread::Thread;
 use super::{Application, Settings, one_in, operator};
-use crate::Cx;
 use crate::session::{Session, SessionEvent};
+use crate::{Client, Cx};
 
 const RETRY_BACKOFF: u64 = 300 * MILLISECOND;
 
@@ -69,78 +70,6 @@ impl Instance {
             error: ErrorCode::NONE,
             is_winding_down: false,
             is_done: false,
-        }
-    }
-
-    pub fn name(&self) -> String {
-        format!(
-            "instance {} of {}",
-            self.settings.id,
-            self.application.group()
-        )
-    }
-
-    pub fn describe_wait(&self) -> String {
-        let epochs = Vec::from_iter(self.threads.iter().map(|thread| thread.epoch));
-        format!(
-            "waits for a stable group, with the member epochs {epochs:?} and the last result {}",
-            self.error
-        )
-    }
-
-    pub fn is_done(&self) -> bool {
-        self.is_done
-    }
-
-    pub fn wind_down(&mut self) {
-        (self.is_winding_down, self.settings.rarity) = (true, 0);
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.find_coordinator_again(cx);
-        for thread in &mut self.threads {
-            *thread = Thread::new(thread.instance.take(), cx.now);
-        }
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        match self.can_send() {
-            true => self.threads[self.next_thread()].next_at.max(self.resume_at),
-            false => self.session.next_wake(),
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for event in self.session.on_event(cx, event) {
-            match event {
-                SessionEvent::Up => {}
-                SessionEvent::Lost(_) => self.coordinator = None,
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    if self.on_response(cx, tag, version, frame).is_none() {
-                        self.find_coordinator_again(cx);
-                    }
-                }
-            }
-        }
-        if !self.can_send() || cx.now < self.next_wake() {
-            return;
-        }
-        let coordinator = self.coordinator;
-        match coordinator {
-            None => {
-                let request = message!(FindCoordinatorRequest {
-                    key: self.application.group()
-                });
-                self.session
-                    .request_in(cx, 3, &request, Tag::FindCoordinator);
-            }
-            Some(node) if cx.nodes > 1 && self.session.connect_to(cx, node) => {}
-            Some(_) if self.send_other_request(cx) => {}
-            Some(_) => self.send_heartbeat(cx),
         }
     }
 
@@ -275,5 +204,79 @@ impl Instance {
                     .iter()
                     .any(|member| thread.agrees_with(member))
         })
+    }
+}
+
+impl Client for Instance {
+    fn name(&self) -> String {
+        format!(
+            "instance {} of {}",
+            self.settings.id,
+            self.application.group()
+        )
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for event in self.session.on_event(cx, event) {
+            match event {
+                SessionEvent::Up => {}
+                SessionEvent::Lost(_) => self.coordinator = None,
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    if self.on_response(cx, tag, version, frame).is_none() {
+                        self.find_coordinator_again(cx);
+                    }
+                }
+            }
+        }
+        if !self.can_send() || cx.now < self.next_wake() {
+            return;
+        }
+        let coordinator = self.coordinator;
+        match coordinator {
+            None => {
+                let request = message!(FindCoordinatorRequest {
+                    key: self.application.group()
+                });
+                self.session
+                    .request_in(cx, 3, &request, Tag::FindCoordinator);
+            }
+            Some(node) if cx.nodes > 1 && self.session.connect_to(cx, node) => {}
+            Some(_) if self.send_other_request(cx) => {}
+            Some(_) => self.send_heartbeat(cx),
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        match self.can_send() {
+            true => self.threads[self.next_thread()].next_at.max(self.resume_at),
+            false => self.session.next_wake(),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.find_coordinator_again(cx);
+        for thread in &mut self.threads {
+            *thread = Thread::new(thread.instance.take(), cx.now);
+        }
+    }
+
+    fn wind_down(&mut self, _now: u64) {
+        (self.is_winding_down, self.settings.rarity) = (true, 0);
+    }
+
+    fn is_done(&self, _checker: &Checker) -> bool {
+        self.is_done
+    }
+
+    fn describe_wait(&self) -> String {
+        let epochs = Vec::from_iter(self.threads.iter().map(|thread| thread.epoch));
+        format!(
+            "waits for a stable group, with the member epochs {epochs:?} and the last result {}",
+            self.error
+        )
     }
 }

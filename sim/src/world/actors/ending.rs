@@ -8,8 +8,8 @@ use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check_cluster::replicas;
-use trialog_sim_client::Client;
 use trialog_sim_client::consumer::Consumer;
+use trialog_sim_client::pipeline::reader::Reader;
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Phase;
@@ -186,7 +186,7 @@ impl Ending {
             deadline: env.now + progress_within(env),
         };
         let clients = env.host.clients.iter();
-        let readers = clients.filter(|(_, client)| matches!(client, Client::TxnReader(_)));
+        let readers = clients.filter(|(_, client)| client.is::<Reader>());
         for reader in Vec::from_iter(readers.map(|(id, _)| id)) {
             clients::restart(env, reader, false);
         }
@@ -202,7 +202,7 @@ impl Ending {
         clients::add(
             env,
             FINAL_READER,
-            Client::Consumer(Consumer::final_reader(FINAL_READER, partitions)),
+            Box::new(Consumer::final_reader(FINAL_READER, partitions)),
         );
         env.set_timer::<Self>(env.now + 20 * MILLISECOND);
     }

@@ -16,8 +16,8 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
-use trialog_sim_client::Client;
 use trialog_sim_client::probe::{Probe, Targets};
+use trialog_sim_client::replication_admin::ReplicationAdmin;
 use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Phase;
 
@@ -113,7 +113,7 @@ impl Liveness {
                 .host
                 .checker
                 .add_producer(false, false, Compression::None);
-            clients::add(env, id, Client::Probe(Probe::new(broker, producer)));
+            clients::add(env, id, Box::new(Probe::new(broker, producer)));
         }
         env.stage = Stage::Liveness;
         self.begin_phase(env, None);
@@ -256,7 +256,7 @@ fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
     state.throttled_time += CHECK_INTERVAL;
     if state.throttled_time == THROTTLED_TIME_MAX {
         let clients = env.host.clients.iter();
-        let admins = clients.filter(|(_, client)| matches!(client, Client::ReplicationAdmin(_)));
+        let admins = clients.filter(|(_, client)| client.is::<ReplicationAdmin>());
         for admin in Vec::from_iter(admins.map(|(id, _)| id)) {
             env.host.clients[admin].wind_down(env.now);
             clients::wake(env, admin, 0);
@@ -274,7 +274,7 @@ fn assign_probes(env: &mut Env, state: &PhaseState) {
             false => state.pending.clone(),
         };
         let ((), acts) = clients::with(env, client, |client, cx| {
-            if let Client::Probe(probe) = client {
+            if let Some(probe) = client.downcast_mut::<Probe>() {
                 probe.assign(cx, targets, timeout);
             }
         });

@@ -7,6 +7,7 @@ use trialog_sim_base::Subject;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
 use trialog_sim_base::net::{ClientId, MachineId, Outcome, ToClient};
+use trialog_sim_client::group::GroupConsumer;
 use trialog_sim_client::{Client, Cx, Line, NetAction};
 use trialog_sim_env::Event;
 
@@ -42,7 +43,7 @@ impl Default for Clients {
 
 #[derive(Clone, Debug)]
 pub struct Slot {
-    client: Client,
+    pub client: Box<dyn Client>,
     /// The time of its scheduled timer event, or `u64::MAX`.
     timer: u64,
     /// Its open connections, by [`Line`].
@@ -52,15 +53,18 @@ pub struct Slot {
 }
 
 impl Clients {
-    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
+    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &dyn Client)> {
         self.slots
             .iter()
             .enumerate()
-            .filter_map(|(id, slot)| Some((id, &slot.as_ref()?.client)))
+            .filter_map(|(id, slot)| Some((id, &*slot.as_ref()?.client)))
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Client> {
-        self.slots.iter_mut().flatten().map(|slot| &mut slot.client)
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Client> {
+        self.slots
+            .iter_mut()
+            .flatten()
+            .map(|slot| &mut *slot.client)
     }
 
     /// The client that a connection belongs to.
@@ -75,7 +79,7 @@ impl Clients {
         self.slots[id].as_ref().expect("a client of this run")
     }
 
-    fn slot_mut(&mut self, id: ClientId) -> &mut Slot {
+    pub fn slot_mut(&mut self, id: ClientId) -> &mut Slot {
         self.slots[id].as_mut().expect("a client of this run")
     }
 }
@@ -105,15 +109,15 @@ impl Slot {
 }
 
 impl Index<ClientId> for Clients {
-    type Output = Client;
-    fn index(&self, id: ClientId) -> &Client {
-        &self.slot(id).client
+    type Output = dyn Client;
+    fn index(&self, id: ClientId) -> &dyn Client {
+        &*self.slot(id).client
     }
 }
 
 impl IndexMut<ClientId> for Clients {
-    fn index_mut(&mut self, id: ClientId) -> &mut Client {
-        &mut self.slot_mut(id).client
+    fn index_mut(&mut self, id: ClientId) -> &mut dyn Client {
+        &mut *self.slot_mut(id).client
     }
 }
 
@@ -131,7 +135,7 @@ pub fn on_event(env: &mut Env, client: ClientId, conn: ConnId, event: ToClient) 
 pub fn with<T>(
     env: &mut Env,
     client: ClientId,
-    act: impl FnOnce(&mut Client, &mut Cx<'_>) -> T,
+    act: impl FnOnce(&mut dyn Client, &mut Cx<'_>) -> T,
 ) -> (T, Vec<NetAction>) {
     let mut acts = Vec::new();
     let mut cx = Cx {
@@ -183,7 +187,7 @@ fn step(env: &mut Env, client: ClientId, event: Option<(Line, ToClient)>) {
     if innocent {
         env.host.checker.set_subject(Subject::Client(client));
     }
-    if let Client::Member(_) = &env.host.clients[client] {
+    if env.host.clients[client].is::<GroupConsumer>() {
         env.emit_io(None, |env| {
             format!(
                 "{}: {}",
@@ -230,7 +234,7 @@ pub fn act(env: &mut Env, client: ClientId, acts: Vec<NetAction>, silently: bool
     env.deliver(out);
 }
 
-pub fn add(env: &mut Env, id: ClientId, client: Client) {
+pub fn add(env: &mut Env, id: ClientId, client: Box<dyn Client>) {
     let slots = &mut env.host.clients.slots;
     slots.resize_with(slots.len().max(id + 1), || None);
     slots[id] = Some(Box::new(Slot {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use trialog_sim_base::Subject;
 use trialog_sim_base::names::client_id;
 use trialog_sim_base::net::ClientId;
-use trialog_sim_client::Client;
+use trialog_sim_client::group::GroupConsumer;
+use trialog_sim_client::group::fuzzer::GroupFuzzer;
 use trialog_sim_trace::Trace;
 
 use super::Env;
@@ -34,9 +35,11 @@ pub fn take_trace(env: &mut Env) -> Trace {
 }
 
 /// A client's name in violation messages. A group member is named by its client id, which is the prefix of its member id.
-fn label(env: &Env, client: ClientId) -> String {
-    match &env.host.clients[client] {
-        Client::Member(_) | Client::GroupFuzzer(_) => client_id(client),
-        other => other.name(),
+fn label(env: &Env, id: ClientId) -> String {
+    let client = &env.host.clients[id];
+    if client.is::<GroupConsumer>() || client.is::<GroupFuzzer>() {
+        client_id(id)
+    } else {
+        client.name()
     }
 }

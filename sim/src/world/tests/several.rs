@@ -2,7 +2,7 @@
 
 use trialog_sim_base::machine::Identity;
 use trialog_sim_base::net::{Endpoint, LinkDirection};
-use trialog_sim_client::caller::Placement;
+use trialog_sim_client::caller::{Caller, Placement};
 use trialog_sim_client::{Line, NetAction};
 
 use super::*;
@@ -76,9 +76,8 @@ fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         let others = [1, 2].map(|nth| (first + nth) % 3);
         for (client, machine) in [(0, others[0]), (1, first)] {
             let node = trialog_sim_base::machine::node_id(machine);
-            let ((), acts) = clients::with(&mut world.env, client, |client, cx| match client {
-                Client::Caller(caller) => caller.pin_to(cx, node),
-                _ => unreachable!("the clients of a script are its callers"),
+            let ((), acts) = clients::with(&mut world.env, client, |client, cx| {
+                client.downcast_mut::<Caller>().unwrap().pin_to(cx, node);
             });
             clients::act(&mut world.env, client, acts, false);
         }

@@ -23,8 +23,8 @@ use trialog_sim_base::ids::{GroupNo, TopicNo};
 use trialog_sim_base::names::{group_name, topic_number};
 use trialog_sim_base::net::ToClient;
 
-use crate::Cx;
 use crate::session::{Profile, Session, SessionEvent};
+use crate::{Client, Cx};
 use membership::Membership;
 pub use offsets::METADATA_MAX_BYTES;
 use offsets::Selection;
@@ -145,69 +145,8 @@ impl GroupFuzzer {
         }
     }
 
-    pub fn wind_down(&mut self) {
-        self.stopped = true;
-    }
-
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-        self.transaction = Transaction::default();
-        self.end_membership();
-    }
-
     fn is_idle(&self) -> bool {
         self.session.is_up() && self.session.in_flight() == 0
-    }
-
-    pub fn next_wake(&self) -> u64 {
-        match (self.stopped, self.is_idle()) {
-            (true, _) => u64::MAX,
-            (false, true) => self.next_request,
-            (false, false) => self.session.next_wake(),
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                SessionEvent::Up => {}
-                SessionEvent::Lost(lost) => {
-                    self.coordinator = None;
-                    if !lost.is_empty() || !self.transaction.is_open() {
-                        self.transaction = Transaction::default();
-                    }
-                }
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } if self.transaction.is_waiting => {
-                    self.on_transaction_response(cx, tag, version, frame);
-                }
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    let error = self.on_response(cx, tag, version, frame);
-                    if matches!(
-                        error,
-                        Some(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE)
-                    ) {
-                        self.coordinator = None;
-                    }
-                    let pause_max = if self.misbehaves(cx, 4) {
-                        6 * SECOND
-                    } else {
-                        300 * MILLISECOND
-                    };
-                    self.next_request = cx.now + cx.below(pause_max, 4);
-                }
-            }
-        }
-        if !self.stopped && self.is_idle() && self.next_request <= cx.now {
-            self.send_next(cx);
-        }
     }
 
     /// `factor` makes one kind of misbehaviour rarer than the others.
@@ -357,5 +296,72 @@ impl GroupFuzzer {
             }
         }
         identity
+    }
+}
+
+impl Client for GroupFuzzer {
+    fn name(&self) -> String {
+        "a group fuzzer".to_owned()
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Lost(lost) => {
+                    self.coordinator = None;
+                    if !lost.is_empty() || !self.transaction.is_open() {
+                        self.transaction = Transaction::default();
+                    }
+                }
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } if self.transaction.is_waiting => {
+                    self.on_transaction_response(cx, tag, version, frame);
+                }
+                SessionEvent::Response {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    let error = self.on_response(cx, tag, version, frame);
+                    if matches!(
+                        error,
+                        Some(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE)
+                    ) {
+                        self.coordinator = None;
+                    }
+                    let pause_max = if self.misbehaves(cx, 4) {
+                        6 * SECOND
+                    } else {
+                        300 * MILLISECOND
+                    };
+                    self.next_request = cx.now + cx.below(pause_max, 4);
+                }
+            }
+        }
+        if !self.stopped && self.is_idle() && self.next_request <= cx.now {
+            self.send_next(cx);
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        match (self.stopped, self.is_idle()) {
+            (true, _) => u64::MAX,
+            (false, true) => self.next_request,
+            (false, false) => self.session.next_wake(),
+        }
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+        self.transaction = Transaction::default();
+        self.end_membership();
+    }
+
+    fn wind_down(&mut self, _now: u64) {
+        self.stopped = true;
     }
 }

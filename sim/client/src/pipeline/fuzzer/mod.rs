@@ -14,7 +14,7 @@ use trialog_sim_check::{Checker, Stream};
 
 use super::link::{Link, Outcome, Target, is_retriable};
 use super::{Member, Pipeline};
-use crate::Cx;
+use crate::{Client, Cx};
 
 /// A fuzzer stops after this many requests, which bounds its cost.
 const REQUESTS_MAX: u32 = 400;
@@ -155,54 +155,6 @@ impl Fuzzer {
         }
     }
 
-    pub fn next_wake(&self) -> u64 {
-        if self.is_stopped {
-            u64::MAX
-        } else {
-            self.link.next_wake()
-        }
-    }
-
-    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        if self.is_stopped {
-            return;
-        }
-        for outcome in self.link.on_event(cx, &self.topics, event) {
-            if let (Some(call), Outcome::Response(version, frame)) = (self.call.take(), outcome) {
-                let error = self.on_response(cx, call, version, frame);
-                let is_busy = matches!(error, Some(ErrorCode::CONCURRENT_TRANSACTIONS));
-                if error.is_none_or(is_retriable) && !is_busy {
-                    self.link.retry(cx);
-                } else if self.call.is_none() && one_in(cx, 4) {
-                    let pause = cx.below(2 * self.settings.interval.0, 3);
-                    self.link.pause(cx.now, pause);
-                }
-            }
-        }
-        if self.requests_left == 0 {
-            self.is_stopped = true;
-            self.link.restart(cx);
-        } else if self.link.is_idle(cx.now) {
-            let call = self.call.unwrap_or_else(|| self.draw_call(cx));
-            self.call = Some(call);
-            let target = self.target(call);
-            if self.link.reach(cx, &self.topics, target) {
-                self.requests_left -= 1;
-                self.send(cx, call);
-            }
-        }
-    }
-
-    pub fn wind_down(&mut self) {
-        self.requests_left = 0;
-    }
-
-    /// Keeps its producers, which are zombies from now on unless it initializes them again.
-    pub fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.link.restart(cx);
-        self.call = None;
-    }
-
     fn transactional_id(&self, id: usize) -> String {
         format!("pipeline-{}-fuzzer-{id}", self.topics.id)
     }
@@ -331,6 +283,60 @@ impl Fuzzer {
             true => (epoch > 0).then_some(Action::StaleMarker((id, epoch - 1), coordinator_epoch)),
             false => Some(Action::StaleMarker((id, i16::MAX), coordinator_epoch - 1)),
         }
+    }
+}
+
+impl Client for Fuzzer {
+    fn name(&self) -> String {
+        "a transaction fuzzer".to_owned()
+    }
+
+    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        if self.is_stopped {
+            return;
+        }
+        for outcome in self.link.on_event(cx, &self.topics, event) {
+            if let (Some(call), Outcome::Response(version, frame)) = (self.call.take(), outcome) {
+                let error = self.on_response(cx, call, version, frame);
+                let is_busy = matches!(error, Some(ErrorCode::CONCURRENT_TRANSACTIONS));
+                if error.is_none_or(is_retriable) && !is_busy {
+                    self.link.retry(cx);
+                } else if self.call.is_none() && one_in(cx, 4) {
+                    let pause = cx.below(2 * self.settings.interval.0, 3);
+                    self.link.pause(cx.now, pause);
+                }
+            }
+        }
+        if self.requests_left == 0 {
+            self.is_stopped = true;
+            self.link.restart(cx);
+        } else if self.link.is_idle(cx.now) {
+            let call = self.call.unwrap_or_else(|| self.draw_call(cx));
+            self.call = Some(call);
+            let target = self.target(call);
+            if self.link.reach(cx, &self.topics, target) {
+                self.requests_left -= 1;
+                self.send(cx, call);
+            }
+        }
+    }
+
+    fn next_wake(&self) -> u64 {
+        if self.is_stopped {
+            u64::MAX
+        } else {
+            self.link.next_wake()
+        }
+    }
+
+    /// Keeps its producers, which are zombies from now on unless it initializes them again.
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.link.restart(cx);
+        self.call = None;
+    }
+
+    fn wind_down(&mut self, _now: u64) {
+        self.requests_left = 0;
     }
 }
 

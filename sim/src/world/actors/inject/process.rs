@@ -3,7 +3,7 @@
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_client::Client;
+use trialog_sim_client::group::GroupConsumer;
 use trialog_sim_env::Actor;
 use trialog_sim_env::inject::Active;
 use trialog_sim_trace::Injection;
@@ -68,7 +68,7 @@ pub(super) fn kill_member(env: &mut Env, fault: Active) {
     env.count(fault.name());
     env.emit_client_fault(client, || Injection::ClientCrash { permanent: true });
     let ((), acts) = clients::with(env, client, |client, cx| {
-        if let Client::Member(member) = client {
+        if let Some(member) = client.downcast_mut::<GroupConsumer>() {
             member.die(cx);
         }
     });

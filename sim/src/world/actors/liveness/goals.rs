@@ -8,7 +8,6 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_check_cluster::replicas::is_beyond_repair;
-use trialog_sim_client::Client;
 use trialog_sim_client::probe::{PartitionId, Probe};
 use trialog_sim_env::newest;
 use trialog_sim_model::topics::TopicState;
@@ -33,7 +32,7 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
     for id in done.map(|(id, _)| *id).collect::<Vec<_>>() {
         state.pending.remove(&id);
         for client in env.host.clients.iter_mut() {
-            if let Client::Probe(probe) = client {
+            if let Some(probe) = client.downcast_mut::<Probe>() {
                 probe.remove(id);
             }
         }
@@ -166,8 +165,5 @@ fn probes(env: &Env) -> impl Iterator<Item = &Probe> {
     env.host
         .clients
         .iter()
-        .filter_map(|(_, client)| match client {
-            Client::Probe(probe) => Some(probe),
-            _ => None,
-        })
+        .filter_map(|(_, client)| client.downcast_ref())
 }

@@ -3,7 +3,7 @@
 
 use trialog_core::wire::{AddPartitionsToTxnRequest, ApiKey, Message, Reader, RequestHeader};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_client::Client;
+use trialog_sim_client::pipeline::writer::Writer;
 use trialog_sim_env::Signal;
 use trialog_sim_trace::Injection;
 
@@ -57,12 +57,14 @@ impl Targeted for LateVerification {
 }
 
 fn time_out(env: &mut Env, producer: (i64, i16)) -> Option<()> {
-    let (id, _) = env.host.clients.iter().find(
-        |(_, client)| matches!(client, Client::TxnWriter(writer) if writer.is_writing(producer)),
-    )?;
+    let (id, _) = env.host.clients.iter().find(|(_, client)| {
+        client
+            .downcast_ref::<Writer>()
+            .is_some_and(|writer| writer.is_writing(producer))
+    })?;
     env.emit_client_fault(id, || Injection::ClientTimeout);
     let ((), acts) = clients::with(env, id, |client, cx| {
-        if let Client::TxnWriter(writer) = client {
+        if let Some(writer) = client.downcast_mut::<Writer>() {
             writer.time_out(cx);
         }
     });
