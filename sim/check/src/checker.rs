@@ -100,7 +100,7 @@ impl Checker {
     /// A node is about to receive `input`.
     pub fn before_step(&mut self, step: &Step<'_>, input: &Input) {
         let clock = &step.machines[step.machine].clock;
-        self.model.broker_wall(clock.now(step.now).wall.0);
+        self.model.clocks.note_wall(clock.now(step.now).wall.0);
         notify!(self.on_input(step, input, &mut self.model));
         if let Input::Closed { conn, .. } = input {
             self.connection_ends(*conn);
@@ -206,13 +206,13 @@ impl Checker {
 
     /// A broker's wall clock jumps.
     pub fn clock_is_set(&mut self) {
-        self.model.note_clock_jump();
+        self.model.clocks.note_jump(self.model.now);
         notify!(self.on_clock_jump(&mut self.model));
     }
 
     /// The log that replaces a corrupt one has caught up.
     pub fn repaired(&mut self, machine: MachineId, tp: TopicPartition) {
-        if self.model.complete_repair(machine, tp) {
+        if self.model.corruption.complete_repair(machine, tp) {
             notify!(self.on_repair(machine, tp, &mut self.model));
         }
     }
@@ -221,7 +221,7 @@ impl Checker {
     pub fn replica_damaged(&mut self, machine: MachineId, log: &str, damage: &Damage) {
         self.model.note_damage(machine, log, damage);
         // It may have missed tombstones, like a new replica.
-        if let Subject::Partition(tp, _) = self.model.subject_of_dir(log, None) {
+        if let Subject::Partition(tp, _) = self.model.topics.subject_of_dir(log, None) {
             notify!(self.on_repair(machine, tp, &mut self.model));
         }
     }

@@ -105,7 +105,7 @@ fn records_of(batch: &BatchView) -> impl Iterator<Item = (i64, Option<RecordId>)
 impl Check for Compaction {
     fn on_metadata(&mut self, image: &Image, _: &[Machine], model: &mut Model) {
         for topic in image.topics.iter() {
-            let Some(number) = model.topic_named(&topic.name) else {
+            let Some(number) = model.topics.named(&topic.name) else {
                 continue;
             };
             for (&index, partition) in topic.partitions.iter() {
@@ -124,7 +124,9 @@ impl Check for Compaction {
     fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
         // A replica without records is new, or was wiped.
         if change.after.written.0 == 0
-            && let Some(tp) = model.partition_of(change.replica.topic_id, change.replica.index.0)
+            && let Some(tp) = model
+                .leaders
+                .partition_of(change.replica.topic_id, change.replica.index.0)
         {
             let cleaning = self.cleaning.entry(tp).or_default();
             cleaning.new_at.insert(change.machine, model.now);
@@ -146,7 +148,7 @@ impl Compaction {
         if !model.records_history(tp) {
             return;
         }
-        if model.is_corrupt_on(replica.host.0, tp) {
+        if model.corruption.is_corrupt_on(replica.host.0, tp) {
             let history = model.compacted.entry(tp).or_default();
             history.complete_from = history.complete_from.max(replica.view.high_watermark.0);
             return;
@@ -156,7 +158,7 @@ impl Compaction {
         let from = copied.get(&replica.host).copied().unwrap_or(0);
         for batch in replica.batches(from, model.names()) {
             for (offset, id) in records_of(&batch) {
-                let Some(id) = id.filter(|id| model.sent_at(*id).is_some()) else {
+                let Some(id) = id.filter(|id| model.producers.sent_at(*id).is_some()) else {
                     let message = format!(
                         "{tp} holds a record at {offset} that no producer sent",
                         tp = model.label(tp)

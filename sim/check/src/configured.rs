@@ -74,7 +74,7 @@ impl SegmentSizes {
                 && content.len() > segment_bytes
             {
                 model.violate_of(
-                    model.subject_of_dir(dir, Some(last)),
+                    model.topics.subject_of_dir(dir, Some(last)),
                     Invariant::Configured,
                     format!("a batch appended at {last} grew segment {base} of {dir} to {} bytes, but internal.segment.bytes is {segment_bytes}", content.len()),
                 );
@@ -95,7 +95,7 @@ impl SegmentSizes {
     ) -> Option<(usize, u64)> {
         let (name, _) = dir.rsplit_once('-')?;
         let topic = node_view.image.topics.id(name)?;
-        let properties = model.admin.properties(topic)?;
+        let properties = model.topics.admin.properties(topic)?;
         let bytes = properties.get(SEGMENT_BYTES)?;
         // A broker of a cluster may lag behind the metadata.
         let known = node_view
@@ -105,7 +105,7 @@ impl SegmentSizes {
             return None;
         }
         let bytes = bytes.parse().ok()?;
-        (bytes > 0).then(|| (bytes, model.admin.altered(topic)))
+        (bytes > 0).then(|| (bytes, model.topics.admin.altered(topic)))
     }
 }
 

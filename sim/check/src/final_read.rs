@@ -3,8 +3,8 @@
 use trialog_sim_base::Invariant;
 use trialog_sim_base::records::RecordId;
 use trialog_sim_model::Model;
-use trialog_sim_model::history::SendState;
 use trialog_sim_model::observation::Check;
+use trialog_sim_model::producers::SendState;
 
 /// The checker of the final read.
 #[derive(Clone, Debug, Default)]
@@ -13,12 +13,12 @@ pub struct FinalRead;
 impl Check for FinalRead {
     fn on_finish(&mut self, model: &mut Model) {
         let mut unseen = Vec::new();
-        for (number, producer) in (0_u32..).zip(&model.producers) {
+        for (number, producer) in (0_u32..).zip(model.producers.all()) {
             for (nth, send) in (0_u32..).zip(&producer.sends) {
                 let SendState::Acked { offset, acks } = send.state else {
                     continue;
                 };
-                if acks == 0 || !model.topic_exists(send.to.topic) {
+                if acks == 0 || !model.topics.exists(send.to.topic) {
                     continue;
                 }
                 let range = model

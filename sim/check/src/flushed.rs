@@ -31,7 +31,7 @@ impl Flushes {
     /// Checks that the broker has synced the records that were committed at an earlier audit.
     fn audit_flushes(&mut self, node: &Node, node_view: &NodeView<'_>, model: &mut Model) {
         for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
-            let properties = model.admin.properties(replica.topic_id);
+            let properties = model.topics.admin.properties(replica.topic_id);
             let value = |name| properties?.get(name)?.parse::<u32>().ok();
             let (ms, records) = match (value("flush.ms"), value("flush.messages")) {
                 (Some(ms), _) => (ms, 0),
@@ -56,7 +56,7 @@ impl Flushes {
             let due = end.min(now.1) - i64::from(records);
             if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
                 && !model.is_dir_corrupt(node_view.machine, &dir)
-                && let Err(why) = match view.config.compact || model.was_compacted(&dir) {
+                && let Err(why) = match view.config.compact || model.topics.was_compacted(&dir) {
                     true => {
                         Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)
                     }
@@ -65,7 +65,7 @@ impl Flushes {
             {
                 let ago = (model.now - since) / MILLISECOND;
                 model.violate_of(
-                    model.subject_of_dir(&dir, Some(due - 1)),
+                    model.topics.subject_of_dir(&dir, Some(due - 1)),
                     Invariant::Unsynced,
                     format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
                 );

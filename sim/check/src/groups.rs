@@ -151,7 +151,7 @@ impl Groups {
             return false;
         };
         let is_old = model.now.saturating_sub(sent) >= RETENTION;
-        let mut jumps = model.clock_set.iter().filter(|at| **at >= sent);
+        let mut jumps = model.clocks.jumps().iter().filter(|at| **at >= sent);
         match state.rules.uses_consumer_protocol {
             true => is_old || jumps.next().is_some(),
             // The retention period of a classic group starts when its last member leaves.
@@ -441,7 +441,7 @@ impl Groups {
         };
         let existing = topics
             .iter()
-            .filter_map(|topic| Some((*topic, model.partition_count(*topic)?)));
+            .filter_map(|topic| Some((*topic, model.topics.partition_count(*topic)?)));
         let mut all = existing.flat_map(|(topic, partitions)| {
             (0..partitions).map(move |index| TopicPartition { topic, index })
         });

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_model::Model;
-use trialog_sim_model::history::SendState;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::partition::PartitionModel;
+use trialog_sim_model::producers::SendState;
 
 /// The checker of record order.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ fn order_violation(
 ) -> Option<String> {
     let mut last: BTreeMap<u32, (u32, i64)> = BTreeMap::new();
     for (offset, id) in partition.known() {
-        let producer = &model.producers[id.producer as usize];
+        let producer = &model.producers.all()[id.producer as usize];
         let send = &producer.sends[id.nth as usize];
         // A plain producer with several requests in flight keeps the order only of records acknowledged at their first attempt.
         let settled = matches!(send.state, SendState::Acked { acks, .. } if acks != 0);
@@ -47,7 +47,7 @@ fn order_violation(
             !producer.idempotent
                 && send.attempts > 1
                 && producer.sends[nth as usize].at == send.at
-                && (model.rules(tp.topic).compact || model.kept_from(tp) > 0)
+                && (model.topics.rules(tp.topic).compact || model.partitions.kept_from(tp) > 0)
         };
         match last.insert(id.producer, (id.nth, offset)) {
             Some((nth, before)) if nth > id.nth && !is_retry_of(nth) => {

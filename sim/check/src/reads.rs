@@ -8,9 +8,9 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::records::{Polled, RecordId};
 use trialog_sim_model::Model;
-use trialog_sim_model::history::SendState;
 use trialog_sim_model::lookup::{Lookup, Target};
 use trialog_sim_model::observation::{Check, Poll};
+use trialog_sim_model::producers::SendState;
 
 /// What readers have observed in one partition since its last rollback.
 #[derive(Clone, Debug, Default)]
@@ -44,14 +44,14 @@ impl Reads {
     fn polled(&mut self, consumer: &str, poll: &Poll, model: &mut Model) {
         let tp = poll.tp;
 
-        if model.is_rolled_back(tp) {
+        if model.rollbacks.includes(tp) {
             return;
         }
-        if model.is_gone(tp.topic) {
+        if model.topics.is_gone(tp.topic) {
             return;
         }
         // A new leader may start with a lower high watermark. `check_high_watermark` covers replicated partitions within a leader epoch.
-        if poll.high_watermark < poll.bounds.committed && !model.is_replicated(tp) {
+        if poll.high_watermark < poll.bounds.committed && !model.topics.is_replicated(tp) {
             model.violate_of(
                 tp.at_both(poll.high_watermark, poll.bounds.committed - 1),
                 Invariant::Lost,
@@ -102,7 +102,7 @@ impl Reads {
             }
         }
         // The high watermark covers every record that was read. The fetch offset proves nothing: a consumer may seek above it.
-        let partition = model.partitions.entry(tp).or_default();
+        let partition = model.partitions.entry(tp);
         partition.committed_end = partition.committed_end.max(poll.high_watermark);
     }
 
@@ -114,7 +114,7 @@ impl Reads {
         model: &mut Model,
     ) -> bool {
         let known = record.id.filter(|id| {
-            let producer = model.producers.get(id.producer as usize);
+            let producer = model.producers.all().get(id.producer as usize);
             producer.is_some_and(|producer| (id.nth as usize) < producer.sends.len())
         });
         let Some(id) = known else {
@@ -129,7 +129,7 @@ impl Reads {
             );
             return false;
         };
-        let send = *model.send(id);
+        let send = *model.producers.send(id);
         if let Some(what) = self.alteration(tp, record, id, model) {
             model.violate_of(
                 tp.at(record.offset),
@@ -210,12 +210,13 @@ impl Reads {
         let Some(partition) = model
             .partitions
             .get(&tp)
-            .filter(|_| !model.is_gone(tp.topic))
+            .filter(|_| !model.topics.is_gone(tp.topic))
         else {
             return;
         };
         // An epoch whose records are all deleted is dropped: the first remaining epoch begins at the log start offset.
-        let deleted = |offset: i64| offset <= partition.delete_limit || model.has_retention(tp);
+        let deleted =
+            |offset: i64| offset <= partition.delete_limit || model.topics.has_retention(tp);
         let epochs = self.observed(tp, model).map(|observed| &observed.epochs);
         let next = epochs.and_then(|epochs| epochs.range(requested + 1..).next());
         let too_far = next.is_some_and(|(_, (first, _))| end > *first) && !deleted(end);
@@ -241,16 +242,16 @@ impl Reads {
         id: RecordId,
         model: &Model,
     ) -> Option<String> {
-        let producer = &model.producers[id.producer as usize];
+        let producer = &model.producers.all()[id.producer as usize];
         let send = &producer.sends[id.nth as usize];
-        let rules = model.rules(tp.topic);
+        let rules = model.topics.rules(tp.topic);
         if send.attempts == 0 {
             return Some("it was never sent".to_owned());
         }
         if send.to != tp {
             // A record sent by name to an earlier topic of this name may arrive late, unless its only attempt was acknowledged.
             let settled = matches!(send.state, SendState::Acked { .. }) && send.attempts == 1;
-            if settled || !send.by_name || !model.may_reach_successor(send.to, tp) {
+            if settled || !send.by_name || !model.topics.may_reach_successor(send.to, tp) {
                 return Some(format!("it was sent to {}", model.label(send.to)));
             }
         }
@@ -281,8 +282,8 @@ impl Reads {
         bounds: Bounds,
         model: &mut Model,
     ) {
-        let limit = model.kept_from(tp);
-        if model.is_gone(tp.topic) {
+        let limit = model.partitions.kept_from(tp);
+        if model.topics.is_gone(tp.topic) {
             return;
         }
         if start < bounds.deleted {
@@ -297,7 +298,7 @@ impl Reads {
                 Invariant::Lost,
                 format!("{tp} starts at {start} for {reader}, but no request deleted records beyond {limit}{why}", tp = model.label(tp)),
             ),
-            None => model.may_delete(tp, start),
+            None => model.partitions.may_delete(tp, start),
         }
     }
 
@@ -325,7 +326,7 @@ impl Reads {
         after: i64,
         model: &mut Model,
     ) {
-        if after < before && !model.is_gone(tp.topic) && !model.is_replicated(tp) {
+        if after < before && !model.topics.is_gone(tp.topic) && !model.topics.is_replicated(tp) {
             model.violate_of(
                 tp.at_both(after, before - 1),
                 Invariant::HighWatermarkRegressed,
@@ -340,16 +341,16 @@ impl Reads {
     /// Checks the response to a lookup by timestamp.
     pub fn looked_up(&mut self, mut lookup: Lookup, model: &mut Model) {
         model.acknowledged();
-        if model.is_gone(lookup.tp.topic) {
+        if model.topics.is_gone(lookup.tp.topic) {
             return;
         }
-        if model.has_retention(lookup.tp) {
+        if model.topics.has_retention(lookup.tp) {
             // Retention may have deleted any record before the returned one.
             lookup.delete_limit = i64::MAX;
         }
         let violation = self.check_lookup(&lookup, model);
         // The final read covers every partition in the model.
-        model.partitions.entry(lookup.tp).or_default();
+        model.partitions.entry(lookup.tp);
         self.observed_mut(lookup.tp, model).lookups.push(lookup);
         if let Some(message) = violation {
             model.violate_of(lookup.tp, Invariant::TimestampLookup, message);
@@ -382,7 +383,7 @@ impl Reads {
         let partition = model
             .partitions
             .get(&lookup.tp)
-            .filter(|_| !model.has_corrupt_time_index(lookup.tp))?;
+            .filter(|_| !model.corruption.has_corrupt_time_index(lookup.tp))?;
         // An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then finds no record either.
         if (lookup.target, lookup.response) == (Target::Greatest, None)
             && (partition.known()).any(|(offset, id)| model.may_be_compacted(lookup.tp, offset, id))
@@ -398,8 +399,14 @@ impl Reads {
 
     /// The final consumer has read one partition from its log start offset to its end.
     pub fn read_to_end(&mut self, tp: TopicPartition, start: i64, end: i64, model: &mut Model) {
-        self.check_log_start("the final consumer", tp, start, model.bounds(tp), model);
-        let partition = model.partitions.entry(tp).or_default();
+        self.check_log_start(
+            "the final consumer",
+            tp,
+            start,
+            model.partitions.bounds(tp),
+            model,
+        );
+        let partition = model.partitions.entry(tp);
         let committed = partition.committed_end;
         partition.final_range = Some((start, end));
         if end < committed {
@@ -428,13 +435,13 @@ impl Reads {
 
     fn observed(&self, tp: TopicPartition, model: &Model) -> Option<&Observed> {
         let observed = self.observed.get(&tp);
-        observed.filter(|observed| observed.rollbacks == model.rollback_count(tp))
+        observed.filter(|observed| observed.rollbacks == model.partitions.rollback_count(tp))
     }
 
     fn observed_mut(&mut self, tp: TopicPartition, model: &Model) -> &mut Observed {
         let (observed, rollbacks) = (
             self.observed.entry(tp).or_default(),
-            model.rollback_count(tp),
+            model.partitions.rollback_count(tp),
         );
         if observed.rollbacks != rollbacks {
             *observed = Observed {

@@ -26,12 +26,7 @@ use crate::risk::Risk;
 use crate::transactions::{Consumed, Stream, TxnNo, TxnRecord};
 
 impl Checker {
-    // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so these three repeat the model's methods.
-
-    /// See [`Model::set_retention_delay`](trialog_sim_model::Model::set_retention_delay).
-    pub fn set_retention_delay(&mut self, delay: u64) {
-        self.model.set_retention_delay(delay);
-    }
+    // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so these two repeat the model's methods.
 
     /// See [`Model::violate`](trialog_sim_model::Model::violate).
     pub fn violate(&mut self, invariant: Invariant, message: String) {
@@ -59,7 +54,7 @@ impl Checker {
     /// A member receives `offsets`. Those that its group has received before are redeliveries.
     pub fn count_redeliveries(&mut self, group: GroupNo, tp: TopicPartition, offsets: Range<i64>) {
         let count = self.groups.redeliveries(group, tp, offsets);
-        if !self.model.is_rolled_back(tp) {
+        if !self.model.rollbacks.includes(tp) {
             self.risk.add_redeliveries(count);
         }
     }

@@ -188,7 +188,7 @@ impl Responses {
     ) {
         let name = node_view.name(log);
         model.violate_of(
-            model.subject_of_dir(&name, Some(offset)),
+            model.topics.subject_of_dir(&name, Some(offset)),
             invariant,
             format!("{name}: {message}"),
         );
@@ -293,7 +293,8 @@ impl Responses {
                     .extend(topics.map(|topic| (topic.name, Uuid::ZERO)));
                 None
             }
-            api => admin::changes(api, &mut reader, version, &model.admin).map(RequestKind::Topics),
+            api => admin::changes(api, &mut reader, version, &model.topics.admin)
+                .map(RequestKind::Topics),
         };
         if let Some(RequestKind::Topics(changes)) = &kind {
             self.note_overlap(changes, model);
@@ -338,7 +339,7 @@ impl Responses {
         self.quotas.pauses.remove(&conn);
         let waiting = self.waiting.remove(&conn);
         for change in waiting.iter().flatten().flat_map(InFlight::changes) {
-            model.admin.abandon(change, model.now);
+            model.topics.admin.abandon(change, model.now);
         }
     }
 
@@ -413,6 +414,7 @@ impl Responses {
                 for change in changes {
                     let error = results.get(change.topic()).copied();
                     model
+                        .topics
                         .admin
                         .complete(change, error, node_view.newest, model.now);
                 }
@@ -429,11 +431,11 @@ impl Responses {
             .flat_map(InFlight::changes)
             .map(admin::Change::topic);
         let changing: BTreeSet<&str> = changing.collect();
-        if let Some(difference) = model.admin.difference(node_view.image, &changing) {
+        if let Some(difference) = model.topics.admin.difference(node_view.image, &changing) {
             return model.violate(Invariant::Replay, difference);
         }
-        model.admin.settle(node_view, &changing, model.now);
-        model.settle_deleted_topics(node_view.image);
+        model.topics.admin.settle(node_view, &changing, model.now);
+        model.topics.settle_deleted(node_view.image);
     }
 
     /// A response reports that a log is committed up to `end`. Checks that it is synced that far.
@@ -453,7 +455,7 @@ impl Responses {
         if known.ends.last() >= end {
             return;
         }
-        let rules = model.rules_in(node_view.image, log.topic);
+        let rules = model.topics.rules_in(node_view.image, log.topic);
         if rules.loose_flush {
             return;
         }
@@ -462,7 +464,7 @@ impl Responses {
         let Some((root, dir)) = node_view.location(log) else {
             return;
         };
-        let was_compacted = rules.compact || model.was_compacted(&dir);
+        let was_compacted = rules.compact || model.topics.was_compacted(&dir);
         let known = self.logs.entry(log).or_default();
         let cursor = known.cursors.entry(node_view.machine).or_default();
         let mut reached = cursor.reach(node_view.disk, (root, &dir), end);
@@ -477,7 +479,7 @@ impl Responses {
             && !model.is_dir_corrupt(node_view.machine, &dir)
         {
             model.violate_of(
-                model.subject_of_dir(&dir, Some(end - 1)),
+                model.topics.subject_of_dir(&dir, Some(end - 1)),
                 Invariant::Unsynced,
                 format!("{what} implies that {dir} is committed up to {end}, but {why}"),
             );
@@ -491,8 +493,8 @@ impl Responses {
                 .iter()
                 .filter(|change| change.topic() == other.topic())
             {
-                model.admin.abandon(change, model.now);
-                model.admin.abandon(other, model.now);
+                model.topics.admin.abandon(change, model.now);
+                model.topics.admin.abandon(other, model.now);
             }
         }
     }

@@ -70,7 +70,7 @@ impl Retention {
                     .saturating_add(4 * SECOND + node_view.latency_max)
             {
                 model.violate_of(
-                    model.subject_of_dir(dir, None),
+                    model.topics.subject_of_dir(dir, None),
                     Invariant::Retained,
                     format!("the first segment of {dir}, {base}, has been past its retention for {} s, and it is still there", (model.now - since) / SECOND),
                 );
@@ -93,15 +93,15 @@ impl Retention {
                 .image
                 .config(&Resource::topic(name.to_owned().into()))
         } else {
-            model.admin.properties(topic)?
+            model.topics.admin.properties(topic)?
         };
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (mut age, mut size) = (value("retention.ms"), value("retention.bytes"));
 
         let deletes = (properties.get("cleanup.policy"))
-            .or(model.topic_default("cleanup.policy"))
+            .or(model.topics.default_of("cleanup.policy"))
             .is_none_or(|policy| policy.contains("delete"));
-        let is_tiered = model.rules_with(properties).tiered;
+        let is_tiered = model.topics.rules_with(properties).tiered;
         if !deletes || (age.is_none() && size.is_none() && !is_tiered) {
             return None;
         }
@@ -120,7 +120,7 @@ impl Retention {
             let view = node_view.node()?.store().view(replica?.log)?;
             let local = |name: &str| {
                 value(name)
-                    .or_else(|| model.topic_default(name)?.parse().ok())
+                    .or_else(|| model.topics.default_of(name)?.parse().ok())
                     .filter(|limit| *limit != -2)
             };
             if *end <= view.copied_end.0 {

@@ -73,7 +73,7 @@ pub(crate) struct Ledger {
 
 impl Check for Ledger {
     fn on_poll(&mut self, _: &str, poll: &Poll, model: &mut Model) {
-        if !model.final_ends.contains_key(&poll.tp) {
+        if !model.partitions.is_in_final_read(poll.tp) {
             return;
         }
         for (id, offset) in poll
@@ -103,7 +103,7 @@ impl Ledger {
         acks: i16,
         model: &mut Model,
     ) {
-        model.partitions.entry(partition).or_default();
+        model.partitions.entry(partition);
         self.risk.acknowledged += records.len() as u64;
         let at = model.now;
         self.risk.first_ack.get_or_insert(at);
@@ -131,7 +131,7 @@ impl Ledger {
 
     /// A batch that has waited since `created` reaches its delivery timeout.
     pub fn write_timed_out(&mut self, tp: TopicPartition, created: u64, model: &Model) {
-        if model.topic_exists(tp.topic) {
+        if model.topics.exists(tp.topic) {
             self.waited(tp, created, model.now);
         }
     }
@@ -148,8 +148,9 @@ impl Ledger {
             *self.risk.lost.entry(*cause).or_default() += 1;
         }
         let written = || self.writes.keys().copied();
-        if written().any(|tp| model.rules(tp.topic).unclean && model.is_replicated(tp))
-            && written().all(|tp| model.rollback_cause(tp) != Some(Cause::UncleanElection))
+        if written()
+            .any(|tp| model.topics.rules(tp.topic).unclean && model.topics.is_replicated(tp))
+            && written().all(|tp| model.rollbacks.cause(tp) != Some(Cause::UncleanElection))
         {
             self.risk.untested.insert(Cause::UncleanElection);
         }
@@ -174,22 +175,26 @@ impl Ledger {
         let tp = ack.partition;
         let (start, _) = model.partitions.get(&tp)?.final_range?;
         // The new log reuses the offsets, so its start and its compaction say nothing about the old one.
-        if model.was_emptied(tp, ack.at) {
-            let is_lost =
-                ack.offset >= model.kept_from(tp) && !self.survivors.contains_key(&ack.record);
+        if model.rollbacks.was_emptied(tp, ack.at) {
+            let is_lost = ack.offset >= model.partitions.kept_from(tp)
+                && !self.survivors.contains_key(&ack.record);
             return is_lost.then_some(Cause::OneReplica);
         }
         // Retention may delete records during the final read.
-        if ack.offset < start.max(model.kept_from(tp))
+        if ack.offset < start.max(model.partitions.kept_from(tp))
             || self.survivors.contains_key(&ack.record)
             || model.may_be_compacted(tp, ack.offset, ack.record)
         {
             return None;
         }
-        let flush = model.rules(tp.topic).loose_flush.then_some(Cause::Flush);
+        let flush = model
+            .topics
+            .rules(tp.topic)
+            .loose_flush
+            .then_some(Cause::Flush);
         (ack.acks == 1)
             .then_some(Cause::AcksOne)
-            .or(model.rollback_cause(tp))
+            .or(model.rollbacks.cause(tp))
             .or(flush)
     }
 

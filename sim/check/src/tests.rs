@@ -11,13 +11,15 @@ const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
 /// A checker with one producer and `count` records of it, each sent once, with timestamps 100, 101, …
 fn with_records(idempotent: bool, count: i64) -> (Checker, Vec<RecordId>) {
     let mut checker = Checker::new();
-    checker.creating(0, "orders", 1, TopicRules::default());
-    checker.created(0, 1);
-    let producer = checker.add_producer(idempotent, true, Compression::None);
+    checker
+        .topics
+        .creating(0, "orders", 1, TopicRules::default());
+    checker.topics.created(0, 1);
+    let producer = checker.producers.add(idempotent, true, Compression::None);
     let ids: Vec<RecordId> = (0..count)
         .map(|nth| checker.sends(producer, T, 100 + nth, 20))
         .collect();
-    checker.attempts(&ids, true);
+    checker.producers.attempts(&ids, true);
     (checker, ids)
 }
 
@@ -37,11 +39,11 @@ fn poll(checker: &mut Checker, from: i64, high_watermark: i64, ids: &[RecordId])
     let records = (from..)
         .zip(ids)
         .map(|(offset, id)| {
-            let send = checker.producers[id.producer as usize].sends[id.nth as usize];
+            let send = checker.producers.all()[id.producer as usize].sends[id.nth as usize];
             polled(offset, Some(*id), send.timestamp)
         })
         .collect();
-    let bounds = checker.bounds(T);
+    let bounds = checker.partitions.bounds(T);
     checker.polled(
         "c0",
         &Poll {
@@ -61,9 +63,17 @@ fn violated(checker: &Checker) -> Option<Invariant> {
 #[test]
 fn a_topic_may_have_any_name() {
     let mut checker = Checker::new();
-    checker.creating(0, "topic-7.eu-2", 1, TopicRules::default());
-    assert_eq!(checker.subject_of_dir("topic-7.eu-2-0", None), T.into());
-    assert_eq!(checker.subject_of_dir("topic-0-0", None), Subject::Node);
+    checker
+        .topics
+        .creating(0, "topic-7.eu-2", 1, TopicRules::default());
+    assert_eq!(
+        checker.topics.subject_of_dir("topic-7.eu-2-0", None),
+        T.into()
+    );
+    assert_eq!(
+        checker.topics.subject_of_dir("topic-0-0", None),
+        Subject::Node
+    );
     checker.high_watermarks("c0", T, 5, 4);
     let message = &checker.violation().expect("it went back").message;
     assert!(message.contains("of topic-7.eu-2-0 go"), "{message}");
@@ -75,7 +85,7 @@ fn a_valid_history_passes() {
     checker.acked(&ids[..2], T, Some(0), -1);
     poll(&mut checker, 0, 2, &ids[..2]);
     checker.process_crashed(0);
-    checker.attempts(&ids[2..], true);
+    checker.producers.attempts(&ids[2..], true);
     checker.acked(&ids[2..], T, Some(2), -1);
     checker.power_failed(0);
     poll(&mut checker, 2, 4, &ids[2..]);
@@ -138,7 +148,7 @@ fn an_acks_one_offset_may_be_reused_after_a_power_cut() {
 #[test]
 fn duplicates_need_a_plain_producer_that_retried() {
     let (mut checker, ids) = with_records(true, 1);
-    checker.attempts(&ids, true);
+    checker.producers.attempts(&ids, true);
     poll(&mut checker, 0, 2, &[ids[0], ids[0]]);
     assert_eq!(violated(&checker), Some(Invariant::Duplicate));
 
@@ -147,7 +157,7 @@ fn duplicates_need_a_plain_producer_that_retried() {
     assert_eq!(violated(&checker), Some(Invariant::Duplicate));
 
     let (mut checker, ids) = with_records(false, 1);
-    checker.attempts(&ids, true);
+    checker.producers.attempts(&ids, true);
     poll(&mut checker, 0, 2, &[ids[0], ids[0]]);
     assert_eq!(checker.violation(), None);
 }
@@ -192,7 +202,7 @@ fn a_high_watermark_does_not_go_back() {
 #[test]
 fn a_rejected_record_is_never_read() {
     let (mut checker, ids) = with_records(true, 1);
-    checker.rejected(&ids);
+    checker.producers.rejected(&ids);
     poll(&mut checker, 0, 1, &ids);
     assert_eq!(violated(&checker), Some(Invariant::RefusedRead));
 }
@@ -301,7 +311,7 @@ fn acknowledged_records_are_seen_in_the_end() {
 fn deleted_records_may_be_gone_and_others_not() {
     let (mut checker, ids) = with_records(true, 2);
     checker.acked(&ids, T, Some(0), -1);
-    checker.may_delete(T, 1);
+    checker.partitions.may_delete(T, 1);
     let mut bad = checker.clone();
     checker.read_to_end(T, 1, 2);
     checker.finish();
@@ -314,9 +324,9 @@ fn deleted_records_may_be_gone_and_others_not() {
 fn records_stay_deleted_after_a_confirmed_deletion() {
     let (mut checker, ids) = with_records(true, 3);
     checker.acked(&ids, T, Some(0), -1);
-    checker.may_delete(T, 2);
-    let before = checker.bounds(T);
-    checker.records_deleted(T, 2);
+    checker.partitions.may_delete(T, 2);
+    let before = checker.partitions.bounds(T);
+    checker.partitions.records_deleted(T, 2);
     checker.power_failed(0);
     let mut good = checker.clone();
     good.check_log_start("an earlier reader", T, 0, before);
@@ -333,15 +343,17 @@ fn records_stay_deleted_after_a_confirmed_deletion() {
 #[test]
 fn topics_are_listed_as_they_were_acknowledged() {
     let mut checker = Checker::new();
-    checker.creating(1, "payments", 2, TopicRules::default());
-    let expected = checker.expected_topics();
+    checker
+        .topics
+        .creating(1, "payments", 2, TopicRules::default());
+    let expected = checker.topics.expected();
     checker.listed("a0", &BTreeMap::from([(1, 2)]), &expected);
     assert_eq!(
         checker.violation(),
         None,
         "an unacknowledged topic may exist"
     );
-    let expected = checker.expected_topics();
+    let expected = checker.topics.expected();
     let mut missing = checker.clone();
     missing.listed("a0", &BTreeMap::new(), &expected);
     assert_eq!(violated(&missing), Some(Invariant::Replay));
@@ -351,11 +363,11 @@ fn topics_are_listed_as_they_were_acknowledged() {
     let mut invented = checker.clone();
     invented.listed("a0", &BTreeMap::from([(1, 2), (9, 1)]), &expected);
     assert_eq!(violated(&invented), Some(Invariant::Replay));
-    checker.deleting(1);
+    checker.topics.deleting(1);
     checker.listed("a0", &BTreeMap::new(), &expected);
     assert_eq!(checker.violation(), None, "its deletion may have happened");
-    checker.deleted(1);
-    let expected = checker.expected_topics();
+    checker.topics.deleted(1);
+    let expected = checker.topics.expected();
     checker.listed("a0", &BTreeMap::from([(1, 2)]), &expected);
     assert_eq!(violated(&checker), Some(Invariant::Replay));
 }
@@ -363,13 +375,13 @@ fn topics_are_listed_as_they_were_acknowledged() {
 /// A checker whose topic has `rules`, and records as [`with_records`] has them.
 fn with_rules(rules: TopicRules, codec: Compression, count: i64) -> (Checker, Vec<RecordId>) {
     let mut checker = Checker::new();
-    checker.creating(0, "orders", 1, rules);
-    checker.created(0, 1);
-    let producer = checker.add_producer(true, true, codec);
+    checker.topics.creating(0, "orders", 1, rules);
+    checker.topics.created(0, 1);
+    let producer = checker.producers.add(true, true, codec);
     let ids: Vec<RecordId> = (0..count)
         .map(|nth| checker.sends(producer, T, 100 + nth, 20))
         .collect();
-    checker.attempts(&ids, true);
+    checker.producers.attempts(&ids, true);
     (checker, ids)
 }
 
@@ -458,7 +470,7 @@ fn retention_deletes_only_by_time_or_size() {
         Some(Invariant::Lost),
         "it is 1000 ms old, not more"
     );
-    checker.broker_wall(1101);
+    checker.clocks.note_wall(1101);
     checker.check_log_start("c0", T, 1, Bounds::default());
     assert_eq!(checker.violation(), None);
     checker.check_log_start("c0", T, 2, Bounds::default());
@@ -516,16 +528,18 @@ fn leader_epochs_ascend_and_end_where_the_next_begins() {
 fn a_producer_with_several_requests_in_flight_keeps_the_order_of_what_it_sent_once() {
     for (attempts, good) in [(1, false), (2, true)] {
         let mut checker = Checker::new();
-        checker.creating(0, "orders", 1, TopicRules::default());
-        checker.created(0, 1);
-        let producer = checker.add_producer(false, false, Compression::None);
+        checker
+            .topics
+            .creating(0, "orders", 1, TopicRules::default());
+        checker.topics.created(0, 1);
+        let producer = checker.producers.add(false, false, Compression::None);
         let ids: Vec<RecordId> = (0..2)
             .map(|nth| checker.sends(producer, T, 100 + nth, 20))
             .collect();
         for _ in 0..attempts {
-            checker.attempts(&ids[..1], true);
+            checker.producers.attempts(&ids[..1], true);
         }
-        checker.attempts(&ids[1..], true);
+        checker.producers.attempts(&ids[1..], true);
         checker.acked(&ids[1..], T, Some(0), -1);
         checker.acked(&ids[..1], T, Some(1), -1);
         checker.audit();
@@ -538,7 +552,7 @@ fn a_producer_with_several_requests_in_flight_keeps_the_order_of_what_it_sent_on
 fn a_retried_batch_may_first_be_seen_in_part_only_after_compaction() {
     for compact in [false, true] {
         let mut checker = Checker::new();
-        checker.creating(
+        checker.topics.creating(
             0,
             "orders",
             1,
@@ -547,11 +561,11 @@ fn a_retried_batch_may_first_be_seen_in_part_only_after_compaction() {
                 ..TopicRules::default()
             },
         );
-        checker.created(0, 1);
-        let producer = checker.add_producer(false, true, Compression::None);
+        checker.topics.created(0, 1);
+        let producer = checker.producers.add(false, true, Compression::None);
         let ids = Vec::from_iter((0..2).map(|_| checker.sends(producer, T, 100, 20)));
-        checker.attempts(&ids, true);
-        checker.attempts(&ids, true);
+        checker.producers.attempts(&ids, true);
+        checker.producers.attempts(&ids, true);
         poll(&mut checker, 1, 2, &ids[1..]);
         checker.acked(&ids, T, Some(2), -1);
         checker.audit();
@@ -577,11 +591,13 @@ fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
     };
     let (mut checker, ids) = with_records(true, 2);
     checker.acked(&ids[..1], T, Some(0), -1);
-    checker.deleting(T.topic);
-    checker.deleted(T.topic);
-    checker.creating(next.topic, "orders", 1, TopicRules::default());
-    checker.created(next.topic, 1);
-    assert_eq!(checker.successor(T.topic), Some(next.topic));
+    checker.topics.deleting(T.topic);
+    checker.topics.deleted(T.topic);
+    checker
+        .topics
+        .creating(next.topic, "orders", 1, TopicRules::default());
+    checker.topics.created(next.topic, 1);
+    assert_eq!(checker.topics.successor(T.topic), Some(next.topic));
     let read = |checker: &mut Checker, id, timestamp| {
         checker.polled(
             "c0",

@@ -292,7 +292,7 @@ impl Transactions {
         age_ms: i64,
         model: &Model,
     ) -> impl Iterator<Item = (Stream, i64, i64)> + use<'_> {
-        let wall_ms = model.broker_wall_ms;
+        let wall_ms = model.clocks.wall_ms_max();
         let markers = self.markers.iter();
         let recent = markers.filter(move |(_, (_, at_ms))| wall_ms - at_ms < age_ms);
         recent.map(|((stream, producer_id), (offset, _))| (*stream, *producer_id, *offset))

@@ -159,8 +159,9 @@ impl Admin {
             return None;
         }
         let deletable = self.settings.deleted_topics.iter().find_map(|deletable| {
-            let newest = cx.checker.newest_of_name(*deletable)?;
+            let newest = cx.checker.topics.newest_of_name(*deletable)?;
             cx.checker
+                .topics
                 .stays_deleted(newest)
                 .then_some((*deletable, newest))
         });
@@ -182,7 +183,7 @@ impl Admin {
         // An old metadata.version cannot record a corrupt replica as offline, so a deletion waits for it, perhaps beyond this client's
         // timeout. Kafka's `Partition.lowWatermarkIfLeader` waits for every replica on a live broker.
         if self.attempts > 0
-            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.is_corrupt(*tp))
+            && matches!(self.tasks.front(), Some(Task::DeleteRecords(tp, _)) if cx.checker.corruption.is_corrupt(*tp))
         {
             self.tasks.pop_front();
             self.attempts = 0;

@@ -197,7 +197,7 @@ impl Consumer {
         }
         let orphans = std::mem::take(&mut self.orphans);
         for tp in orphans {
-            match cx.checker.successor(tp.topic) {
+            match cx.checker.topics.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
                     self.positions
@@ -284,7 +284,10 @@ impl Consumer {
     fn seek(&mut self, cx: &mut Cx<'_>) {
         let partitions: Vec<TopicPartition> = self.positions.keys().copied().collect();
         let tp = partitions[cx.below(partitions.len() as u64, 3) as usize];
-        let (from, to) = (cx.checker.kept_from(tp), cx.checker.committed_end(tp));
+        let (from, to) = (
+            cx.checker.partitions.kept_from(tp),
+            cx.checker.partitions.committed_end(tp),
+        );
         let span = u64::try_from(to - from).unwrap_or(0);
         let at = from + i64::try_from(cx.below(span + 1, 4)).unwrap_or(0);
         if let Some(position) = self.positions.get_mut(&tp) {
@@ -588,7 +591,7 @@ impl Client for Consumer {
             && self.positions.iter().all(|(tp, position)| {
                 let read = match position.offset {
                     FetchOffset::Unknown => false,
-                    FetchOffset::At(at) => at >= checker.committed_end(*tp),
+                    FetchOffset::At(at) => at >= checker.partitions.committed_end(*tp),
                 };
                 (read && position.has_response) || checker.may_be_unavailable(*tp)
             })
@@ -626,7 +629,7 @@ impl Client for Consumer {
                 && self.settings.verifies
                 && !position.done
                 && position.high_watermark == Some(at)
-                && at < checker.known_end(*tp)
+                && at < checker.partitions.known_end(*tp)
             {
                 position.done = true;
                 checker.read_to_end(*tp, position.start, at);

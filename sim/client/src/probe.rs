@@ -133,7 +133,7 @@ impl Probe {
                                 .acked(&[record], tp, Some(result.base_offset), -1);
                             self.fetch(cx, partition, result.base_offset);
                         } else {
-                            cx.checker.gave_up(&[record]);
+                            cx.checker.producers.gave_up(&[record]);
                             self.record(partition, false, "Produce", result.error_code);
                         }
                     }
@@ -148,7 +148,10 @@ impl Probe {
                     .is_some_and(|records| !records.is_empty());
                 // A broker whose clock is ahead may expire the record at once.
                 let has_expired = result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                    && cx.checker.has_retention((*self.targets.get(&partition)?)?);
+                    && cx
+                        .checker
+                        .topics
+                        .has_retention((*self.targets.get(&partition)?)?);
                 let is_served = has_records && result.high_watermark > offset || has_expired;
                 self.record(partition, is_served, "Fetch", result.error_code);
             }
@@ -194,13 +197,13 @@ impl Probe {
                     Some(Some(tp)) => {
                         let (timestamp, len) = (cx.wall_ms, VALUE_BYTES);
                         let id = cx.checker.sends(self.producer, tp, timestamp, len);
-                        cx.checker.attempts(&[id], false);
+                        cx.checker.producers.attempts(&[id], false);
                         sent.insert(partition, (tp, id));
                         let record = Outgoing { id, timestamp, len };
                         partition_data.push(PartitionProduceData {
                             index: tp.index,
                             records: Some(records::batch_for(
-                                cx.checker.rules(tp.topic).compact,
+                                cx.checker.topics.rules(tp.topic).compact,
                                 &[record],
                                 None,
                                 Compression::None,

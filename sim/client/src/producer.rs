@@ -295,7 +295,7 @@ impl Producer {
         partition.queue = kept;
         let tried = was_rejected || gone.iter().any(|batch| batch.attempts > 0);
         for batch in gone {
-            cx.checker.gave_up(&batch.ids());
+            cx.checker.producers.gave_up(&batch.ids());
         }
         if tried {
             self.bump_epoch();
@@ -449,9 +449,9 @@ impl Producer {
             };
             batch.attempts += 1;
             batch.state = State::InFlight;
-            cx.checker.attempts(&batch.ids(), by_name);
+            cx.checker.producers.attempts(&batch.ids(), by_name);
             let records = records::batch_for(
-                cx.checker.rules(tp.topic).compact,
+                cx.checker.topics.rules(tp.topic).compact,
                 &batch.records,
                 batch.writer,
                 codec,
@@ -469,7 +469,7 @@ impl Producer {
             self.session.request_without_response(cx, &body);
             for (tp, serial) in chosen {
                 if let Some(batch) = self.take(tp, serial) {
-                    cx.checker.gave_up(&batch.ids());
+                    cx.checker.producers.gave_up(&batch.ids());
                     cx.checker.acknowledged();
                 }
                 if let Some(partition) = self.partitions.get_mut(&tp) {
@@ -519,11 +519,11 @@ impl Producer {
             return;
         };
         let ids: Vec<RecordId> = records.iter().map(|record| record.id).collect();
-        cx.checker.attempts(&ids, self.names_topics());
+        cx.checker.producers.attempts(&ids, self.names_topics());
         let data = PartitionProduceData {
             index: tp.index,
             records: Some(records::batch_for(
-                cx.checker.rules(tp.topic).compact,
+                cx.checker.topics.rules(tp.topic).compact,
                 &records,
                 Some(writer),
                 self.settings.codec,
@@ -566,7 +566,7 @@ impl Producer {
             };
         if fenced || has_oversized_record {
             cx.checker.acknowledged();
-        } else if !later && cx.checker.topic(tp.topic) == Some(TopicState::Exists) {
+        } else if !later && cx.checker.topics.state(tp.topic) == Some(TopicState::Exists) {
             cx.checker.violate_of(tp, Invariant::Duplicate,
                 format!(
                     "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {error:?}",
@@ -671,7 +671,7 @@ impl Client for Producer {
     fn restart(&mut self, cx: &mut Cx<'_>) {
         for partition in self.partitions.values_mut() {
             for batch in partition.queue.drain(..) {
-                cx.checker.gave_up(&batch.ids());
+                cx.checker.producers.gave_up(&batch.ids());
             }
             *partition = PartitionState {
                 needs_final_ack: partition.needs_final_ack,
@@ -687,7 +687,8 @@ impl Client for Producer {
         let codec = self.settings.codec;
         self.number = cx
             .checker
-            .add_producer(self.settings.idempotent, ordered, codec);
+            .producers
+            .add(self.settings.idempotent, ordered, codec);
     }
 
     /// From now on it writes only one more batch to each partition, to prove that the partition is writable.

@@ -40,7 +40,10 @@ pub use view::{CHAIN, STARVED, newest};
 
 /// The phase that a run is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each field is the time at which the phase ends")]
+#[expect(
+    missing_docs,
+    reason = "each field is the time at which the phase ends"
+)]
 pub enum Stage {
     /// Timed faults are injected.
     #[default]

@@ -28,7 +28,13 @@ impl Issuer for NoIssuer {
 }
 
 impl<H: Host> Env<H> {
-    pub(crate) fn submit_sasl(&mut self, machine: MachineId, conn: ConnId, role: SaslRole, step: &Step) {
+    pub(crate) fn submit_sasl(
+        &mut self,
+        machine: MachineId,
+        conn: ConnId,
+        role: SaslRole,
+        step: &Step,
+    ) {
         let host = &mut self.machines[machine];
         let mut entropy = [0; 24];
         entropy[..8].copy_from_slice(&self.now.to_le_bytes());

@@ -15,6 +15,7 @@ use trialog_sim_base::disk::Disk;
 use crate::Names;
 use crate::leadership::Leadership;
 
+/// The directory of the metadata log.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
 
 /// Compares `image` with the replay of the metadata log on `disk` up to its offset. With `lags`, the disk may be behind the image, because

@@ -18,6 +18,6 @@ pub mod traffic;
 mod view;
 pub mod voters;
 
-pub use model::{Model, admin, history, partition, rollback, topics};
+pub use model::{Model, admin, partition, producers, rollback, topics};
 pub use names::Names;
 pub use view::{Log, NodeView};

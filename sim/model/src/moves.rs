@@ -8,6 +8,7 @@ use trialog_core::wire::RegisterBrokerRecord;
 
 /// The property prefixes of the two throttles.
 pub const LEADER: &str = "leader";
+/// The prefix of the followers' throttle properties.
 pub const FOLLOWER: &str = "follower";
 
 /// One throttle of one broker.
@@ -20,6 +21,7 @@ pub struct ThrottleConfig {
 }
 
 impl ThrottleConfig {
+    /// A broker's throttle for one side.
     pub fn of(image: &Image, broker: i32, side: &str) -> ThrottleConfig {
         let levels = [Resource::broker(broker), Resource::all_brokers()];
         let mut set = levels.iter().flat_map(|level| image.config(level));

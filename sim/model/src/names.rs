@@ -41,10 +41,12 @@ impl Names {
         self.groups.insert(group, name);
     }
 
+    /// The name of a topic.
     pub fn topic(&self, topic: TopicNo) -> &str {
         self.topics.name(name_of(topic))
     }
 
+    /// The id of a group.
     pub fn group(&self, group: GroupNo) -> &str {
         self.groups.name(group)
     }
@@ -54,6 +56,7 @@ impl Names {
         self.topics.numbers.get(name).copied()
     }
 
+    /// The number of the group with this id.
     pub fn group_number(&self, name: &str) -> Option<GroupNo> {
         self.groups.numbers.get(name).copied()
     }

@@ -130,7 +130,9 @@ pub struct PeerRequest<'a> {
     pub machine: MachineId,
     /// The receiver.
     pub node: &'a Node,
+    /// The connection, as the receiver knows it.
     pub conn: ConnId,
+    /// The request's header.
     pub header: RequestHeader,
     /// The bytes after the header.
     pub body: Reader,
@@ -138,10 +140,13 @@ pub struct PeerRequest<'a> {
 
 /// The audit of one node. A log is given as the index of its log directory and the name of its partition directory.
 pub struct NodeAudit<'a> {
+    /// The node.
     pub view: &'a NodeView<'a>,
+    /// All of its logs.
     pub logs: &'a [(usize, String)],
     /// The logs on which retention can make progress.
     pub open_logs: &'a [(usize, String)],
+    /// Its schedule of retention checks.
     pub checks: Checks,
 }
 

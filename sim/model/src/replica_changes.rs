@@ -12,21 +12,31 @@ use trialog_sim_base::net::MachineId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
     incarnation: u64,
+    /// The records below are committed.
     pub high_watermark: Offset,
+    /// The end of its written records.
     pub written: Offset,
+    /// The end of its durable records.
     pub durable: Offset,
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
+    /// A truncation is in progress.
     pub is_truncating: bool,
 }
 
 /// An open replica whose offsets or leader epoch a step has changed.
 pub struct ReplicaChange<'a> {
+    /// The replica's machine.
     pub machine: MachineId,
+    /// All machines.
     pub machines: &'a [Machine],
+    /// The replica's node.
     pub node: &'a Node,
+    /// The replica after the step.
     pub replica: &'a Partition,
     /// `None` if this process has just opened the replica.
     pub before: Option<ReplicaState>,
+    /// Its state after the step.
     pub after: ReplicaState,
 }
 

@@ -14,9 +14,13 @@ use trialog_sim_base::net::{ConnRole, conn_role};
 /// A request that a node has sent or received.
 #[derive(Clone, Debug)]
 pub struct Call {
+    /// Its connection.
     pub conn: ConnId,
+    /// Its API.
     pub api: ApiKey,
+    /// Its version.
     pub version: i16,
+    /// The id that its response repeats.
     pub correlation_id: i32,
     /// When the node sent or received it.
     pub at: u64,
@@ -28,13 +32,18 @@ pub struct Call {
 /// A response and its request.
 #[derive(Clone, Debug)]
 pub struct Reply {
+    /// The request.
     pub call: Call,
+    /// The bytes of the response.
     pub frame: Bytes,
 }
 
+/// A message that a node has sent or received.
 #[derive(Clone, Debug)]
 pub enum Packet {
+    /// A request.
     Request(Call),
+    /// A response, with its request.
     Response(Reply),
 }
 
@@ -81,6 +90,7 @@ impl Call {
         (self.conn, self.correlation_id)
     }
 
+    /// Whether it arrived on a connection of a client.
     pub fn is_from_client(&self) -> bool {
         matches!(conn_role(self.conn), ConnRole::ServesClient)
     }
@@ -95,6 +105,7 @@ impl Reply {
 }
 
 impl Traffic {
+    /// Tracks an input, and returns its message.
     pub fn receive(&mut self, input: &Input, now: u64) -> Option<Packet> {
         if let Input::Closed { conn, .. } = input {
             self.0.remove(conn);
@@ -110,6 +121,7 @@ impl Traffic {
         }
     }
 
+    /// Tracks an effect, and returns its message.
     pub fn send(&mut self, effect: &Effect, now: u64) -> Option<Packet> {
         let Effect::Send { conn, parts } = effect else {
             return None;
@@ -121,6 +133,7 @@ impl Traffic {
         }
     }
 
+    /// Whether no request on the connection awaits a response.
     pub fn is_idle(&self, conn: ConnId) -> bool {
         self.0.get(&conn).is_none_or(VecDeque::is_empty)
     }
@@ -146,10 +159,12 @@ impl Traffic {
 /// The size of a frame's length prefix.
 pub const LENGTH: usize = 4;
 
+/// Decodes the message that follows a header.
 pub fn body<M: trialog_core::wire::Message>(reader: &mut Reader, version: i16) -> Option<M> {
     M::decode(reader, version).ok()
 }
 
+/// Decodes the response in a frame.
 pub fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
     let frame = parts.to_bytes().slice(LENGTH..);
     decode_response::<R>(frame, version)

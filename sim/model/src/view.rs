@@ -39,25 +39,31 @@ pub struct NodeView<'a> {
 /// A partition by topic id, because a recreated topic reuses the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Log {
+    /// The topic's id.
     pub topic: Uuid,
+    /// The partition index.
     pub index: i32,
 }
 
 impl<'a> NodeView<'a> {
+    /// The node, if its process runs.
     pub fn node(&self) -> Option<&'a Node> {
         self.machines.get(self.machine)?.node()
     }
 
+    /// The node's replica of a partition.
     pub fn replica(&self, log: Log) -> Option<&'a Partition> {
         self.node()?
             .partitions()
             .find(log.topic, PartitionIndex(log.index))
     }
 
+    /// The log of that replica.
     pub fn view(&self, log: Log) -> Option<LogView<'a>> {
         self.node()?.store().view(self.replica(log)?.log)
     }
 
+    /// A property of the node.
     pub fn property(&self, key: BrokerKey<i64>) -> i64 {
         self.machines
             .get(self.machine)
@@ -79,6 +85,7 @@ impl<'a> NodeView<'a> {
             })
     }
 
+    /// A partition as violation messages name it.
     pub fn name(&self, log: Log) -> String {
         let topic = self.image.topics.by_id(log.topic);
         let name = topic.map_or_else(|| log.topic.to_string(), |topic| topic.name.to_string());
@@ -107,11 +114,13 @@ impl<'a> NodeView<'a> {
         Some((root, dir))
     }
 
+    /// Whether the node redirects consumers to replicas in their racks.
     pub fn selects_by_rack(&self) -> bool {
         let machine = self.machines.get(self.machine);
         machine.is_some_and(|machine| machine.properties().contains_key("replica.selector.class"))
     }
 
+    /// Whether a broker is unfenced and in this rack.
     pub fn is_in_rack(&self, node: NodeId, rack: &str) -> bool {
         let broker = self.image.brokers.get(&node.0);
         broker.is_some_and(|broker| !broker.fenced && broker.rack.as_deref() == Some(rack))

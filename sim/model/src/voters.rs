@@ -20,7 +20,9 @@ use crate::image::METADATA_LOG;
 /// A change of the voter set that an operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
+    /// Adds a voter.
     Add(Replica),
+    /// Removes a voter.
     Remove(Replica),
     /// From a static quorum to a dynamic one.
     Upgrade,
@@ -29,21 +31,30 @@ pub enum Change {
 /// A voters record that some leader has appended.
 #[derive(Clone, Debug)]
 pub struct Record {
+    /// Its offset in the metadata log.
     pub offset: Offset,
+    /// The epoch of its leader.
     pub epoch: LeaderEpoch,
+    /// The new voter set.
     pub voters: VoterSet,
     /// The host of each voter's first endpoint, by node id.
     pub hosts: BTreeMap<i32, String>,
     /// `None` if it has the same members as its predecessor.
     pub change: Option<Change>,
+    /// The simulated time of its append.
     pub appended_at: u64,
+    /// Its outcome so far.
     pub state: State,
 }
 
+/// The outcome of a voters record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
+    /// It may still be committed.
     Pending,
+    /// A majority has it.
     Committed {
+        /// The simulated time of the commit.
         at: u64,
     },
     /// A later leader has committed without it. Some logs may still have it.
@@ -91,6 +102,7 @@ impl Change {
 }
 
 impl VoterHistory {
+    /// Takes the first voter set from the machines of a new cluster.
     pub fn new(machines: &[Machine]) -> VoterHistory {
         let sets = machines.iter().map(Machine::initial_voters);
         VoterHistory {
@@ -107,19 +119,23 @@ impl VoterHistory {
         self.requested.insert(change);
     }
 
+    /// Every voters record that a leader has appended.
     pub fn records(&self) -> &[Record] {
         &self.records
     }
 
+    /// The latest committed record.
     pub fn last_committed(&self) -> Option<&Record> {
         self.records.iter().rfind(|record| record.is_committed())
     }
 
+    /// The latest committed voter set.
     pub fn committed(&self) -> &VoterSet {
         self.last_committed()
             .map_or(&self.initial, |record| &record.voters)
     }
 
+    /// The records that may still be committed.
     pub fn pending(&self) -> impl Iterator<Item = &Record> + Clone {
         self.records
             .iter()
@@ -362,6 +378,7 @@ impl Record {
         }
     }
 
+    /// Whether the record is committed.
     pub fn is_committed(&self) -> bool {
         matches!(self.state, State::Committed { .. })
     }

@@ -207,10 +207,12 @@ impl Clients {
         // A producer's number in the checker is its client id, until it restarts.
         for id in 0..CLIENT_IDS {
             let Some(producer) = self.producers.iter().find(|producer| producer.id == id) else {
-                checker.add_producer(false, false, trialog_core::wire::batch::Compression::None);
+                checker
+                    .producers
+                    .add(false, false, trialog_core::wire::batch::Compression::None);
                 continue;
             };
-            checker.add_producer(
+            checker.producers.add(
                 producer.idempotent,
                 producer.idempotent || producer.max_in_flight == 1,
                 producer.codec,
@@ -285,7 +287,7 @@ impl Clients {
             clients.push((settings.id, Box::new(admin)));
         }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
-            checker.set_unobserved(topic.id);
+            checker.rollbacks.set_unobserved(topic.id);
         }
         clients
     }

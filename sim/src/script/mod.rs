@@ -39,13 +39,16 @@ pub const COMMANDS: &str = "\
 A scenario is a list of blocks: commands (one per line), `----`, the expected output, and an empty line. Lines that
 begin with # before a block are comments. Without `nodes`, it runs on one node.
 
-  nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are off
-  nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1` upgrades a static one
+  nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are
+                                      off
+  nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1`
+                                      upgrades a static one
   nodes 3 controllers 1 ...           the same with a static quorum of the first nodes; the others are only brokers
   nodes 3 directories 2 ...           the same with two log directories on each node
   log directories 2                   a new node with two log directories
   create TOPIC PARTITIONS [PROPERTY=VALUE...]
-                                      in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or replicas=N
+                                      in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or
+                                      replicas=N
   delete TOPIC | grow TOPIC PARTITIONS | list | init
   produce TOPIC-N [acks=all|1|0] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
   read TOPIC-N [from=OFFSET] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
@@ -60,21 +63,25 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
   damage NODE KIND [TOPIC-N] HOW [COUNT]
-                                      damage the newest such file of a node that is down. KIND is a row of the table of damage, such
-                                      as journal or segment. HOW is missing, empty, shortened, zeroed-end, zeroed, flipped, or older
-                                      (from `back up`). COUNT: begin so many journal records or batches before the end; default 1
+                                      damage the newest such file of a node that is down. KIND is a row of the table of
+                                      damage, such as journal or segment. HOW is missing, empty, shortened, zeroed-end,
+                                      zeroed, flipped, or older (from `back up`). COUNT: begin so many journal records
+                                      or batches before the end; default 1
   back up NODE                        copy its disk
-  bypass journal                      from the next start on, every batch is written to its segment at once, as a large one is
+  bypass journal                      from the next start on, every batch is written to its segment at once, as a large
+                                      one is
 
 In a cluster only:
   on NODE COMMAND                     send the request to that node instead of the leader, or inject the fault there
   crash NODE... | power cut NODE...   they stay down until `start`; without NODE, all fail and restart
   stop NODE... | start NODE... | pause NODE 5s
   boot NODE...                        start, and do not wait until they serve
-  restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level snapshot
+  restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level
+                                      snapshot
   wipe NODE                           replace its disk with a freshly formatted one
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down
-  survivors                           after the only controller has lost its disk: each broker's metadata log, and how often it exited
+  survivors                           after the only controller has lost its disk: each broker's metadata log, and how
+                                      often it exited
   cut off NODE [from NODE] | heal     links between nodes; clients still reach all of them
   settle                              wait until brokers and partitions no longer change
   describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds

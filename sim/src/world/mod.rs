@@ -75,7 +75,8 @@ impl World {
             Some(_) => initial,
             None => broker_key::LOG_RETENTION_CHECK_INTERVAL_MS,
         };
-        env.host.checker.set_retention_delay(env.timeout(delay));
+        let delay = env.timeout(delay);
+        env.host.checker.clocks.set_retention_delay(delay);
         for (id, client) in plan.clients.build(
             &plan.topics,
             env.machines[0].config(),

@@ -234,8 +234,9 @@ fn final_read(there: bool) -> Option<trialog_sim_base::Violation> {
         .env
         .host
         .checker
+        .topics
         .creating(T.topic, "topic-0", 1, TopicRules::default());
-    world.env.host.checker.created(T.topic, 1);
+    world.env.host.checker.topics.created(T.topic, 1);
     let response = world.call(
         None,
         Call::Create {
@@ -250,10 +251,11 @@ fn final_read(there: bool) -> Option<trialog_sim_base::Violation> {
         .env
         .host
         .checker
-        .add_producer(false, true, Compression::None);
+        .producers
+        .add(false, true, Compression::None);
     let timestamp = trialog_sim_base::clock::EPOCH_MS;
     let id = world.env.host.checker.sends(producer, T, timestamp, 12);
-    world.env.host.checker.attempts(&[id], true);
+    world.env.host.checker.producers.attempts(&[id], true);
     if there {
         let value = trialog_sim_base::records::value(id, 12);
         let response = world.call(
@@ -334,8 +336,9 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
         .env
         .host
         .checker
+        .topics
         .creating(T.topic, "topic-0", 1, TopicRules::default());
-    world.env.host.checker.created(T.topic, 1);
+    world.env.host.checker.topics.created(T.topic, 1);
     let topic = trialog_sim_base::names::topic_name(T.topic);
     let response = world.call(
         None,
@@ -397,7 +400,7 @@ fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     world.env.host.clients.slot_mut(1).client = Box::new(admin);
     clients::restart(&mut world.env, 1, true);
     let back = world.env.now;
-    while world.env.host.checker.topic(T.topic).is_none() {
+    while world.env.host.checker.topics.state(T.topic).is_none() {
         assert!(world.env.advance());
     }
     assert!(world.env.now >= back + SECOND);

@@ -118,7 +118,7 @@ impl Accepted {
                 self.leader + 1,
                 self.partition_epoch
             );
-            let subject = model.subject_of_dir(&dir, None);
+            let subject = model.topics.subject_of_dir(&dir, None);
             model.violate_of(subject, Invariant::Isr, message);
         }
         self.was_awaited = true;

@@ -28,7 +28,8 @@ impl Check for Protection {
         // After a power loss, a broker with a relaxed log leaves every ELR.
         let is_guaranteed = (image.features)
             .contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION)
-            && !(image.topics.iter()).any(|topic| model.rules_in(image, topic.id).loose_flush);
+            && !(image.topics.iter())
+                .any(|topic| model.topics.rules_in(image, topic.id).loose_flush);
         for topic in image.topics.iter() {
             let resources = [Resource::topic(topic.name.clone()), Resource::all_brokers()];
             let configured = resources.iter().find_map(|resource| {
@@ -39,7 +40,7 @@ impl Check for Protection {
             });
             let min_isr = configured.unwrap_or(machines[0].config().min_insync_replicas());
             let is_guaranteed =
-                is_guaranteed && min_isr >= 2 && !model.rules_in(image, topic.id).unclean;
+                is_guaranteed && min_isr >= 2 && !model.topics.rules_in(image, topic.id).unclean;
             for (index, state) in &topic.partitions {
                 let is_moving =
                     !(state.adding_replicas.is_empty() && state.removing_replicas.is_empty());
@@ -67,12 +68,15 @@ impl Protection {
 /// Ends the exemption of the damaged replicas that have caught up. Returns whether all have.
 pub fn audit(machines: &[Machine], model: &mut Model) -> bool {
     let now = model.now;
-    model.retain_damaged(|machine, log| {
+    model.corruption.retain_damaged(|machine, log| {
         // A leader may still count on what the previous process had fetched.
         let has_settled = machines[machine].serves() && machines[machine].ready_at + SECOND <= now;
         log == METADATA_LOG || !has_settled || is_behind(machines, machine, log).unwrap_or(false)
     });
-    model.damaged_logs().all(|log| log == METADATA_LOG)
+    model
+        .corruption
+        .damaged_logs()
+        .all(|log| log == METADATA_LOG)
 }
 
 /// Whether a replica is not in sync with a leader that serves; `None` if the machine no longer has that replica.

@@ -40,7 +40,7 @@ impl Check for Registrations {
 
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.had_relaxed_flush |=
-            (image.topics.iter()).any(|topic| model.rules_in(image, topic.id).loose_flush);
+            (image.topics.iter()).any(|topic| model.topics.rules_in(image, topic.id).loose_flush);
         let known = std::mem::replace(&mut self.brokers, image.brokers.keys().copied().collect());
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for (id, broker) in &image.brokers {

@@ -56,7 +56,7 @@ pub struct Replicas {
 
 fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
-    let subject = model.subject_of_dir(&dir, Some(end.0 - 1));
+    let subject = model.topics.subject_of_dir(&dir, Some(end.0 - 1));
     model.violate_of(subject, invariant, format!("{dir}: {what}"));
 }
 
@@ -97,7 +97,8 @@ impl History {
         let end = self.end();
         for id in &self.electable {
             // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
-            if let Some(at) = machine_of(*id).filter(|at| !model.is_damaged(*at, &self.name))
+            if let Some(at) =
+                machine_of(*id).filter(|at| !model.corruption.is_damaged(*at, &self.name))
                 && let Some(node) = machines.get(at).and_then(Machine::node)
                 && let Some(replica) = node.partitions().find(key.0, key.1)
                 && let Some(view) = log(node, replica)
@@ -151,7 +152,7 @@ impl Replicas {
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
             let history = self.histories.entry(key).or_insert_with(|| History {
-                loose_flush: model.rules_in(image, topic).loose_flush,
+                loose_flush: model.topics.rules_in(image, topic).loose_flush,
                 name: image
                     .topics
                     .by_id(topic)
@@ -163,7 +164,7 @@ impl Replicas {
             let is_unclean = partition.leader_epoch.0 > 0
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
-            if is_unclean && model.rules_in(image, topic).unclean {
+            if is_unclean && model.topics.rules_in(image, topic).unclean {
                 history.is_rolled_back = true;
                 model.roll_back(&history.name, Cause::UncleanElection);
             }
@@ -272,7 +273,7 @@ impl Replicas {
             history.unflushed.remove(&machine);
         }
         // It may have lost the records below its checkpointed high watermark, or have older ones.
-        if model.is_damaged(machine, &history.name) && !replica.leads() {
+        if model.corruption.is_damaged(machine, &history.name) && !replica.leads() {
             return;
         }
         let mut fail =
@@ -333,11 +334,13 @@ pub fn under_replicated(image: &Image, machines: &[Machine], model: &Model) -> O
                 return None;
             }
             let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
-            match model.subject_of_dir(&dir, None) {
+            match model.topics.subject_of_dir(&dir, None) {
                 Subject::Partition(tp, _) if is_beyond_repair(image, state, tp, model) => {
                     let mut isr = state.isr.iter().filter_map(|id| machine_of(*id));
-                    (!is_served && can_report(image) && isr.any(|at| !model.is_corrupt_on(at, tp)))
-                        .then_some(dir)
+                    (!is_served
+                        && can_report(image)
+                        && isr.any(|at| !model.corruption.is_corrupt_on(at, tp)))
+                    .then_some(dir)
                 }
                 _ => Some(dir),
             }
@@ -354,8 +357,8 @@ pub fn is_beyond_repair(
     model: &Model,
 ) -> bool {
     let has_intact_leader =
-        machine_of(state.leader.0).is_some_and(|at| !model.is_corrupt_on(at, tp));
-    model.is_corrupt(tp) && !(has_intact_leader && can_report(image))
+        machine_of(state.leader.0).is_some_and(|at| !model.corruption.is_corrupt_on(at, tp));
+    model.corruption.is_corrupt(tp) && !(has_intact_leader && can_report(image))
 }
 
 /// Without directory ids a broker cannot report a corrupt replica.

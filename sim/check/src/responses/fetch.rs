@@ -356,7 +356,7 @@ impl Responses {
         if since > request.arrived && waited > node_view.local_latency_max() {
             let (name, from) = (node_view.name(log), partition.offset);
             model.violate_of(
-                model.subject_of_dir(&name, Some(from)),
+                model.topics.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!(
                     "a fetch of {name} from {from} waited another {} ms after a record became available",
@@ -380,7 +380,7 @@ impl Responses {
         if since.is_some_and(|since| since < request.arrived) {
             let (name, from) = (node_view.name(log), partition.offset);
             model.violate_of(
-                model.subject_of_dir(&name, Some(from)),
+                model.topics.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
             );

@@ -164,7 +164,7 @@ impl Responses {
             return;
         };
         // The files of a tiered log do not give its start.
-        let durable = match model.rules_in(node_view.image, log.topic).tiered {
+        let durable = match model.topics.rules_in(node_view.image, log.topic).tiered {
             true => medium::checkpoint(node_view.disk, (root, &dir), "log-start-offset-checkpoint")
                 .unwrap_or(0),
             false => medium::start(node_view.disk, (root, &dir)),
@@ -233,8 +233,9 @@ impl Responses {
         }
         let node = i32::try_from(node_view.machine + 1).ok();
         if let Some(tp) = model
+            .leaders
             .partition_of(log.topic, log.index)
-            .filter(|tp| model.is_replicated(*tp) && model.leads(*tp, node))
+            .filter(|tp| model.topics.is_replicated(*tp) && model.leads(*tp, node))
         {
             model.deletion_confirmed(tp, start, &confirmed, &state.elr);
         }

@@ -104,7 +104,7 @@ impl Responses {
         if written < before {
             let name = format!("{}-{}", replica.topic, replica.index);
             model.violate_of(
-                model.subject_of_dir(&name, Some(written)),
+                model.topics.subject_of_dir(&name, Some(written)),
                 Invariant::Lost,
                 format!("{name}: the leader's log shrank from {before} to {written} within epoch {epoch}"),
             );

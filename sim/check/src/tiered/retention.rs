@@ -31,20 +31,20 @@ impl TieredModel {
             return Ok(());
         }
         let name = format!("{}-{}", view.topic, view.partition);
-        let Subject::Partition(tp, _) = model.subject_of_dir(&name, None) else {
+        let Subject::Partition(tp, _) = model.topics.subject_of_dir(&name, None) else {
             return Ok(());
         };
         let batches = self.finished(key).flat_map(|segment| &segment.batches);
         let batches = BTreeMap::from_iter(batches.map(|header| (header.next_offset(), header)));
         let is_young = |last: &&BatchHeader| {
-            !(0..model.broker_wall_ms - last.max_timestamp).contains(&config.retention_ms)
+            !(0..model.clocks.wall_ms_max() - last.max_timestamp).contains(&config.retention_ms)
         };
         let kept = batches
             .values()
             .filter(|header| (start..view.start).contains(&header.base_offset));
         let bytes = view.size_bytes() + kept.map(|header| header.size() as u64).sum::<u64>();
-        if start.0 > model.kept_from(tp)
-            && !model.is_rolled_back(tp)
+        if start.0 > model.partitions.kept_from(tp)
+            && !model.rollbacks.includes(tp)
             && batches.get(&start).is_some_and(is_young)
             && !(0..=bytes.cast_signed()).contains(&config.retention_bytes)
         {

@@ -45,7 +45,7 @@ impl Admin {
                     .partitions
                     .iter()
                     .filter(|(topic, count)| {
-                        **count < 5 && cx.checker.topic(**topic) == Some(TopicState::Exists)
+                        **count < 5 && cx.checker.topics.state(**topic) == Some(TopicState::Exists)
                     })
                     .map(|(topic, count)| (*topic, *count))
                     .collect();
@@ -58,10 +58,11 @@ impl Admin {
             3 | 4 => {
                 let doomed = self.settings.deleted_topics.iter();
                 let mut candidates: Vec<TopicNo> = doomed
-                    .filter_map(|doomed| cx.checker.newest_of_name(*doomed))
+                    .filter_map(|doomed| cx.checker.topics.newest_of_name(*doomed))
                     .collect();
                 candidates.extend(EXTRA_TOPICS + 1..=EXTRA_TOPICS + self.created);
-                candidates.retain(|topic| cx.checker.topic(*topic) == Some(TopicState::Exists));
+                candidates
+                    .retain(|topic| cx.checker.topics.state(*topic) == Some(TopicState::Exists));
                 match candidates.is_empty() {
                     true => Task::List,
                     false => {
@@ -73,7 +74,10 @@ impl Admin {
             5 | 6 if !self.trims.is_empty() => {
                 let nth = cx.below(self.trims.len() as u64, 6) as usize;
                 let tp = self.trims[nth];
-                let (from, to) = (cx.checker.kept_from(tp), cx.checker.committed_end(tp));
+                let (from, to) = (
+                    cx.checker.partitions.kept_from(tp),
+                    cx.checker.partitions.committed_end(tp),
+                );
                 // Mostly delete only a little, so that records remain to be checked.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
                 let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
@@ -95,7 +99,7 @@ impl Admin {
     fn configure(&self, cx: &mut Cx<'_>) -> Task {
         let lasting = self.partitions.keys();
         let lasting: Vec<TopicNo> = lasting
-            .filter(|topic| cx.checker.topic(**topic) == Some(TopicState::Exists))
+            .filter(|topic| cx.checker.topics.state(**topic) == Some(TopicState::Exists))
             .copied()
             .collect();
         if lasting.is_empty() {
@@ -138,8 +142,8 @@ impl Admin {
 fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task> {
     let exist = partitions.iter();
     let exist = exist.filter(|(topic, _)| {
-        cx.checker.topic(**topic) == Some(TopicState::Exists)
-            && cx.checker.is_replicated(TopicPartition {
+        cx.checker.topics.state(**topic) == Some(TopicState::Exists)
+            && cx.checker.topics.is_replicated(TopicPartition {
                 topic: **topic,
                 index: 0,
             })

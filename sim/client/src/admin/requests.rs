@@ -32,7 +32,7 @@ impl Admin {
     pub(super) fn send(&mut self, cx: &mut Cx<'_>, task: Task) {
         let sent = SentTask {
             task: task.clone(),
-            expected: cx.checker.expected_topics(),
+            expected: cx.checker.topics.expected(),
         };
         self.busy = match task {
             Task::Configure(topic, name, value) => {
@@ -85,13 +85,14 @@ impl Admin {
                 self.session.request_in(cx, version, &body, sent)
             }
             Task::Create(new) | Task::Wrong(new) => {
-                cx.checker.name_topic(new.id, &topic_name(new.id));
+                cx.checker.topics.declare_name(new.id, &topic_name(new.id));
                 if matches!(sent.task, Task::Create(_)) {
                     let rules = TopicRules {
                         replicated: new.replication_factor > 1,
-                        ..cx.checker.rules_with(&new.configs)
+                        ..cx.checker.topics.rules_with(&new.configs)
                     };
                     cx.checker
+                        .topics
                         .creating(new.id, &topic_name(new.id), new.partitions, rules);
                 }
                 let body = CreateTopicsRequest {
@@ -116,7 +117,7 @@ impl Admin {
                 self.session.request(cx, &body, sent)
             }
             Task::Grow(topic, count) => {
-                cx.checker.growing(topic, count);
+                cx.checker.topics.growing(topic, count);
                 let body = CreatePartitionsRequest {
                     topics: vec![CreatePartitionsTopic {
                         name: topic_name(topic).into(),
@@ -130,7 +131,7 @@ impl Admin {
                 self.session.request(cx, &body, sent)
             }
             Task::Delete(topic) => {
-                cx.checker.deleting(topic);
+                cx.checker.topics.deleting(topic);
                 let by_state = self
                     .session
                     .version(ApiKey::DeleteTopics)
@@ -149,7 +150,7 @@ impl Admin {
                 self.session.request(cx, &body, sent)
             }
             Task::DeleteRecords(tp, offset) => {
-                cx.checker.may_delete(tp, offset);
+                cx.checker.partitions.may_delete(tp, offset);
                 let body = DeleteRecordsRequest {
                     topics: vec![DeleteRecordsTopic {
                         name: topic_name(tp.topic).into(),

@@ -149,12 +149,17 @@ impl Admin {
                             );
                         }
                         // The deletion in a replicated partition was recorded when the response left its leader.
-                        if !cx.checker.is_replicated(*tp) {
-                            cx.checker.records_deleted(*tp, result.low_watermark);
+                        if !cx.checker.topics.is_replicated(*tp) {
+                            cx.checker
+                                .partitions
+                                .records_deleted(*tp, result.low_watermark);
                         }
                         self.done(cx);
                     }
-                    Some(_) if cx.checker.is_corrupt(*tp) || cx.checker.is_rolled_back(*tp) => {
+                    Some(_)
+                        if cx.checker.corruption.is_corrupt(*tp)
+                            || cx.checker.rollbacks.includes(*tp) =>
+                    {
                         self.done(cx)
                     }
                     // A deposed leader does not know what its successor has committed, as in Kafka.
@@ -175,7 +180,7 @@ impl Admin {
                     for topic in &response.topics {
                         let name = topic.name.as_deref().and_then(topic_number);
                         if let Some(topic_no) =
-                            name.and_then(|name| cx.checker.newest_of_name(name))
+                            name.and_then(|name| cx.checker.topics.newest_of_name(name))
                         {
                             self.leaders.learn(topic_no, topic);
                         }
@@ -186,7 +191,7 @@ impl Admin {
                         .filter(|topic| topic.error_code == ErrorCode::NONE)
                         .filter_map(|topic| {
                             let name = topic_number(topic.name.as_deref()?)?;
-                            let number = cx.checker.newest_of_name(name).unwrap_or(name);
+                            let number = cx.checker.topics.newest_of_name(name).unwrap_or(name);
                             Some((number, i32::try_from(topic.partitions.len()).ok()?))
                         })
                         .collect();
@@ -209,7 +214,7 @@ impl Admin {
     }
 
     fn grown(&mut self, cx: &mut Cx<'_>, topic: TopicNo, partitions: i32) {
-        cx.checker.created(topic, partitions);
+        cx.checker.topics.created(topic, partitions);
         self.partitions.insert(topic, partitions);
         self.done(cx);
     }
@@ -218,14 +223,18 @@ impl Admin {
     fn moved(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
         self.done(cx);
         if self.trims.contains(&tp) {
-            let offset = cx.checker.kept_from(tp).min(cx.checker.committed_end(tp));
+            let offset = cx
+                .checker
+                .partitions
+                .kept_from(tp)
+                .min(cx.checker.partitions.committed_end(tp));
             self.tasks.push_front(Task::DeleteRecords(tp, offset));
             self.next = cx.now;
         }
     }
 
     fn deleted(&mut self, cx: &mut Cx<'_>, topic: TopicNo) {
-        cx.checker.deleted(topic);
+        cx.checker.topics.deleted(topic);
         self.partitions.remove(&topic);
         self.done(cx);
         // Sometimes recreate a deleted topic immediately.

@@ -59,7 +59,7 @@ impl Consumer {
         let orphans = &mut self.orphans;
         self.positions.retain(|tp, _| {
             let deleted = matches!(
-                checker.topic(tp.topic),
+                checker.topics.state(tp.topic),
                 Some(TopicState::Deleting | TopicState::Gone)
             );
             if deleted {
@@ -133,7 +133,7 @@ impl Consumer {
                 // Without a copy, the local log and its pending uploads begin at the log start.
                 let query = match query {
                     OffsetQuery::Tiered(EARLIEST_PENDING_UPLOAD)
-                        if cx.checker.rules(tp.topic).tiered
+                        if cx.checker.topics.rules(tp.topic).tiered
                             && !(result.offset == -1 && cx.checker.was_tiering_disabled(tp)) =>
                     {
                         &OffsetQuery::EarliestLocal
@@ -155,7 +155,7 @@ impl Consumer {
                         }
                     }
                     OffsetQuery::Latest => {
-                        let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+                        let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
                         let committed = bounds.committed;
                         if result.offset < committed && exists {
                             cx.checker.violate_of(
@@ -186,7 +186,7 @@ impl Consumer {
                         target: *target,
                         response: (result.offset >= 0).then_some((result.offset, result.timestamp)),
                         bounds: *bounds,
-                        delete_limit: cx.checker.kept_from(tp),
+                        delete_limit: cx.checker.partitions.kept_from(tp),
                     }),
                 }
             }
@@ -288,15 +288,15 @@ impl Consumer {
             return;
         }
         let overdue = requested.iter().find(|(tp, from, bounds)| {
-            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+            let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
             // A new leader of a replicated partition first has to learn the high watermark from its followers.
-            let is_known = !cx.checker.is_replicated(*tp);
+            let is_known = !cx.checker.topics.is_replicated(*tp);
             // `check/responses` covers the remote records, because it sees the cache.
             (cx.checker.copied_end(*tp)..bounds.committed).contains(from)
-                && !cx.checker.is_rolled_back(*tp)
+                && !cx.checker.rollbacks.includes(*tp)
                 && exists
                 && is_known
-                && !cx.checker.is_corrupt(*tp)
+                && !cx.checker.corruption.is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
             cx.checker.violate(
@@ -333,8 +333,8 @@ impl Consumer {
             if self.leaders.drop_preferred(tp) {
                 return false;
             }
-            let kept = cx.checker.kept_from(tp);
-            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+            let kept = cx.checker.partitions.kept_from(tp);
+            let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
             let committed = bounds.committed;
             // The node may have become a follower with a shorter log since the request was sent. Kafka's followers serve Fetch 11 and
             // later (`FetchParams.fetchOnlyLeader`), do not fence a request without an epoch (`Partition.checkCurrentLeaderEpoch`), and
@@ -343,7 +343,7 @@ impl Consumer {
                 && self.leaders.epoch_of(cx, tp) < 0
                 && !cx.checker.leads(tp, self.session.node());
             if (kept..=committed).contains(&from)
-                && !cx.checker.has_retention(tp)
+                && !cx.checker.topics.has_retention(tp)
                 && exists
                 && !may_be_from_follower
             {
@@ -408,7 +408,10 @@ impl Consumer {
         // Also read the records committed while the response was in transit, and the `acks=1` records that are not synced yet.
         let caught_up = self.settings.verifies
             && next == from
-            && next >= result.high_watermark.max(cx.checker.known_end(tp));
+            && next
+                >= result
+                    .high_watermark
+                    .max(cx.checker.partitions.known_end(tp));
         if caught_up {
             position.done = true;
             cx.checker.read_to_end(tp, position.start, next);

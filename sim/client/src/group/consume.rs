@@ -596,8 +596,8 @@ impl GroupConsumer {
 
     /// The records at its position are deleted: it resets to the earliest offset.
     fn out_of_range(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, from: i64, bounds: Bounds) {
-        let kept = cx.checker.kept_from(tp);
-        if (kept..=bounds.committed).contains(&from) && !cx.checker.has_retention(tp) {
+        let kept = cx.checker.partitions.kept_from(tp);
+        if (kept..=bounds.committed).contains(&from) && !cx.checker.topics.has_retention(tp) {
             let (name, committed) = (self.name(), bounds.committed);
             let message = format!(
                 "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {committed}"

@@ -589,7 +589,8 @@ impl Client for GroupConsumer {
     fn is_done(&self, checker: &Checker) -> bool {
         let settled = |(tp, position): (&TopicPartition, &Position)| {
             checker.may_be_unavailable(*tp)
-                || (position.has_response && position.is_committed_to(checker.committed_end(*tp)))
+                || (position.has_response
+                    && position.is_committed_to(checker.partitions.committed_end(*tp)))
         };
         if self.away_until == u64::MAX {
             return true;

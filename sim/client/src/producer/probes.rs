@@ -20,7 +20,7 @@ impl Producer {
         }
         let may_delete = self.settings.trimmed_topics.contains(&tp.topic)
             && end <= DELETED_MAX
-            && !cx.checker.is_replicated(tp);
+            && !cx.checker.topics.is_replicated(tp);
         match cx.below(8, 90) {
             0 => {
                 let partition = ListOffsetsPartition {
@@ -41,7 +41,7 @@ impl Producer {
                 self.session.request(cx, &request, Tag::Probe);
             }
             1 | 2 if may_delete => {
-                cx.checker.may_delete(tp, end);
+                cx.checker.partitions.may_delete(tp, end);
                 let partition = DeleteRecordsPartition {
                     partition_index: tp.index,
                     offset: end,

@@ -110,7 +110,7 @@ impl Producer {
             .keys()
             .filter(|tp| {
                 matches!(
-                    cx.checker.topic(tp.topic),
+                    cx.checker.topics.state(tp.topic),
                     Some(TopicState::Deleting | TopicState::Gone)
                 )
             })
@@ -119,7 +119,7 @@ impl Producer {
         for tp in gone {
             if let Some(partition) = self.partitions.remove(&tp) {
                 for batch in partition.queue {
-                    cx.checker.gave_up(&batch.ids());
+                    cx.checker.producers.gave_up(&batch.ids());
                 }
             }
             self.orphans.push(tp);
@@ -141,7 +141,7 @@ impl Producer {
         }
         let orphans = std::mem::take(&mut self.orphans);
         for tp in orphans {
-            match cx.checker.successor(tp.topic) {
+            match cx.checker.topics.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
                     self.partitions
@@ -159,11 +159,11 @@ impl Producer {
 
     /// Checks that MESSAGE_TOO_LARGE is returned exactly for batches above the topic's limit.
     fn check_size(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, serial: u64, error: ErrorCode) {
-        let rules = cx.checker.rules(tp.topic);
+        let rules = cx.checker.topics.rules(tp.topic);
         let (Some(limit), None) = (rules.max_message_bytes, rules.compression) else {
             return;
         };
-        if cx.checker.topic(tp.topic) != Some(TopicState::Exists) {
+        if cx.checker.topics.state(tp.topic) != Some(TopicState::Exists) {
             return;
         }
         let Some(size) = self.batch(tp, serial).map(|batch| batch.size) else {
@@ -231,7 +231,7 @@ impl Producer {
             || error == ErrorCode::INVALID_PRODUCER_EPOCH
         {
             // In a recreated topic, a late batch of an earlier epoch may have been the producer's first.
-            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+            let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
             let known = self
                 .partitions
                 .get(&tp)
@@ -266,7 +266,7 @@ impl Producer {
             self.schedule_retry(cx.now, tp, serial);
         } else {
             if let Some(batch) = self.take(tp, serial) {
-                cx.checker.rejected(&batch.ids());
+                cx.checker.producers.rejected(&batch.ids());
                 self.give_up(cx, tp, true);
             }
         }

@@ -30,8 +30,11 @@ const DELETE: i8 = 1;
 /// A change of one topic that an admin requests.
 #[derive(Clone, Debug)]
 pub enum Change {
+    /// Creates a topic with this many partitions and these properties.
     Create(String, i32, BTreeMap<String, String>),
+    /// Deletes a topic.
     Delete(String),
+    /// Raises a topic's partition count.
     Grow(String, i32),
     /// Properties and their new values; `None`: the default.
     Configure(String, Vec<(String, Option<String>)>),
@@ -40,6 +43,7 @@ pub enum Change {
 }
 
 impl Change {
+    /// The name of the topic.
     pub fn topic(&self) -> &str {
         match self {
             Change::Create(name, ..)

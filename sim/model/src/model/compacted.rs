@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::records::{self, Key, RecordId};
-use trialog_sim_base::{Invariant, Subject};
 
 use crate::Model;
 
@@ -22,13 +22,11 @@ pub struct History {
 }
 
 impl Model {
-    /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
-    pub fn was_compacted(&self, dir: &str) -> bool {
-        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
-    }
-
+    /// Whether the model collects the committed records of this partition.
     pub fn records_history(&self, tp: TopicPartition) -> bool {
-        self.rules(tp.topic).compact && !self.is_rolled_back(tp) && !self.is_gone(tp.topic)
+        self.topics.rules(tp.topic).compact
+            && !self.rollbacks.includes(tp)
+            && !self.topics.is_gone(tp.topic)
     }
 
     /// While no intact replica can lead, the history grows but nothing is compared with it.
@@ -48,7 +46,7 @@ impl Model {
     /// Whether compaction may have removed the record `id` from this offset, now or later.
     pub fn may_be_compacted(&self, tp: TopicPartition, offset: i64, id: RecordId) -> bool {
         if !self.has_history(tp) {
-            return self.rules(tp.topic).compact;
+            return self.topics.rules(tp.topic).compact;
         }
         self.compacted.get(&tp).is_some_and(|history| {
             offset < history.complete_from
@@ -59,10 +57,10 @@ impl Model {
 
     /// Checks that `reader` was allowed to find no record at these offsets.
     pub fn skipped(&mut self, reader: &str, tp: TopicPartition, offsets: Range<i64>) {
-        if offsets.is_empty() || self.is_rolled_back(tp) || self.is_gone(tp.topic) {
+        if offsets.is_empty() || self.rollbacks.includes(tp) || self.topics.is_gone(tp.topic) {
             return;
         }
-        if !self.rules(tp.topic).compact {
+        if !self.topics.rules(tp.topic).compact {
             let Range { start, end } = offsets;
             let message = format!(
                 "{reader} fetched {tp} at offset {start} and got offset {end}",
@@ -94,8 +92,10 @@ impl Model {
             let what = "which no replica held as committed before a cleaning pass".to_owned();
             return Some((Invariant::Lost, what));
         };
-        let (rules, key) = (self.rules(tp.topic), Key::of(id));
-        let age_ms = self.timestamp(tp, id).map(|at| self.broker_wall_ms - at);
+        let (rules, key) = (self.topics.rules(tp.topic), Key::of(id));
+        let age_ms = self
+            .timestamp(tp, id)
+            .map(|at| self.clocks.wall_ms_max() - at);
         if let Some(age_ms) = age_ms.filter(|age| (*age).max(0) < rules.min_compaction_lag_ms) {
             let what = format!("although {id} is {age_ms} ms old, below min.compaction.lag.ms");
             return Some((Invariant::Compaction, what));
@@ -107,11 +107,11 @@ impl Model {
             let what = format!("although {id} is the latest committed value of {key}");
             return Some((Invariant::Lost, what));
         }
-        let sent_at = self.sent_at(id)?;
+        let sent_at = self.producers.sent_at(id)?;
         let age_ms = ((self.now - sent_at) / MILLISECOND).cast_signed();
         // A node's clock may run 1 % fast, or jump.
         let is_early = age_ms + age_ms / 50 < rules.delete_retention_ms
-            && self.clock_set.last().is_none_or(|at| *at < sent_at);
+            && self.clocks.jumps().last().is_none_or(|at| *at < sent_at);
         is_early.then(|| {
             let what = format!("although the tombstone {id} was sent only {age_ms} ms ago, within delete.retention.ms");
             (Invariant::Compaction, what)

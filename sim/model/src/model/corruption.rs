@@ -1,5 +1,7 @@
 //! The replicas whose files a fault has corrupted or damaged. Only such a replica is exempt from checks, unless no intact one can lead.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use trialog_sim_base::Subject;
 use trialog_sim_base::damage::{Damage, Outcome, Scope};
 use trialog_sim_base::ids::TopicPartition;
@@ -9,33 +11,24 @@ use trialog_sim_base::net::MachineId;
 use crate::Model;
 use crate::image::METADATA_LOG;
 
-impl Model {
+/// The replicas that are corrupt, damaged or under repair.
+#[derive(Clone, Debug, Default)]
+pub struct Corruption {
+    /// The machines on which a partition has a corrupt record or auxiliary file. Their records may be unavailable, but never wrong.
+    corrupt: BTreeMap<TopicPartition, BTreeSet<MachineId>>,
+    /// The logs, by name, that the table of damage has hit and that have not caught up since.
+    damaged: BTreeSet<(MachineId, String)>,
+    /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
+    replaced: BTreeSet<(MachineId, TopicPartition)>,
+    /// Partitions with a corrupt time index: a lookup by timestamp may skip a segment.
+    corrupt_time_indexes: BTreeSet<TopicPartition>,
+}
+
+impl Corruption {
     /// A fault corrupted a record or an auxiliary file of this replica. Requests that need it may fail indefinitely.
     pub fn replica_corrupted(&mut self, machine: MachineId, tp: TopicPartition) {
         self.corrupt.entry(tp).or_default().insert(machine);
         self.replaced.remove(&(machine, tp));
-    }
-
-    /// The table of damage has hit the log with this name.
-    pub fn note_damage(&mut self, machine: MachineId, log: &str, damage: &Damage) {
-        self.damaged.insert((machine, log.to_owned()));
-        let Subject::Partition(tp, _) = self.subject_of_dir(log, None) else {
-            return;
-        };
-        // Recovery reads only a part of a log, so damage to one of its files can outlast it.
-        let kind = damage.cell.kind;
-        if kind.scope() == Scope::Partition && !kind.is_folder() {
-            self.replica_corrupted(machine, tp);
-        }
-        match damage.outcome {
-            Outcome::WrongLookups => self.time_index_corrupted(tp),
-            Outcome::Undeleted | Outcome::OlderLog => {
-                self.partitions
-                    .entry(tp)
-                    .and_modify(|partition| partition.deleted_end = 0);
-            }
-            _ => {}
-        }
     }
 
     /// Whether the log with this name is damaged on the machine, and has not caught up since. The metadata log counts until it is replaced.
@@ -89,13 +82,6 @@ impl Model {
         self.corrupt_time_indexes.contains(&tp)
     }
 
-    /// A fault corrupted a checkpoint of log start offsets, so deleted records may reappear.
-    pub fn start_offsets_corrupted(&mut self) {
-        for partition in self.partitions.values_mut() {
-            partition.deleted_end = 0;
-        }
-    }
-
     /// Whether the replica on this machine has a corrupt file.
     #[must_use]
     pub fn is_corrupt_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
@@ -115,19 +101,44 @@ impl Model {
     pub fn has_corrupt_replica(&self, machine: MachineId) -> bool {
         self.corrupt.values().any(|on| on.contains(&machine))
     }
+}
+
+impl Model {
+    /// The table of damage has hit the log with this name.
+    pub fn note_damage(&mut self, machine: MachineId, log: &str, damage: &Damage) {
+        self.corruption.damaged.insert((machine, log.to_owned()));
+        let Subject::Partition(tp, _) = self.topics.subject_of_dir(log, None) else {
+            return;
+        };
+        // Recovery reads only a part of a log, so damage to one of its files can outlast it.
+        let kind = damage.cell.kind;
+        if kind.scope() == Scope::Partition && !kind.is_folder() {
+            self.corruption.replica_corrupted(machine, tp);
+        }
+        match damage.outcome {
+            Outcome::WrongLookups => self.corruption.time_index_corrupted(tp),
+            Outcome::Undeleted | Outcome::OlderLog => {
+                if let Some(partition) = self.partitions.get_mut(&tp) {
+                    partition.deleted_end = 0;
+                }
+            }
+            _ => {}
+        }
+    }
 
     /// Whether a replica of this partition is corrupt, and no intact one can take over. Its records may then be unavailable for good.
     #[must_use]
     pub fn may_be_unavailable(&self, tp: TopicPartition) -> bool {
         let successors = self.leaders.successors.get(&tp).into_iter().flatten();
         let mut successors = successors.filter_map(|id| machine_of(*id));
-        self.is_corrupt(tp) && successors.all(|machine| self.is_corrupt_on(machine, tp))
+        self.corruption.is_corrupt(tp)
+            && successors.all(|machine| self.corruption.is_corrupt_on(machine, tp))
     }
 
     /// Whether the files of the log with this name, on this machine, may differ from what its node has written.
     #[must_use]
     pub fn is_dir_corrupt(&self, machine: MachineId, dir: &str) -> bool {
-        self.is_damaged(machine, dir)
-            || matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.is_corrupt_on(machine, tp))
+        self.corruption.is_damaged(machine, dir)
+            || matches!(self.topics.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.corruption.is_corrupt_on(machine, tp))
     }
 }

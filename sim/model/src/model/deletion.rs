@@ -6,49 +6,21 @@ use trialog_sim_base::records::RecordId;
 use crate::Model;
 
 impl Model {
-    /// Sets the time until a node's first retention check, in nanoseconds.
-    pub fn set_retention_delay(&mut self, delay: u64) {
-        // A node's clock may run fast.
-        self.first_retention_check = delay - delay / 100;
-    }
-
-    /// Whether retention may delete records of this partition.
-    #[must_use]
-    pub fn has_retention(&self, tp: TopicPartition) -> bool {
-        self.rules(tp.topic).has_retention()
-    }
-
-    /// The first offset that must still exist, unless retention has deleted it: see [`Model::has_retention`].
-    #[must_use]
-    pub fn kept_from(&self, tp: TopicPartition) -> i64 {
-        self.partitions
-            .get(&tp)
-            .map_or(0, |partition| partition.delete_limit)
-    }
-
-    /// The records below `offset` may be deleted, by a DeleteRecords request or by retention.
-    pub fn may_delete(&mut self, tp: TopicPartition, offset: i64) {
-        let partition = self.partitions.entry(tp).or_default();
-        partition.delete_limit = partition.delete_limit.max(offset);
-    }
-
-    /// A response confirmed that the records below `offset` are deleted.
-    pub fn records_deleted(&mut self, tp: TopicPartition, offset: i64) {
-        let partition = self.partitions.entry(tp).or_default();
-        partition.deleted_end = partition.deleted_end.max(offset);
-    }
-
     /// True if an earlier attempt to write `id` may lie below the log start offset of the leader that rejected its retry.
     ///
     /// A replica that fell behind the leader's log start offset forgets all producers (Kafka's `UnifiedLog.truncateFullyAndStartAt`) and learns
     /// only of the remaining batches.
     #[must_use]
     pub fn was_attempt_deleted(&self, tp: TopicPartition, id: RecordId) -> bool {
-        let Some(partition) = self.partitions.get(&tp).filter(|_| self.is_replicated(tp)) else {
+        let Some(partition) = self
+            .partitions
+            .get(&tp)
+            .filter(|_| self.topics.is_replicated(tp))
+        else {
             return false;
         };
         let start = partition.start_at_rejection;
-        let sends = &self.producers[id.producer as usize].sends;
+        let sends = &self.producers.all()[id.producer as usize].sends;
         if let Some(offset) = sends[id.nth as usize].first_offset {
             return offset < start;
         }
@@ -70,24 +42,26 @@ impl Model {
     /// Whether the next leader may lack the producer state of the record at `offset`. As in Kafka, a follower that replicates a log after the
     /// record was deleted learns only of the remaining batches.
     pub(super) fn may_be_forgotten(&self, tp: TopicPartition, offset: i64) -> bool {
-        let kept = self.kept_from(tp);
+        let kept = self.partitions.kept_from(tp);
         let is_deleted = offset < kept || self.premature_deletion(tp, kept, offset + 1).is_none();
-        self.is_replicated(tp) && is_deleted
+        self.topics.is_replicated(tp) && is_deleted
     }
 
     /// Explains why retention cannot have deleted all of `from..to`: its last unexpired record is followed by less than `retention.bytes`.
     pub fn premature_deletion(&self, tp: TopicPartition, from: i64, to: i64) -> Option<String> {
-        let rules = self.rules(tp.topic);
+        let rules = self.topics.rules(tp.topic);
         if !rules.has_retention() {
             return Some(String::new());
         }
-        if self.now < self.first_retention_check {
+        if !self.clocks.is_retention_due(self.now) {
             return Some(", and no retention check was due yet".to_owned());
         }
         let partition = self.partitions.get(&tp)?;
         let old = |id: RecordId| {
             rules.retention_ms.is_some_and(|kept| {
-                let age = self.timestamp(tp, id).map(|at| self.broker_wall_ms - at);
+                let age = self
+                    .timestamp(tp, id)
+                    .map(|at| self.clocks.wall_ms_max() - at);
                 age.is_none_or(|age| age > kept)
             })
         };
@@ -109,11 +83,15 @@ impl Model {
 
     /// An upper bound of the bytes that the log can ever have had after `offset`.
     fn bytes_after(&self, tp: TopicPartition, offset: i64) -> u64 {
-        let sends = self.producers.iter().flat_map(|producer| &producer.sends);
+        let sends = self
+            .producers
+            .all()
+            .iter()
+            .flat_map(|producer| &producer.sends);
         sends
             .filter(|send| {
                 send.to.index == tp.index
-                    && (send.to == tp || self.may_reach_successor(send.to, tp))
+                    && (send.to == tp || self.topics.may_reach_successor(send.to, tp))
             })
             .filter(|send| {
                 send.attempts > 1

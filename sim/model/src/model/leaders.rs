@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
-use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition, name_of};
-use trialog_sim_base::net::MachineId;
+use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 
-use crate::{Model, Names};
+use crate::Model;
 
 /// The partition leaders in the newest metadata.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leaders {
+pub struct Leaders {
     partitions: BTreeMap<TopicPartition, i32>,
     topics: BTreeMap<Uuid, TopicNo>,
     /// The eligible leader replicas, where there are any.
@@ -21,6 +20,15 @@ pub(super) struct Leaders {
     pub(super) successors: BTreeMap<TopicPartition, Vec<i32>>,
     /// The leaders of the offsets topic, by partition index. They are the group coordinators.
     coordinators: Vec<i32>,
+}
+
+impl Leaders {
+    /// The number of a partition, if a simulated client has created its topic and the topic still exists.
+    pub fn partition_of(&self, topic: Uuid, index: i32) -> Option<TopicPartition> {
+        self.topics
+            .get(&topic)
+            .map(|&topic| TopicPartition { topic, index })
+    }
 }
 
 impl Model {
@@ -34,7 +42,7 @@ impl Model {
             .values()
             .all(|broker| !broker.log_dirs.is_empty());
         for topic in image.topics.iter() {
-            let Some(number) = self.topic_named(&topic.name) else {
+            let Some(number) = self.topics.named(&topic.name) else {
                 continue;
             };
             topics.insert(topic.id, number);
@@ -77,7 +85,7 @@ impl Model {
     #[must_use]
     pub fn bounds_at(&self, tp: TopicPartition, node: Option<i32>) -> Bounds {
         match self.leads(tp, node) {
-            true => self.bounds(tp),
+            true => self.partitions.bounds(tp),
             false => Bounds::default(),
         }
     }
@@ -85,7 +93,7 @@ impl Model {
     /// Whether `node`, which responds as the leader of a partition, is still its leader.
     #[must_use]
     pub fn leads(&self, tp: TopicPartition, node: Option<i32>) -> bool {
-        !self.is_replicated(tp) || self.leaders.partitions.get(&tp).copied() == node
+        !self.topics.is_replicated(tp) || self.leaders.partitions.get(&tp).copied() == node
     }
 
     /// The leader confirms that the `live` replicas have deleted the records below `start`.
@@ -99,7 +107,7 @@ impl Model {
         live: &[i32],
         elr: &[i32],
     ) {
-        let model = self.partitions.entry(tp).or_default();
+        let model = self.partitions.entry(tp);
         let eligible = self.leaders.eligible.get(&tp).into_iter().flatten();
         for node in eligible.chain(elr).filter(|node| !live.contains(node)) {
             model
@@ -107,7 +115,7 @@ impl Model {
                 .entry(*node)
                 .or_insert(model.deleted_end);
         }
-        self.records_deleted(tp, start);
+        self.partitions.records_deleted(tp, start);
     }
 
     /// Whether `node` coordinates the group. An isolated coordinator keeps responding to members that its successor has evicted. `None` stands
@@ -115,45 +123,13 @@ impl Model {
     #[must_use]
     pub fn coordinates(&self, group: GroupNo, node: Option<i32>) -> bool {
         let leaders = &self.leaders.coordinators;
-        let at = partition_for(self.names.group(group), leaders.len().max(1)).0;
+        let at = partition_for(self.topics.names.group(group), leaders.len().max(1)).0;
         let leader = usize::try_from(at).ok().and_then(|at| leaders.get(at));
         leader.is_none_or(|leader| Some(*leader) == node)
     }
 
-    /// The number of a partition, if a simulated client has created its topic and the topic still exists.
-    pub fn partition_of(&self, topic: Uuid, index: i32) -> Option<TopicPartition> {
-        self.leaders
-            .topics
-            .get(&topic)
-            .map(|&topic| TopicPartition { topic, index })
-    }
-
     /// Learns the machine of each single-replica partition, unless `image` is outdated.
     pub fn observe_hosts(&mut self, image: &Image) {
-        if self.hosts_offset < Some(image.offset) {
-            self.hosts_offset = Some(image.offset);
-            self.hosts = hosts(image, &self.names);
-        }
+        self.hosts.observe(image, &self.topics.names);
     }
-
-    /// Whether the partition is on this machine, or not known to be on another one.
-    pub(super) fn is_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
-        let host = self.hosts.get(&(name_of(tp.topic), tp.index));
-        host.is_none_or(|home| *home == machine)
-    }
-}
-
-/// The machine of each single-replica partition. Node ids count from 1, machines from 0.
-fn hosts(image: &Image, names: &Names) -> BTreeMap<(TopicNo, i32), MachineId> {
-    let topics = image.topics.iter();
-    let numbered = topics.filter_map(|topic| Some((names.topic_number(&topic.name)?, topic)));
-    let hosts = numbered.flat_map(|(number, topic)| {
-        let partitions = topic.partitions.iter();
-        let single = partitions.filter(|(_, partition)| partition.replicas.len() == 1);
-        single.filter_map(move |(index, partition)| {
-            let node = usize::try_from(*partition.replicas.first()?).ok()?;
-            Some(((number, *index), node.checked_sub(1)?))
-        })
-    });
-    hosts.collect()
 }

@@ -1,6 +1,7 @@
-//! The model of one partition: the record at each offset, and the offsets up to which records are guaranteed.
+//! The model of each partition: the record at each offset, and the offsets up to which records are guaranteed.
 
 use std::collections::BTreeMap;
+use trialog_sim_base::ids::{Bounds, TopicPartition};
 
 use trialog_sim_base::records::RecordId;
 
@@ -24,7 +25,7 @@ pub struct PartitionModel {
     /// The greatest log start offset of a leader that rejected a batch.
     pub start_at_rejection: i64,
     /// How often its committed records may have been rolled back.
-    pub(super) rollbacks: u32,
+    rollbacks: u32,
     /// The range of offsets that the final consumer read.
     pub final_range: Option<(i64, i64)>,
 }
@@ -53,10 +54,125 @@ impl PartitionModel {
         self.cells.drain(end..).flatten().collect()
     }
 
+    /// Forgets all records and guarantees.
+    pub(super) fn roll_back(&mut self) {
+        self.cells.clear();
+        self.committed_end = 0;
+        self.written_end = 0;
+        self.deleted_end = 0;
+        self.rollbacks += 1;
+    }
+
     /// The known records with their offsets, in order.
     pub fn known(&self) -> impl Iterator<Item = (i64, RecordId)> {
         (0_i64..)
             .zip(&self.cells)
             .filter_map(|(offset, id)| Some((offset, (*id)?)))
+    }
+}
+
+/// The partitions that clients have used.
+#[derive(Clone, Debug, Default)]
+pub struct Partitions {
+    logs: BTreeMap<TopicPartition, PartitionModel>,
+    /// The leaders' log end offsets at the start of the final read; empty until then.
+    final_ends: BTreeMap<TopicPartition, i64>,
+}
+
+impl Partitions {
+    /// One past the last offset that must survive every fault.
+    #[must_use]
+    pub fn committed_end(&self, tp: TopicPartition) -> i64 {
+        self.logs
+            .get(&tp)
+            .map_or(0, |partition| partition.committed_end)
+    }
+
+    /// One past the last offset that is known to hold a record since the last power loss. The high watermark has reached it, or soon will.
+    #[must_use]
+    pub fn known_end(&self, tp: TopicPartition) -> i64 {
+        self.logs.get(&tp).map_or(0, |partition| {
+            let known = partition.known().last().map_or(0, |(offset, _)| offset + 1);
+            known.max(self.final_ends.get(&tp).copied().unwrap_or(0))
+        })
+    }
+
+    /// The bounds that the response to a request sent now must respect.
+    #[must_use]
+    pub fn bounds(&self, tp: TopicPartition) -> Bounds {
+        let partition = self.logs.get(&tp);
+        Bounds {
+            committed: partition.map_or(0, |partition| partition.committed_end),
+            deleted: partition.map_or(0, |partition| partition.deleted_end),
+        }
+    }
+
+    /// The final read of `tp` begins. It waits for the records below `log_end`, so that a late commit is not taken for a loss.
+    pub fn begin_final_read(&mut self, tp: TopicPartition, log_end: i64) {
+        self.final_ends.insert(tp, log_end);
+    }
+
+    /// The first offset that must still exist, unless retention has deleted it.
+    #[must_use]
+    pub fn kept_from(&self, tp: TopicPartition) -> i64 {
+        self.logs
+            .get(&tp)
+            .map_or(0, |partition| partition.delete_limit)
+    }
+
+    /// The records below `offset` may be deleted, by a DeleteRecords request or by retention.
+    pub fn may_delete(&mut self, tp: TopicPartition, offset: i64) {
+        let partition = self.logs.entry(tp).or_default();
+        partition.delete_limit = partition.delete_limit.max(offset);
+    }
+
+    /// A response confirmed that the records below `offset` are deleted.
+    pub fn records_deleted(&mut self, tp: TopicPartition, offset: i64) {
+        let partition = self.logs.entry(tp).or_default();
+        partition.deleted_end = partition.deleted_end.max(offset);
+    }
+
+    /// How often `tp` was rolled back. Observations from before the last time are void.
+    pub fn rollback_count(&self, tp: TopicPartition) -> u32 {
+        self.logs
+            .get(&tp)
+            .map_or(0, |partition| partition.rollbacks)
+    }
+
+    /// A fault corrupted a checkpoint of log start offsets, so deleted records may reappear.
+    pub fn start_offsets_corrupted(&mut self) {
+        for partition in self.logs.values_mut() {
+            partition.deleted_end = 0;
+        }
+    }
+
+    /// Whether the final read of `tp` has begun.
+    pub fn is_in_final_read(&self, tp: TopicPartition) -> bool {
+        self.final_ends.contains_key(&tp)
+    }
+
+    /// The model of a partition, if a client has used it.
+    pub fn get(&self, tp: &TopicPartition) -> Option<&PartitionModel> {
+        self.logs.get(tp)
+    }
+
+    /// As [`Partitions::get`], for a change.
+    pub fn get_mut(&mut self, tp: &TopicPartition) -> Option<&mut PartitionModel> {
+        self.logs.get_mut(tp)
+    }
+
+    /// The model of a partition, which is empty at its first use.
+    pub fn entry(&mut self, tp: TopicPartition) -> &mut PartitionModel {
+        self.logs.entry(tp).or_default()
+    }
+
+    /// The partitions with their models, in order.
+    pub fn iter(&self) -> impl Iterator<Item = (&TopicPartition, &PartitionModel)> {
+        self.logs.iter()
+    }
+
+    /// The partitions, in order.
+    pub fn keys(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.logs.keys()
     }
 }

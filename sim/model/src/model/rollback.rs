@@ -11,7 +11,6 @@ use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::{Invariant, Subject};
 
-use super::history::SendState;
 use crate::Model;
 
 /// The setting that permits a loss.
@@ -43,8 +42,9 @@ impl Cause {
     }
 }
 
+/// The rollbacks so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rollbacks {
+pub struct Rollbacks {
     partitions: BTreeMap<TopicPartition, Cause>,
     /// When each partition last lost its only replica.
     emptied: BTreeMap<TopicPartition, u64>,
@@ -55,6 +55,27 @@ pub(super) struct Rollbacks {
 }
 
 impl Rollbacks {
+    /// The setting that permitted the first rollback of `tp`.
+    pub fn cause(&self, tp: TopicPartition) -> Option<Cause> {
+        self.partitions.get(&tp).copied()
+    }
+
+    /// Has `tp` lost its only replica since the time `since`?
+    pub fn was_emptied(&self, tp: TopicPartition, since: u64) -> bool {
+        self.emptied.get(&tp).is_some_and(|at| since <= *at)
+    }
+
+    /// Only producers without idempotence use `topic` before the final read.
+    pub fn set_unobserved(&mut self, topic: TopicNo) {
+        self.unobserved.insert(topic);
+    }
+
+    /// May `tp` have lost committed records?
+    #[must_use]
+    pub fn includes(&self, tp: TopicPartition) -> bool {
+        self.partitions.contains_key(&tp)
+    }
+
     pub(super) fn exempt(&self, subject: Subject, invariant: Invariant) -> bool {
         use Invariant::*;
         match (subject, invariant) {
@@ -76,59 +97,21 @@ impl Rollbacks {
 }
 
 impl Model {
-    /// The setting that permitted the first rollback of `tp`.
-    pub fn rollback_cause(&self, tp: TopicPartition) -> Option<Cause> {
-        self.rollbacks.partitions.get(&tp).copied()
-    }
-
-    /// Has `tp` lost its only replica since the time `since`?
-    pub fn was_emptied(&self, tp: TopicPartition, since: u64) -> bool {
-        self.rollbacks
-            .emptied
-            .get(&tp)
-            .is_some_and(|at| since <= *at)
-    }
-
-    /// How often `tp` was rolled back. Observations from before the last time are void.
-    pub fn rollback_count(&self, tp: TopicPartition) -> u32 {
-        self.partitions
-            .get(&tp)
-            .map_or(0, |partition| partition.rollbacks)
-    }
-
-    /// Only producers without idempotence use `topic` before the final read.
-    pub fn set_unobserved(&mut self, topic: TopicNo) {
-        self.rollbacks.unobserved.insert(topic);
-    }
-
-    /// May `tp` have lost committed records?
-    #[must_use]
-    pub fn is_rolled_back(&self, tp: TopicPartition) -> bool {
-        self.rollbacks.partitions.contains_key(&tp)
-    }
-
     /// The partition called `name` may have lost committed records.
     pub fn roll_back(&mut self, name: &str, cause: Cause) {
         self.rollbacks.has_offsets |= name.starts_with(OFFSETS_TOPIC);
-        if let Subject::Partition(tp, _) = self.subject_of_dir(name, None) {
+        if let Subject::Partition(tp, _) = self.topics.subject_of_dir(name, None) {
             self.roll_back_partition(tp, cause);
         }
     }
 
     /// A node loses power. In a cluster, the checker of replicas decides what that may roll back.
     pub(super) fn roll_back_single_node(&mut self) {
-        if self.spread.is_some() {
+        if self.is_cluster() {
             return;
         }
-        self.rollbacks.has_offsets |= self.rules_with(&BTreeMap::new()).loose_flush;
-        let loose = self
-            .topics
-            .iter()
-            .filter(|(_, model)| model.rules.loose_flush);
-        let partitions = loose.flat_map(|(&topic, model)| {
-            (0..model.partitions).map(move |index| TopicPartition { topic, index })
-        });
-        for tp in Vec::from_iter(partitions) {
+        self.rollbacks.has_offsets |= self.topics.rules_with(&BTreeMap::new()).loose_flush;
+        for tp in self.topics.with_loose_flush() {
             self.roll_back_partition(tp, Cause::Flush);
         }
     }
@@ -141,20 +124,7 @@ impl Model {
         if cause == Cause::OneReplica {
             self.rollbacks.emptied.insert(tp, self.now);
         }
-        let partition = self.partitions.entry(tp).or_default();
-        partition.truncate(0);
-        (
-            partition.committed_end,
-            partition.written_end,
-            partition.deleted_end,
-        ) = (0, 0, 0);
-        partition.rollbacks += 1;
-        let sends = self
-            .producers
-            .iter_mut()
-            .flat_map(|producer| &mut producer.sends);
-        for send in sends.filter(|send| send.to == tp) {
-            send.state = SendState::Unknown;
-        }
+        self.partitions.entry(tp).roll_back();
+        self.producers.forget_outcomes(tp);
     }
 }

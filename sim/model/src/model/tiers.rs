@@ -24,6 +24,11 @@ pub struct Tiers {
 }
 
 impl Tiers {
+    /// A fault may keep the nodes from verifying copies until then.
+    pub fn store_disturbed(&mut self, until: u64) {
+        self.disturbed_until = self.disturbed_until.max(until);
+    }
+
     pub fn copied_end(&self, partition: &str) -> i64 {
         self.copied_ends.get(partition).copied().unwrap_or(0)
     }
@@ -33,12 +38,7 @@ impl Model {
     /// Only the records below this offset may be in the object store. It is 0 unless the topic is tiered.
     #[must_use]
     pub fn copied_end(&self, tp: TopicPartition) -> i64 {
-        self.tiers.copied_end(&self.names.directory(tp))
-    }
-
-    /// A fault may keep the nodes from verifying copies until then.
-    pub fn store_disturbed(&mut self, until: u64) {
-        self.tiers.disturbed_until = self.tiers.disturbed_until.max(until);
+        self.tiers.copied_end(&self.topics.names.directory(tp))
     }
 
     /// An operator requests these tiering properties of a topic, and ignores the response.
@@ -51,7 +51,7 @@ impl Model {
             self.tiers.disabled.insert(topic.to_owned());
         }
         // Its connection stays open, so the broker keeps forwarding the request.
-        self.admin.abandon(
+        self.topics.admin.abandon(
             &Change::Configure(topic.to_owned(), configs),
             self.now + FORWARDED,
         );
@@ -60,13 +60,16 @@ impl Model {
     /// Whether an operator has ever turned off the tiering of a partition.
     #[must_use]
     pub fn was_tiering_disabled(&self, tp: TopicPartition) -> bool {
-        self.tiers.disabled.contains(self.names.topic(tp.topic))
+        self.tiers
+            .disabled
+            .contains(self.topics.names.topic(tp.topic))
     }
 
     /// A replica of such a partition starts at its first local segment, at `start`.
     pub fn remote_records_dropped(&mut self, partition: &str, start: i64) {
-        if let Subject::Partition(tp, _) = self.subject_of_dir(partition, None) {
-            self.may_delete(tp, start.min(self.copied_end(tp)));
+        if let Subject::Partition(tp, _) = self.topics.subject_of_dir(partition, None) {
+            self.partitions
+                .may_delete(tp, start.min(self.copied_end(tp)));
         }
     }
 

@@ -12,7 +12,8 @@ use trialog_core::wire::batch::Compression;
 use trialog_sim_base::ids::{TopicNo, TopicPartition, name_of};
 use trialog_sim_base::{Invariant, Subject};
 
-use crate::Model;
+use super::admin;
+use crate::{Model, Names};
 
 /// No record of a run gets this old, even on a skewed clock.
 const RETENTION_MS_MAX: i64 = 48 * 3_600_000;
@@ -116,13 +117,13 @@ pub enum TopicState {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct TopicModel {
-    pub(super) state: TopicState,
+struct TopicModel {
+    state: TopicState,
     /// The acknowledged partition count.
-    pub(super) partitions: i32,
+    partitions: i32,
     /// The requested partition counts. A request creates all its partitions or none.
     requested: BTreeSet<i32>,
-    pub(super) rules: TopicRules,
+    rules: TopicRules,
     /// An image that reaches this metadata offset includes the last acknowledged change.
     changed_at: Offset,
     /// It was deleted while a broker could still forward an abandoned request to create it.
@@ -131,27 +132,40 @@ pub(super) struct TopicModel {
 
 /// How far the metadata has propagated: some node's image reaches `newest`, and every node's reaches `everywhere`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Propagation {
+struct Propagation {
     newest: Offset,
     everywhere: Offset,
 }
 
-impl Model {
+/// The topics of the simulated clients.
+#[derive(Clone, Debug, Default)]
+pub struct Topics {
+    by_number: BTreeMap<TopicNo, TopicModel>,
+    /// The topic properties that the brokers' configuration sets for all topics.
+    defaults: BTreeMap<String, String>,
+    /// How far the metadata has propagated in a cluster; `None` in a single-node run.
+    spread: Option<Propagation>,
+    pub(super) names: Names,
+    /// All topics, according to the admin requests and responses on the wire.
+    pub admin: admin::Topics,
+}
+
+impl Topics {
     /// Takes the defaults of topic properties from the brokers' configuration.
-    pub fn set_topic_defaults(&mut self, config: &Config) {
+    pub fn set_defaults(&mut self, config: &Config) {
         let inherited = table::TOPIC.iter().filter(|row| {
             row.fallbacks
                 .iter()
                 .any(|fallback| config.set().contains_key(fallback.name))
         });
-        self.topic_defaults = inherited
+        self.defaults = inherited
             .map(|row| (row.name.to_owned(), log::inherited(config, row).to_string()))
             .collect();
     }
 
     /// The value that topics inherit for the property `name`, if the brokers set one.
-    pub fn topic_default(&self, name: &str) -> Option<&String> {
-        self.topic_defaults.get(name)
+    pub fn default_of(&self, name: &str) -> Option<&String> {
+        self.defaults.get(name)
     }
 
     /// The rules of a topic that sets `configs`.
@@ -160,7 +174,7 @@ impl Model {
         TopicRules::from_lookup(|name| {
             configs
                 .get(name)
-                .or(self.topic_defaults.get(name))
+                .or(self.defaults.get(name))
                 .map(String::as_str)
         })
     }
@@ -184,7 +198,7 @@ impl Model {
     /// A response has reported a change of a topic. Other nodes may apply it later.
     fn note_change(&mut self, topic: TopicNo) {
         let newest = self.spread.map_or(Offset(0), |spread| spread.newest);
-        if let Some(model) = self.topics.get_mut(&topic) {
+        if let Some(model) = self.by_number.get_mut(&topic) {
             model.changed_at = newest;
         }
     }
@@ -202,14 +216,14 @@ impl Model {
 
     /// The admin requests the creation of a topic.
     pub fn creating(&mut self, topic: TopicNo, name: &str, partitions: i32, rules: TopicRules) {
-        self.name_topic(topic, name);
+        self.declare_name(topic, name);
         let mut requested = BTreeSet::from([partitions]);
         // CreatePartitions has no topic id, so a forwarded request for a deleted topic may reach the next topic of that name.
         if self.spread.is_some() {
             let late = self.admin.may_grow_to(name);
             requested.extend(late.into_iter().filter(|count| *count > partitions));
         }
-        self.topics.entry(topic).or_insert(TopicModel {
+        self.by_number.entry(topic).or_insert(TopicModel {
             state: TopicState::Creating,
             partitions: 0,
             requested,
@@ -221,7 +235,7 @@ impl Model {
 
     /// A response shows that a topic exists with at least this many partitions.
     pub fn created(&mut self, topic: TopicNo, partitions: i32) {
-        if let Some(model) = self.topics.get_mut(&topic) {
+        if let Some(model) = self.by_number.get_mut(&topic) {
             let before = (model.state, model.partitions);
             if model.state == TopicState::Creating {
                 model.state = TopicState::Exists;
@@ -235,14 +249,14 @@ impl Model {
 
     /// The admin requests more partitions.
     pub fn growing(&mut self, topic: TopicNo, partitions: i32) {
-        if let Some(model) = self.topics.get_mut(&topic) {
+        if let Some(model) = self.by_number.get_mut(&topic) {
             model.requested.insert(partitions);
         }
     }
 
     /// The admin requests the deletion of a topic.
     pub fn deleting(&mut self, topic: TopicNo) {
-        if let Some(model) = self.topics.get_mut(&topic) {
+        if let Some(model) = self.by_number.get_mut(&topic) {
             model.state = TopicState::Deleting;
         }
     }
@@ -251,7 +265,7 @@ impl Model {
     pub fn deleted(&mut self, topic: TopicNo) {
         let may_return =
             self.spread.is_some() && self.admin.may_be_created(self.names.topic(topic));
-        if let Some(model) = self.topics.get_mut(&topic) {
+        if let Some(model) = self.by_number.get_mut(&topic) {
             model.may_return = may_return;
             model.state = TopicState::Gone;
         }
@@ -259,13 +273,13 @@ impl Model {
     }
 
     /// A deleted topic must stay deleted once the newest `image` lacks it and no abandoned request can create it any more.
-    pub fn settle_deleted_topics(&mut self, image: &Image) {
-        let doubtful = self.topics.iter().filter(|(_, model)| model.may_return);
+    pub fn settle_deleted(&mut self, image: &Image) {
+        let doubtful = self.by_number.iter().filter(|(_, model)| model.may_return);
         for topic in doubtful.map(|(topic, _)| *topic).collect::<Vec<_>>() {
             let name = self.names.topic(topic);
             if image.topics.id(name).is_none()
                 && !self.admin.may_be_created(name)
-                && let Some(model) = self.topics.get_mut(&topic)
+                && let Some(model) = self.by_number.get_mut(&topic)
             {
                 model.may_return = false;
             }
@@ -276,20 +290,20 @@ impl Model {
     /// could be the product of that request, with the previous properties.
     #[must_use]
     pub fn stays_deleted(&self, topic: TopicNo) -> bool {
-        let model = self.topics.get(&topic);
+        let model = self.by_number.get(&topic);
         model.is_some_and(|model| model.state == TopicState::Gone && !model.may_return)
     }
 
     /// The state of a topic; `None` if its creation was never requested.
     #[must_use]
-    pub fn topic(&self, topic: TopicNo) -> Option<TopicState> {
-        self.topics.get(&topic).map(|model| model.state)
+    pub fn state(&self, topic: TopicNo) -> Option<TopicState> {
+        self.by_number.get(&topic).map(|model| model.state)
     }
 
     /// The rules of a topic; Kafka's defaults if it is not known.
     #[must_use]
     pub fn rules(&self, topic: TopicNo) -> TopicRules {
-        self.topics
+        self.by_number
             .get(&topic)
             .map_or_else(TopicRules::default, |model| model.rules)
     }
@@ -297,7 +311,10 @@ impl Model {
     /// The newest topic of this name whose creation was requested.
     #[must_use]
     pub fn newest_of_name(&self, name: TopicNo) -> Option<TopicNo> {
-        let mut same = self.topics.keys().filter(|topic| name_of(**topic) == name);
+        let mut same = self
+            .by_number
+            .keys()
+            .filter(|topic| name_of(**topic) == name);
         same.next_back().copied()
     }
 
@@ -307,10 +324,10 @@ impl Model {
         let newest = self.newest_of_name(name_of(topic))?;
         // A node that has not applied the change yet would route requests for the new topic to the old one.
         let is_known = |model| self.is_known(newest, model);
-        let succeeds = self.topic(topic) == Some(TopicState::Gone)
-            && self.topics.get(&newest).is_some_and(is_known)
+        let succeeds = self.state(topic) == Some(TopicState::Gone)
+            && self.by_number.get(&newest).is_some_and(is_known)
             && newest > topic
-            && self.topic(newest) == Some(TopicState::Exists);
+            && self.state(newest) == Some(TopicState::Exists);
         succeeds.then_some(newest)
     }
 
@@ -319,24 +336,25 @@ impl Model {
         from.index == to.index
             && name_of(from.topic) == name_of(to.topic)
             && from.topic < to.topic
-            && self.topic(from.topic) == Some(TopicState::Gone)
+            && self.state(from.topic) == Some(TopicState::Gone)
     }
 
     /// Whether the topic was deleted. A response that names it may then refer to its successor.
     pub fn is_gone(&self, topic: TopicNo) -> bool {
-        self.topic(topic) == Some(TopicState::Gone)
+        self.state(topic) == Some(TopicState::Gone)
     }
 
-    pub fn topic_exists(&self, topic: TopicNo) -> bool {
-        self.topic(topic)
+    /// Whether the topic exists. One that no simulated client has created is assumed to.
+    pub fn exists(&self, topic: TopicNo) -> bool {
+        self.state(topic)
             .is_none_or(|state| state == TopicState::Exists)
     }
 
     /// The entries that a full Metadata response must match if it is requested now: the topic, whether it exists, and its minimum partition
     /// count.
     #[must_use]
-    pub fn expected_topics(&self) -> Vec<(TopicNo, bool, i32)> {
-        self.topics
+    pub fn expected(&self) -> Vec<(TopicNo, bool, i32)> {
+        self.by_number
             .iter()
             .filter(|(topic, model)| self.is_known(**topic, model))
             .filter_map(|(topic, model)| match model.state {
@@ -347,7 +365,71 @@ impl Model {
             .collect()
     }
 
-    /// Checks a list of all topics with their partition counts. `expected` is [`Model::expected_topics`] at the time of the request.
+    /// The newest topic with this name whose creation was requested.
+    pub fn named(&self, name: &str) -> Option<TopicNo> {
+        self.newest_of_name(self.names.topic_number(name)?)
+    }
+
+    /// The acknowledged partition count of a topic that exists.
+    pub fn partition_count(&self, topic: TopicNo) -> Option<i32> {
+        let known = self.by_number.get(&topic)?;
+        (known.state == TopicState::Exists).then_some(known.partitions)
+    }
+
+    /// Whether the partition has several replicas.
+    #[must_use]
+    pub fn is_replicated(&self, tp: TopicPartition) -> bool {
+        self.rules(tp.topic).replicated
+    }
+
+    /// Declares the name of a topic, and of every later topic that reuses the name.
+    pub fn declare_name(&mut self, topic: TopicNo, name: &str) {
+        self.names.add_topic(topic, name);
+    }
+
+    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Node`] if no simulated client has created its topic.
+    pub fn subject_of_dir(&self, dir: &str, offset: Option<i64>) -> Subject {
+        let tp = dir.rsplit_once('-').and_then(|(name, index)| {
+            let topic = self.named(name)?;
+            let index = index.parse().ok()?;
+            Some(TopicPartition { topic, index })
+        });
+        tp.map_or(Subject::Node, |tp| {
+            Subject::Partition(tp, offset.map(|offset| [offset; 2]))
+        })
+    }
+
+    /// Whether retention may delete records of this partition.
+    #[must_use]
+    pub fn has_retention(&self, tp: TopicPartition) -> bool {
+        self.rules(tp.topic).has_retention()
+    }
+
+    /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
+    pub fn was_compacted(&self, dir: &str) -> bool {
+        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        self.spread.is_some()
+    }
+
+    /// The partitions whose committed records a power loss may take.
+    pub(super) fn with_loose_flush(&self) -> Vec<TopicPartition> {
+        let loose = self
+            .by_number
+            .iter()
+            .filter(|(_, model)| model.rules.loose_flush);
+        loose
+            .flat_map(|(&topic, model)| {
+                (0..model.partitions).map(move |index| TopicPartition { topic, index })
+            })
+            .collect()
+    }
+}
+
+impl Model {
+    /// Checks a list of all topics with their partition counts. `expected` is [`Topics::expected`] at the time of the request.
     pub fn listed(
         &mut self,
         reader: &str,
@@ -357,14 +439,14 @@ impl Model {
         self.operations += 1;
         for (topic, exists, partitions) in expected {
             let found = listed.get(topic).copied();
-            let now = self.topic(*topic);
+            let now = self.topics.state(*topic);
             match found {
                 None if *exists && now == Some(TopicState::Exists) => self.violate_of(
                     Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
                         "{reader} listed all topics without {}, which was created",
-                        self.names.topic(*topic)
+                        self.topics.names.topic(*topic)
                     ),
                 ),
                 Some(count) if *exists && count < *partitions => self.violate_of(
@@ -372,7 +454,7 @@ impl Model {
                     Invariant::Replay,
                     format!(
                         "{reader} listed {} with {count} partitions, it had {partitions}",
-                        self.names.topic(*topic)
+                        self.topics.names.topic(*topic)
                     ),
                 ),
                 Some(_) if !exists => self.violate_of(
@@ -380,7 +462,7 @@ impl Model {
                     Invariant::Replay,
                     format!(
                         "{reader} listed {}, which was deleted",
-                        self.names.topic(*topic)
+                        self.topics.names.topic(*topic)
                     ),
                 ),
                 Some(_) | None => {}
@@ -388,16 +470,20 @@ impl Model {
         }
         // A node that has not applied the latest changes yet may list the previous topic of that name.
         let is_sure = |topic: TopicNo| expected.iter().any(|(known, ..)| *known == topic);
-        let alone = self.spread.is_none();
+        let alone = !self.is_cluster();
         for (topic, count) in listed.iter().filter(|(topic, _)| alone || is_sure(**topic)) {
-            let requested = self.topics.get(topic).map(|model| &model.requested);
+            let requested = self
+                .topics
+                .by_number
+                .get(topic)
+                .map(|model| &model.requested);
             match requested.map(|requested| requested.contains(count)) {
                 None => self.violate_of(
                     Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
                         "{reader} listed {}, which no client created",
-                        self.names.topic(*topic)
+                        self.topics.names.topic(*topic)
                     ),
                 ),
                 Some(false) => self.violate_of(
@@ -405,28 +491,11 @@ impl Model {
                     Invariant::Replay,
                     format!(
                         "{reader} listed {} with {count} partitions, more than any client requested",
-                        self.names.topic(*topic)
+                        self.topics.names.topic(*topic)
                     ),
                 ),
-                Some(true) => self.created(*topic, *count),
+                Some(true) => self.topics.created(*topic, *count),
             }
         }
-    }
-
-    /// The newest topic with this name whose creation was requested.
-    pub fn topic_named(&self, name: &str) -> Option<TopicNo> {
-        self.newest_of_name(self.names.topic_number(name)?)
-    }
-
-    /// The acknowledged partition count of a topic that exists.
-    pub fn partition_count(&self, topic: TopicNo) -> Option<i32> {
-        let known = self.topics.get(&topic)?;
-        (known.state == TopicState::Exists).then_some(known.partitions)
-    }
-
-    /// Whether the partition has several replicas.
-    #[must_use]
-    pub fn is_replicated(&self, tp: TopicPartition) -> bool {
-        self.rules(tp.topic).replicated
     }
 }

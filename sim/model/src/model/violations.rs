@@ -1,6 +1,5 @@
 //! The violation sink. It keeps the first violation of a run that no permitted rollback explains.
 
-use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::{Invariant, Subject, Violation};
 
 use crate::Model;
@@ -48,17 +47,5 @@ impl Model {
     pub fn retain_violation(&mut self, invariants: &[Invariant]) {
         self.violation
             .take_if(|violation| !invariants.contains(&violation.invariant));
-    }
-
-    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Node`] if no simulated client has created its topic.
-    pub fn subject_of_dir(&self, dir: &str, offset: Option<i64>) -> Subject {
-        let tp = dir.rsplit_once('-').and_then(|(name, index)| {
-            let topic = self.topic_named(name)?;
-            let index = index.parse().ok()?;
-            Some(TopicPartition { topic, index })
-        });
-        tp.map_or(Subject::Node, |tp| {
-            Subject::Partition(tp, offset.map(|offset| [offset; 2]))
-        })
     }
 }

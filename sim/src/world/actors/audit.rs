@@ -74,7 +74,12 @@ fn audit_machine(env: &mut Env, machine: MachineId) {
         .filter_map(|id| node.store().view(id))
         .any(|log| log.topic_id == Uuid::METADATA_TOPIC && log.written < log.end);
     let lags = env.is_cluster && (is_writing || !matches!(env.stage, Stage::LastRead { .. }));
-    let differs = match env.host.checker.is_damaged(machine, image::METADATA_LOG) {
+    let differs = match env
+        .host
+        .checker
+        .corruption
+        .is_damaged(machine, image::METADATA_LOG)
+    {
         true => Ok(()),
         false => image::equals_replay(disk, node.image(), lags, env.host.checker.names()),
     };
@@ -100,13 +105,13 @@ fn audit_disk(env: &mut Env, machine: MachineId) {
         if checker.is_dir_corrupt(machine, &dir) {
             return None;
         }
-        let deletable = match checker.has_retention(tp) {
+        let deletable = match checker.topics.has_retention(tp) {
             true => i64::MAX,
-            false => checker.kept_from(tp).max(checker.copied_end(tp)),
+            false => checker.partitions.kept_from(tp).max(checker.copied_end(tp)),
         };
-        let required_end = match checker.is_replicated(tp) && !is_in_sync(env, machine, tp) {
+        let required_end = match checker.topics.is_replicated(tp) && !is_in_sync(env, machine, tp) {
             true => 0,
-            false => checker.committed_end(tp),
+            false => checker.partitions.committed_end(tp),
         };
         let damage = stored::is_intact(
             disk,
@@ -114,7 +119,7 @@ fn audit_disk(env: &mut Env, machine: MachineId) {
             &dir,
             deletable,
             required_end,
-            checker.rules(tp.topic).compact,
+            checker.topics.rules(tp.topic).compact,
         )
         .err();
         Some((tp, damage?))
@@ -142,7 +147,7 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     let healthy = partition_dirs(env, machine).filter(|(root, dir, tp)| {
         !disk.is_marked_failed(*root)
             && !env.host.checker.is_dir_corrupt(machine, dir)
-            && !env.host.checker.has_corrupt_time_index(*tp)
+            && !env.host.checker.corruption.has_corrupt_time_index(*tp)
     });
     let mut differences = healthy.filter_map(|(root, dir, tp)| {
         let difference = derived::agrees(
@@ -150,7 +155,7 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
             (root, &dir),
             stopped,
             expired,
-            env.host.checker.rules(tp.topic).compact,
+            env.host.checker.topics.rules(tp.topic).compact,
         )
         .err();
         let (offset, difference) = difference?;

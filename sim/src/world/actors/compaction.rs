@@ -61,8 +61,9 @@ fn each_compacted(env: &mut Env, machine: MachineId, visit: impl Fn(&mut Checker
     };
     for topic in image.topics.iter() {
         let number =
-            topic_number(&topic.name).and_then(|name| env.host.checker.newest_of_name(name));
-        let Some(number) = number.filter(|number| env.host.checker.rules(*number).compact) else {
+            topic_number(&topic.name).and_then(|name| env.host.checker.topics.newest_of_name(name));
+        let Some(number) = number.filter(|number| env.host.checker.topics.rules(*number).compact)
+        else {
             continue;
         };
         for &index in topic.partitions.keys() {

@@ -151,7 +151,7 @@ impl Ending {
                     let who = who.or_else(|| env.actor::<Tiering>().unfinished(env));
                     let stuck = under_replicated(env).filter(|_| down.is_none());
                     let subject = stuck.map_or(Subject::Node, |dir| {
-                        env.host.checker.subject_of_dir(&dir, None)
+                        env.host.checker.topics.subject_of_dir(&dir, None)
                     });
                     env.host.checker.violate_of(
                         late.map_or(subject, Subject::Client),
@@ -197,7 +197,7 @@ impl Ending {
             let leader =
                 topic.and_then(|topic| env.serving_leader((topic, PartitionIndex(tp.index))));
             let log_end = leader.map_or(0, |(_, end)| end.0);
-            env.host.checker.begin_final_read(*tp, log_end);
+            env.host.checker.partitions.begin_final_read(*tp, log_end);
         }
         clients::add(
             env,

@@ -112,7 +112,8 @@ impl Liveness {
             let producer = env
                 .host
                 .checker
-                .add_producer(false, false, Compression::None);
+                .producers
+                .add(false, false, Compression::None);
             clients::add(env, id, Box::new(Probe::new(broker, producer)));
         }
         env.stage = Stage::Liveness;
@@ -292,7 +293,7 @@ fn all_partitions(env: &Env) -> Targets {
     {
         for index in topic.partitions.keys() {
             let dir = format!("{}-{index}", topic.name);
-            if let Subject::Partition(tp, _) = env.host.checker.subject_of_dir(&dir, None) {
+            if let Subject::Partition(tp, _) = env.host.checker.topics.subject_of_dir(&dir, None) {
                 all.insert((topic.id, *index), Some(tp));
             } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
                 all.insert((topic.id, *index), None);

@@ -395,7 +395,7 @@ impl Operator {
         let (api, frame) = voters::request(change, host);
         self.connections += 1;
         self.forwarded.extend(is_forwarded.then_some(change));
-        env.host.checker.allow_voter_change(change);
+        env.host.checker.voters.allow(change);
         let conn = ConnId(TAG | self.connections);
         self.tasks[index].attempt = Some(Attempt {
             conn,

@@ -26,10 +26,10 @@ impl Actor<Simulation> for Storage {
 }
 
 fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
-    let subject = env.host.checker.subject_of_dir(event.log(), None);
+    let subject = env.host.checker.topics.subject_of_dir(event.log(), None);
     match (event, subject) {
         (StorageEvent::RepairStarted { .. }, Subject::Partition(tp, _)) => {
-            env.host.checker.repair_started(machine, tp)
+            env.host.checker.corruption.repair_started(machine, tp)
         }
         (StorageEvent::Repaired { .. }, Subject::Partition(tp, _)) => {
             env.host.checker.repaired(machine, tp)
@@ -38,7 +38,7 @@ fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
             env.host.checker.log_moved(machine, log);
             // A fault may have changed the original after it was copied.
             let is_damaged = matches!(subject, Subject::Partition(tp, _)
-                if env.host.checker.is_corrupt_on(machine, tp) || env.host.checker.has_corrupt_time_index(tp));
+                if env.host.checker.corruption.is_corrupt_on(machine, tp) || env.host.checker.corruption.has_corrupt_time_index(tp));
             if let Some((invariant, message)) = check_move(env, machine, log, is_damaged) {
                 env.host.checker.violate_of(subject, invariant, message);
             }

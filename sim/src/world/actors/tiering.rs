@@ -181,7 +181,7 @@ impl Tiering {
         let fate = self.requests.submit(env, caller, request, location);
         if location != Location::Shared || fate.is_disturbed {
             let until = env.now + request.timeout.as_nanos() as u64;
-            env.host.checker.store_disturbed(until);
+            env.host.checker.tiers.store_disturbed(until);
         }
         if let Some(at) = fate.takes_effect_at {
             env.set_timer::<Self>(at);

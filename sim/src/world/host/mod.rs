@@ -18,6 +18,7 @@ use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, 
 use trialog_sim_check::Checker;
 use trialog_sim_env::Host;
 use trialog_sim_model::observation::Step;
+use trialog_sim_model::voters::VoterHistory;
 
 use crate::plan::Plan;
 use clients::Clients;
@@ -43,8 +44,8 @@ impl Simulation {
     /// Checkers for these new machines, and no clients.
     pub fn new(machines: &[Machine]) -> Simulation {
         let mut checker = Checker::new();
-        checker.set_topic_defaults(machines[0].config());
-        checker.set_initial_voters(machines);
+        checker.topics.set_defaults(machines[0].config());
+        checker.voters = VoterHistory::new(machines);
         Simulation {
             clients: Clients::default(),
             checker,
@@ -140,6 +141,7 @@ impl Host for Simulation {
         }
         let oldest = machines.iter().map(offset).min().unwrap_or(Offset(-1));
         host.checker
+            .topics
             .metadata_propagated(host.newest_metadata, oldest);
         host.checker.step_ended(machine, machines);
     }

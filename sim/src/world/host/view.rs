@@ -34,8 +34,12 @@ pub fn partition_dirs(
 /// The partition whose log a directory is. Where a log directory failed, a deleted topic may have left one of the same name.
 fn partition_in(env: &Env, machine: MachineId, root: usize, dir: &str) -> Option<TopicPartition> {
     let (name, index) = dir.rsplit_once('-')?;
-    let topic = env.host.checker.newest_of_name(topic_number(name)?)?;
-    let exists = env.host.checker.topic(topic) == Some(TopicState::Exists);
+    let topic = env
+        .host
+        .checker
+        .topics
+        .newest_of_name(topic_number(name)?)?;
+    let exists = env.host.checker.topics.state(topic) == Some(TopicState::Exists);
     let is_loaded = |node: &&Node| node.is_ready() || env.machines[machine].halted;
     let store = env.machines[machine].node().filter(is_loaded)?.store();
     // The directory of a deleted topic may exist until its node replays the deletion.

@@ -328,7 +328,7 @@ impl Alarm {
     fn report(self, model: &mut Model) {
         let (subject, message) = match self.partition {
             Some(name) => (
-                model.subject_of_dir(&name, None),
+                model.topics.subject_of_dir(&name, None),
                 format!("{name}: {}", self.message),
             ),
             None => (Subject::Node, self.message),

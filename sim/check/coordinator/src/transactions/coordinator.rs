@@ -99,7 +99,8 @@ impl TransactionalId {
             ),
         };
         let age_ms = now_ms - since_ms;
-        let has_one_clock = self.deadline_epoch == next.leader_epoch && model.clock_set.is_empty();
+        let has_one_clock =
+            self.deadline_epoch == next.leader_epoch && model.clocks.jumps().is_empty();
         if has_one_clock && cx.is_prompt && age_ms - TIMER_SLACK_MS - interval_ms > limit_ms {
             return Err(format!(
                 "only after {age_ms} ms, although its limit of {limit_ms} ms is checked every {interval_ms} ms"

@@ -155,7 +155,10 @@ fn record(env: &mut Env, fault: &Active, damaged: &[(FilePosition<'_>, TopicPart
             path: format!("{dir}/{name}"),
             byte: Some(*at),
         });
-        env.host.checker.replica_corrupted(fault.machine, *tp);
+        env.host
+            .checker
+            .corruption
+            .replica_corrupted(fault.machine, *tp);
     }
     env.count(fault.name());
 }
@@ -209,7 +212,7 @@ fn flip_start_offset(env: &mut Env, fault: &mut Active) -> Option<String> {
     let line = text.find("topic-")?;
     let last_digit = line + text[line..].find('\n')? - 1;
     disk.flip(root, &[], FILE, last_digit, bit);
-    env.host.checker.start_offsets_corrupted();
+    env.host.checker.partitions.start_offsets_corrupted();
     Some(FILE.to_owned())
 }
 
@@ -217,7 +220,14 @@ fn flip_start_offset(env: &mut Env, fault: &mut Active) -> Option<String> {
 fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
     let mut sealed = sealed(env, machine);
     // The broker does believe the index of a segment whose file has outlived the retention.
-    sealed.retain(|(.., tp)| env.host.checker.rules(tp.topic).retention_ms.is_none());
+    sealed.retain(|(.., tp)| {
+        env.host
+            .checker
+            .topics
+            .rules(tp.topic)
+            .retention_ms
+            .is_none()
+    });
     sealed.dedup_by_key(|(.., tp)| *tp);
     let disk = &mut env.machines[machine].disk;
     let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
@@ -226,7 +236,7 @@ fn flip_time_index(env: &mut Env, machine: MachineId) -> Option<String> {
         (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
     })?;
     disk.flip(root, &[&dir], &name, 2, 1);
-    env.host.checker.time_index_corrupted(tp);
+    env.host.checker.corruption.time_index_corrupted(tp);
     Some(format!("{dir}/{name}"))
 }
 

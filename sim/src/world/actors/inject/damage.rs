@@ -235,7 +235,7 @@ impl FileDamage {
         if let Some(fault) = self.fault.as_mut().filter(|_| is_due) {
             env.emit_fault(machine, || Injection::DisksReplaced);
             replace_disks(env, fault, machine);
-            env.host.checker.damaged_disks_replaced(machine);
+            env.host.checker.corruption.damaged_disks_replaced(machine);
             env.count("rejected-disk");
             self.may_reject_disk = false;
             self.needs_new_disks = false;
@@ -268,7 +268,7 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
             && !machine.has_disk_failure
             && machine.paused_until <= env.now + SECOND
             && (machine.serves() || !machine.has_new_disks())
-            && !env.host.checker.has_corrupt_replica(at)
+            && !env.host.checker.corruption.has_corrupt_replica(at)
     }) && !env.actor::<TargetedFaults>().replaces_disks()
 }
 

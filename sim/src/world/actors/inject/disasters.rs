@@ -199,13 +199,12 @@ fn committed_if_healthy(env: &Env) -> Option<BTreeMap<Key, Offset>> {
         let name = &image.topics.by_id(topic)?.name;
         let subject = env
             .host
-            .checker
-            .subject_of_dir(&format!("{name}-{index}"), None);
+            .checker.topics.subject_of_dir(&format!("{name}-{index}"), None);
         let is_corrupt =
-            matches!(subject, Subject::Partition(tp, _) if env.host.checker.is_corrupt(tp));
+            matches!(subject, Subject::Partition(tp, _) if env.host.checker.corruption.is_corrupt(tp));
         (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
         let key = (topic, PartitionIndex(index));
-        let rules = env.host.checker.rules_in(image, topic);
+        let rules = env.host.checker.topics.rules_in(image, topic);
         let may_lose = state.replicas.len() == 1 || rules.loose_flush || rules.unclean;
         let end = env.serving_leader(key)?.0.high_watermark();
         Some((key, if may_lose { Offset(0) } else { end }))

@@ -41,10 +41,11 @@ fn start_reassignment(env: &mut Env, fault: &mut Active) -> Option<UnsafeCancell
     // The checkers expect followers only in topics that were created with some. The admin reduces their partitions to one replica.
     let topics = node.image().topics.iter().filter(|topic| {
         topic_number(&topic.name)
-            .and_then(|name| env.host.checker.newest_of_name(name))
+            .and_then(|name| env.host.checker.topics.newest_of_name(name))
             .is_some_and(|topic| {
                 env.host
                     .checker
+                    .topics
                     .is_replicated(TopicPartition { topic, index: 0 })
             })
     });
