@@ -6,7 +6,7 @@ use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::wire::RegisterBrokerRecord;
 
-/// The property prefixes of the two throttles.
+/// The prefix of the leaders' throttle properties.
 pub const LEADER: &str = "leader";
 /// The prefix of the followers' throttle properties.
 pub const FOLLOWER: &str = "follower";

@@ -16,7 +16,7 @@ pub struct ReplicaState {
     pub high_watermark: Offset,
     /// The end of its written records.
     pub written: Offset,
-    /// The end of its durable records.
+    /// The end of the records that its log has acknowledged.
     pub durable: Offset,
     /// The leader epoch.
     pub epoch: LeaderEpoch,
