@@ -120,7 +120,7 @@ use crate::coordinators::Coordinators;
 pub use lost_wakeups::Comparison;
 
 /// A broker, a controller, or both.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Node {
     id: NodeId,
     rng: Rng,
@@ -167,6 +167,48 @@ pub struct Node {
     blocked_writes: VecDeque<Incoming>,
     /// The handlers' channel to the active controller.
     forwarding: ControllerClient<Purpose>,
+}
+
+// A derived `clone` is `#[inline]`, so each package that clones a node would compile the clones of
+// all its components and their maps again.
+impl Clone for Node {
+    fn clone(&self) -> Node {
+        Node {
+            id: self.id,
+            rng: self.rng.clone(),
+            mutants: self.mutants,
+            file: self.file.clone(),
+            config: self.config.clone(),
+            phase: self.phase,
+            shutdown: self.shutdown,
+            now: self.now,
+            scheduler: self.scheduler.clone(),
+            batch: self.batch.clone(),
+            quorum: self.quorum.clone(),
+            outage: self.outage.clone(),
+            controller: self.controller.clone(),
+            standby: self.standby.clone(),
+            image: self.image.clone(),
+            has_loaded_acls: self.has_loaded_acls,
+            acl_cache: self.acl_cache.clone(),
+            replay: self.replay.clone(),
+            changes: self.changes.clone(),
+            broker: self.broker.clone(),
+            store: self.store.clone(),
+            partitions: self.partitions.clone(),
+            replicas: self.replicas.clone(),
+            remote: self.remote.clone(),
+            followers: self.followers.clone(),
+            coordinators: self.coordinators.clone(),
+            outbound: self.outbound.clone(),
+            producer: self.producer.clone(),
+            conns: self.conns.clone(),
+            api: self.api.clone(),
+            delayed: self.delayed.clone(),
+            blocked_writes: self.blocked_writes.clone(),
+            forwarding: self.forwarding.clone(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -62,6 +62,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "escape",
                 "metadata_log",
             ],
+            &["collect"],
         ],
     ),
     (

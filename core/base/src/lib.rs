@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod collect;
 pub mod config;
 pub mod escape;
 pub mod event;

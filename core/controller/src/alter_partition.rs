@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::collect::set_of;
 use trialog_base::invariant;
 use trialog_base::mutant::Mutants;
 use trialog_metadata::Partition;
@@ -139,7 +140,7 @@ impl Controller {
         if partition_epoch.is_lt() && !mutants.has(Mutant::AlterOlderState) {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
-        let members: BTreeSet<i32> = new_isr(proposal).map(|member| member.broker_id).collect();
+        let members: BTreeSet<i32> = set_of(new_isr(proposal).map(|member| member.broker_id));
         let is_valid_isr = members.len() == new_isr(proposal).count()
             && members.iter().all(|id| partition.replicas.contains(id))
             && members.contains(&sender.0);

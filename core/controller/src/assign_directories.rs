@@ -2,8 +2,7 @@
 //!
 //! Owns the effect on the ISR: a replica that returns from a lost directory may be empty.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_metadata::Partition;
 use trialog_wire::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use trialog_wire::ids::{NodeId, Uuid};
@@ -92,7 +91,7 @@ impl Controller {
             return ErrorCode::INELIGIBLE_REPLICA;
         }
         let leaving = Leaving {
-            brokers: BTreeSet::from_iter(leaves.then_some(sender.0)),
+            brokers: set_of(leaves.then_some(sender.0)),
             unclean: leaves,
             ..Leaving::default()
         };

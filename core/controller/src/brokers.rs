@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::collect::set_of;
 use trialog_base::config::{Listener, SecurityProtocol};
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
@@ -264,7 +265,7 @@ impl Controller {
                 false
             }
             (false, (true, true)) => {
-                self.fence(BTreeSet::from([id]));
+                self.fence(set_of([id]));
                 true
             }
             (false, (false, true)) => self.shut_down(id),
@@ -313,7 +314,7 @@ impl Controller {
             self.sessions.entry(*id).or_insert(Session::new(now));
         }
         let expired = others.into_iter().filter(|id| !self.has_session(*id, now));
-        let mut expired: BTreeSet<i32> = expired.collect();
+        let mut expired: BTreeSet<i32> = set_of(expired);
         if !expired.is_empty() {
             expired.extend(self.take_restarted());
             self.fence(expired);

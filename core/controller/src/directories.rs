@@ -3,8 +3,7 @@
 //!
 //! Knows nothing of disks: the broker reports which directories are still online.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_metadata::Partition;
 use trialog_wire::BrokerRegistrationChangeRecord;
 use trialog_wire::ids::{NodeId, Uuid};
@@ -61,7 +60,7 @@ impl Controller {
             directory.is_some_and(|id| !online.contains(&id))
         };
         let leaving = Leaving {
-            brokers: BTreeSet::from([node.0]),
+            brokers: set_of([node.0]),
             ..Leaving::default()
         };
         let (mut records, last) = self.partition_changes(from, |topic, partition| {

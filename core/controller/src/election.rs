@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::collect::set_of;
 use trialog_metadata::Partition;
 use trialog_wire::ids::NodeId;
 
@@ -46,7 +47,7 @@ impl Steps for Partition {
     fn replace_isr(&mut self, rules: &Rules, isr: Vec<i32>) {
         let former = self.isr.iter().filter(|_| rules.elr);
         let known = self.elr.iter().chain(former).copied();
-        let eligible: BTreeSet<i32> = known.filter(|id| !isr.contains(id)).collect();
+        let eligible: BTreeSet<i32> = set_of(known.filter(|id| !isr.contains(id)));
         self.elr = eligible.into_iter().collect();
         self.isr = isr;
     }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::collect::map_of;
 use trialog_metadata::features::{self, Supported};
 use trialog_wire::ids::NodeId;
 use trialog_wire::update_features_response::UpdatableFeatureResult;
@@ -43,14 +44,12 @@ impl Controller {
         quorum: &QuorumFeatures,
     ) -> Outcome<UpdateFeaturesResponse> {
         let updates = request.feature_updates.iter();
-        let updates: BTreeMap<&Str, (i16, i8)> = updates
-            .map(|update| {
-                (
-                    &update.feature,
-                    (update.max_version_level, update.upgrade_type),
-                )
-            })
-            .collect();
+        let updates: BTreeMap<&Str, (i16, i8)> = map_of(updates.map(|update| {
+            (
+                &update.feature,
+                (update.max_version_level, update.upgrade_type),
+            )
+        }));
         let mut levels = Vec::new();
         let mut requested = updates.iter();
         let metadata_version = requested.find(|(name, _)| **name == features::METADATA_VERSION);

@@ -2,8 +2,7 @@
 //!
 //! The progress is kept only in the broker's session, so a new controller starts over.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_wire::ids::Offset;
 
 use super::Controller;
@@ -33,7 +32,7 @@ impl Controller {
             ShutdownState::NotRequested => {
                 session.shutdown = ShutdownState::MovingLeaders;
                 let leaving = Leaving {
-                    brokers: BTreeSet::from([id]),
+                    brokers: set_of([id]),
                     ..Leaving::default()
                 };
                 self.jobs.push_back(Job::ShutDown(id));
@@ -55,7 +54,7 @@ impl Controller {
             !self.image.is_active(*other) || session.is_some_and(|session| session.offset >= last)
         });
         if all_caught_up {
-            self.fence(BTreeSet::from([id]));
+            self.fence(set_of([id]));
         }
         all_caught_up
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use trialog_base::collect::set_of;
 use trialog_base::config::Listener;
 use trialog_base::mutant::Mutants;
 use trialog_metadata::features;
@@ -109,7 +110,7 @@ impl Controller {
         let known = known.map(|known| &known.log_dirs);
         let is_new = |id| known.is_none_or(|known| !known.is_empty() && !known.contains(id));
         let former = Leaving {
-            brokers: BTreeSet::from([broker.node_id.0]),
+            brokers: set_of([broker.node_id.0]),
             unclean: !is_clean,
             replaced_by: (broker.log_dirs.iter().any(is_new)).then(|| broker.log_dirs.clone()),
         };

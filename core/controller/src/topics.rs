@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use trialog_base::collect::map_of;
 use trialog_base::config::log::{self, describe_topic};
 use trialog_base::config::tiering;
 use trialog_base::rng::{Purpose, Rng};
@@ -277,7 +278,7 @@ impl Controller {
         let set = topic.configs.iter().filter_map(|config| {
             Some((config.name.to_string(), config.value.as_ref()?.to_string()))
         });
-        let configs: BTreeMap<String, String> = set.collect();
+        let configs: BTreeMap<String, String> = map_of(set);
         if configs
             .values()
             .any(|value| value.len() > configs::VALUE_BYTES_MAX)

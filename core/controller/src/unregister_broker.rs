@@ -2,8 +2,7 @@
 //!
 //! Moves no replica: the broker's replicas stay assigned to it until they are reassigned.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_wire::{
     ErrorCode, UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
@@ -28,7 +27,7 @@ impl Controller {
             return rejected(&ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, why));
         };
         let leaving = Leaving {
-            brokers: BTreeSet::from([id]),
+            brokers: set_of([id]),
             unclean: true,
             ..Leaving::default()
         };

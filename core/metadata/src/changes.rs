@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::collect::set_of;
 use trialog_base::config::{effective, flush};
 use trialog_base::event::{BrokerState, ClusterEvent, Event, Level};
 use trialog_base::io::Cx;
@@ -46,12 +47,7 @@ impl ChangeReporter {
         if !delta.cluster {
             return;
         }
-        let ids: BTreeSet<i32> = image
-            .brokers
-            .keys()
-            .chain(self.brokers.keys())
-            .copied()
-            .collect();
+        let ids: BTreeSet<i32> = set_of(image.brokers.keys().chain(self.brokers.keys()).copied());
         for id in ids {
             let before = self.brokers.remove(&id);
             let after = image.brokers.get(&id).map(|broker| state(broker, before));

@@ -2,9 +2,10 @@
 //!
 //! One request is in flight at a time. An accepted change takes effect through the metadata, not through the response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trialog_base::collect::set_of;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -99,7 +100,7 @@ impl IsrChanges {
         let undecided = results
             .clone()
             .filter(|(.., code)| *code == ErrorCode::NOT_CONTROLLER);
-        let undecided: BTreeSet<_> = undecided.map(|(id, index, _)| (id, index)).collect();
+        let undecided = set_of(undecided.map(|(id, index, _)| (id, index)));
         for topic in &mut request.topics {
             let id = topic.topic_id;
             topic.partitions.retain(|proposal| {

@@ -27,6 +27,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::collect::set_of;
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
@@ -137,7 +138,7 @@ impl Verification {
 
 /// The replicas that were electable when `node` was elected. An unclean election has none.
 fn witnesses(node: NodeId, old: &Assignment, new: &Assignment, min_isr: usize) -> BTreeSet<NodeId> {
-    let mut witnesses = BTreeSet::from_iter(new.elr.iter().copied());
+    let mut witnesses = set_of(new.elr.iter().copied());
     // With a minimum of 1, the election itself clears the ELR.
     if old.elr.contains(&node) && new.isr.len() >= min_isr {
         witnesses.extend(&old.elr);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::collect::map_of;
 use trialog_base::config::Config;
 use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::io::Component;
@@ -162,10 +163,8 @@ impl Consumer {
                 .peers
                 .send(ctx.cx, leader, request, timeout, InFlight::LogStart(shard));
         }
-        let offsets: BTreeMap<usize, Offset> = shards
-            .iter()
-            .map(|shard| (*shard, self.feeds[*shard].next))
-            .collect();
+        let offsets: BTreeMap<usize, Offset> =
+            map_of(shards.iter().map(|shard| (*shard, self.feeds[*shard].next)));
         let partitions = offsets.iter().map(|(shard, offset)| FetchPartition {
             partition: *shard as i32,
             fetch_offset: offset.0,
@@ -222,10 +221,11 @@ impl Consumer {
                     .and_then(|response| response.read::<FetchRequest>())
                     .into_iter()
                     .flat_map(|response| response.responses);
-                let mut results: BTreeMap<_, _> = topics
-                    .flat_map(|topic| topic.partitions)
-                    .map(|data| (data.partition_index, data))
-                    .collect();
+                let mut results = map_of(
+                    topics
+                        .flat_map(|topic| topic.partitions)
+                        .map(|data| (data.partition_index, data)),
+                );
                 for (shard, offset) in offsets {
                     let Some(feed) = self
                         .feeds

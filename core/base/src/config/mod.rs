@@ -25,6 +25,8 @@ pub mod tiering;
 pub mod unknown;
 pub mod zookeeper;
 
+use crate::collect::{map_of, set_of};
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -151,7 +153,7 @@ impl Config {
         log_dirs: &[&str],
         overrides: &[(&str, &str)],
     ) -> Result<Config, ConfigErrors> {
-        let mut properties = BTreeMap::from([
+        let mut properties = map_of([
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", node_id.to_string()),
             (
@@ -522,16 +524,13 @@ impl Config {
     }
 
     fn require_listeners(&self, require: &mut Require) {
-        let bound: BTreeSet<&str> = self
-            .listeners
-            .iter()
-            .map(|listener| listener.name.as_str())
-            .collect();
-        let advertised: BTreeSet<&str> = self
-            .advertised
-            .iter()
-            .map(|listener| listener.name.as_str())
-            .collect();
+        let bound: BTreeSet<&str> =
+            set_of(self.listeners.iter().map(|listener| listener.name.as_str()));
+        let advertised: BTreeSet<&str> = set_of(
+            self.advertised
+                .iter()
+                .map(|listener| listener.name.as_str()),
+        );
         let join = |names: &BTreeSet<&str>| names.iter().copied().collect::<Vec<_>>().join(",");
         require(!advertised.is_empty(), "advertised.listeners", &|| {
             "There must be at least one broker advertised listener. Perhaps all listeners appear in controller.listener.names?".to_owned()

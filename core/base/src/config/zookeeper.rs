@@ -1,5 +1,7 @@
 //! Converts the `server.properties` of a ZooKeeper-mode broker, which Kafka 4 removed (KIP-500), by suggesting the lines for KRaft.
 
+use crate::collect::set_of;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The property that marks ZooKeeper mode.
@@ -28,7 +30,7 @@ pub fn lines_instead(set: &BTreeMap<String, String>) -> Vec<String> {
         let (_, port) = listener.rsplit_once(':')?;
         port.trim().parse::<u16>().ok()
     });
-    let taken: BTreeSet<u16> = taken.collect();
+    let taken: BTreeSet<u16> = set_of(taken);
     let mut ports = CONTROLLER_PORT..;
     let port = ports.find(|port| !taken.contains(port));
     let controller = format!("127.0.0.1:{}", port.unwrap_or(CONTROLLER_PORT));

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use trialog_base::collect::map_of;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp, Name};
 use trialog_base::mutant::Mutants;
@@ -413,7 +414,7 @@ impl JournalFiles {
 
     /// A manifest with these files is durable. Removes the discarded files that it omits.
     pub(super) fn on_listed(&mut self, cx: &mut Cx<'_>, io: &mut Io, listed: &[ListedFile]) {
-        let listed = BTreeMap::from_iter(listed.iter().map(|file| (file.number, file)));
+        let listed = map_of(listed.iter().map(|file| (file.number, file)));
         for file in self.current.iter_mut().chain(&mut self.spare) {
             if let Some(entry) = listed.get(&file.number).filter(|it| it.salt == file.salt) {
                 file.listed_len = Some(entry.len);

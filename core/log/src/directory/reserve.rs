@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::collect::set_of;
 use trialog_base::config::tiering;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskError, DiskOp};
@@ -421,7 +422,7 @@ impl Reserve {
 
     /// Fails the plans that wait for space in a failed directory.
     pub(super) fn fail_deferred(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        let plans: BTreeSet<PlanId> = self.deferred_steps.drain(..).map(|(id, _)| id).collect();
+        let plans: BTreeSet<PlanId> = set_of(self.deferred_steps.drain(..).map(|(id, _)| id));
         if !plans.is_empty() && !cx.mutants.has(Mutant::WaitForRoomInFailedDirectory) {
             for id in plans {
                 io.update_plan(cx, id, |plan, _, _| plan.stop_waiting());

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use trialog_base::collect::set_of;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Entry, Name};
 use trialog_wire::ids::LogId;
@@ -264,7 +265,7 @@ impl Startup {
             .offline_logs
             .iter()
             .map(|id| self.sources.get(id).copied());
-        let mut incarnations = BTreeSet::from_iter(sources);
+        let mut incarnations = set_of(sources);
         if incarnations.contains(&None) {
             incarnations.extend(
                 self.journal
@@ -272,7 +273,7 @@ impl Startup {
                     .map(|(_, log)| Some(log.incarnation)),
             );
         }
-        let mut needed = BTreeSet::from_iter(
+        let mut needed = set_of(
             incarnations
                 .into_iter()
                 .flatten()

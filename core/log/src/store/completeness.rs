@@ -4,8 +4,7 @@
 //! Its files are not changed. The evidence stays on disk, so each start reaches the same result
 //! until the replica is repaired, the missing files are put back, or an operator accepts the loss.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
 use trialog_wire::ids::LogId;
 
@@ -79,7 +78,7 @@ pub(super) fn finish_startup(
         return false;
     }
     let markers = dirs.iter().flat_map(|dir| dir.markers.inherited.values());
-    let needed = BTreeSet::from_iter(markers.flatten().copied());
+    let needed = set_of(markers.flatten().copied());
     for directory in dirs {
         directory.finish_startup(cx.mutants, io, logs, &needed);
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use trialog_base::collect::set_of;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Entry, Name};
 use trialog_base::time::WallMs;
 use trialog_wire::ids::{FileId, Offset};
@@ -344,7 +345,7 @@ impl Copier {
         }
         // Apache Kafka does not start if a future directory lacks `partition.metadata`, so that file comes before the segments.
         files.sort_by_key(|(entry, _)| parse_file_name(entry.name.as_str()).is_some());
-        let names: BTreeSet<&Name> = files.iter().map(|(entry, _)| &entry.name).collect();
+        let names: BTreeSet<&Name> = set_of(files.iter().map(|(entry, _)| &entry.name));
         let deleted = self.copies.keys().filter(|name| !names.contains(name));
         self.actions.extend(deleted.cloned().map(Action::Remove));
         let queued = self.actions.len();

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
 use trialog_wire::ids::LogId;
 
@@ -54,7 +55,7 @@ impl Shutdown {
     ) {
         (self.phase, self.broker_epoch, io.stopping) = (Phase::ClosingLogs, broker_epoch, true);
         io.schedule.timers.clear();
-        let reads: BTreeSet<ReadId> = logs.iter().flat_map(|log| log.reads().ids()).collect();
+        let reads: BTreeSet<ReadId> = set_of(logs.iter().flat_map(|log| log.reads().ids()));
         for read in reads {
             if let Some(log) = read.log.and_then(|id| logs.get_mut(id)) {
                 log.fail_read(io, read, &ReadError::Stopping);

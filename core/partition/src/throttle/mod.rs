@@ -8,6 +8,7 @@ mod queue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::collect::set_of;
 use trialog_base::config::Config;
 use trialog_base::time::Instant;
 use trialog_metadata::{Delta, Image, Resource};
@@ -67,7 +68,7 @@ impl Listed {
             let (partition, id) = item.split_once(':')?;
             (id.parse() == Ok(broker)).then_some(PartitionIndex(partition.parse().ok()?))
         });
-        let local: BTreeSet<PartitionIndex> = local.collect();
+        let local: BTreeSet<PartitionIndex> = set_of(local);
         (!local.is_empty()).then_some(Listed::Some(local))
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use trialog_base::acl::Operation;
+use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
 use trialog_controller::{check_topic_name, is_internal_topic};
 use trialog_metadata::{Partition, Topic};
@@ -28,7 +29,7 @@ pub fn handle(
     request: &DescribeTopicPartitionsRequest,
     view: View,
 ) -> DescribeTopicPartitionsResponse {
-    let named: BTreeSet<&Str> = request.topics.iter().map(|topic| &topic.name).collect();
+    let named: BTreeSet<&Str> = set_of(request.topics.iter().map(|topic| &topic.name));
     let from = request.cursor.as_ref();
     let (from, first) = from.map_or(("", 0), |cursor| {
         (&*cursor.topic_name, cursor.partition_index)

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_base::acl::Operation::AlterConfigs;
+use trialog_base::collect::map_of;
 use trialog_base::config::dynamic;
 use trialog_base::config::{Config, Dynamic, Level};
 use trialog_base::io::{CloseWhy, Cx};
@@ -300,7 +301,7 @@ impl Remainder {
     /// The client's response, given the controller's response to `frame`.
     pub fn merge(self, cx: &mut Cx, ctx: &RequestContext, body: Bytes) -> Response {
         let mut decided = match decode(ctx, body) {
-            Ok(results) => BTreeMap::from_iter(results),
+            Ok(results) => map_of(results),
             Err(error) => return Response::malformed(cx, &error),
         };
         let omitted = || {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::collect::set_of;
 use trialog_base::config::dynamic::{self, Properties};
 use trialog_base::config::effective::documentation;
 use trialog_base::config::log::{Source, inherited};
@@ -154,7 +155,7 @@ impl<'a> Describe<'a> {
 
     fn resource(&self, resource: &DescribeConfigsResource) -> Outcome {
         let keys = resource.configuration_keys.as_deref().unwrap_or_default();
-        let keys: BTreeSet<&str> = keys.iter().map(Str::as_str).collect();
+        let keys: BTreeSet<&str> = set_of(keys.iter().map(Str::as_str));
         let is_requested = |name: &str| keys.is_empty() || keys.contains(name);
         let name = resource.resource_name.as_str();
         let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use regex::bytes::Regex;
+use trialog_base::collect::set_of;
 use trialog_base::config::Config;
 use trialog_base::io::Cx;
 use trialog_controller::is_internal_topic;
@@ -191,7 +192,7 @@ pub fn add_offsets(
     let index = partition_for(&request.group_id, topic.partitions.len());
     let write = Write::Add {
         producer: Producer::new(request.producer_id, request.producer_epoch),
-        partitions: BTreeSet::from([(topic.name.clone(), index.0)]),
+        partitions: set_of([(topic.name.clone(), index.0)]),
         bumps_epoch: false,
     };
     let request = Request::Write(request.transactional_id, write);

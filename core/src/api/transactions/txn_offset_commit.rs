@@ -2,8 +2,7 @@
 //!
 //! This module has the transaction coordinator verify the write, as for a Produce. The group coordinator then checks and writes the offsets.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_base::io::Cx;
 use trialog_coordinator::{Waiter, partition_for};
 use trialog_metadata::OFFSETS_TOPIC;
@@ -103,7 +102,7 @@ fn admit(
             let what = Verification {
                 transactional_id: request.transactional_id.clone(),
                 producer,
-                partitions: BTreeSet::from([(topic.name.clone(), index.0)]),
+                partitions: set_of([(topic.name.clone(), index.0)]),
                 protocol,
             };
             env.verifier.start(cx, logs.config, waiter, what);

@@ -3,8 +3,7 @@
 //! While its files are copied the log is not compacted. For the last copy it is *held*: it accepts appends into memory and
 //! serves reads, but changes no file. The copy then equals the original, so the log keeps its state and only changes its file handles.
 
-use std::collections::BTreeMap;
-
+use trialog_base::collect::map_of;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::{FileId, Offset};
@@ -127,7 +126,7 @@ impl Log {
         entries: Checkpointed,
     ) {
         let (id, old) = (self.data.id(), self.data.folder());
-        let mut copies = BTreeMap::from_iter(files);
+        let mut copies = map_of(files);
         // Reads may have opened and closed rolled segments since the copies were opened.
         for segment in &mut self.data.segments {
             if let Some(file) = segment.file {

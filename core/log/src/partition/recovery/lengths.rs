@@ -1,8 +1,9 @@
 //! Compares a log's closed segments with their [length markers](crate::format::length_marker), and
 //! brings the markers up to date with the recovered log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use trialog_base::collect::{map_of, set_of};
 use trialog_base::io::{Cx, Name};
 
 use crate::disk::{Io, LogPlan, Stage};
@@ -48,7 +49,7 @@ impl Lengths {
         pending: Option<Target>,
     ) -> Result<(), String> {
         let segments = data.segments.iter();
-        let lengths = BTreeMap::from_iter(segments.map(|file| (file.base, file.size.into())));
+        let lengths = map_of(segments.map(|file| (file.base, file.size.into())));
         let mut mismatches = (self.found.iter()).filter_map(|it| it.check(&lengths, pending));
         let mismatch = mismatches.find(|mismatch| {
             let mutant = if mismatch.marker.base < data.oldest_base() {
@@ -70,7 +71,7 @@ impl Lengths {
     /// Call when the segments are final. Returns the stage that removes the outdated markers, which
     /// must be durable before the log grows.
     pub(super) fn reconcile(&mut self, data: &Contents) -> Stage {
-        let closed = BTreeSet::from_iter(data.length_markers());
+        let closed = set_of(data.length_markers());
         self.missing = closed.difference(&self.found).map(|it| it.name()).collect();
         let outdated = self.found.difference(&closed);
         data.folder().unlink_all(outdated.map(|it| it.name()))
