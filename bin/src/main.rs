@@ -17,6 +17,7 @@ mod listeners;
 mod logging;
 mod output;
 mod perf;
+mod profile;
 mod properties;
 mod recover;
 mod runtime;

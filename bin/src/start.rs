@@ -7,7 +7,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use crate::exit::Failure;
 use crate::properties::{Override, Properties};
 use crate::serve::{self, Serve};
-use crate::{format, logging};
+use crate::{format, logging, profile};
 
 /// The arguments of `trialog start`.
 #[derive(clap::Args)]
@@ -37,6 +37,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut properties = Properties::gather(file, &args.overrides)?;
     let config = properties.check()?;
     format::on_first_start(&config, file.is_some())?;
+    // The nodes of `trialog dev` are not for production anyway.
+    if let Some(warning) = profile::warning()
+        && !args.with_parent
+    {
+        tracing::warn!("This node is {warning}.");
+    }
     serve::run(Serve {
         notes: properties.notes(&config),
         unformatted: format::instructions(&config, file, &args.overrides),

@@ -25,7 +25,7 @@ use crate::client::member::Member;
 use crate::client::{Client, Error, admin, groups, partitions_of};
 use crate::exit::{self, Failure};
 use crate::output::plain;
-use crate::signals;
+use crate::{profile, signals};
 
 /// A controller writes at most 10,000 records for one request.
 const PARTITIONS_PER_REQUEST: i32 = 5_000;
@@ -109,6 +109,9 @@ fn measure_in_group(
         .first()
         .ok_or_else(|| Error::omitted("the topic's partitions"))?;
     let partitions = partitions_of(&metadata);
+    if let Some(warning) = profile::warning() {
+        exit::say(format_args!("this command is {warning}."));
+    }
     let mut load = Load::connect(client, args, &partitions)?;
     let mut measure = |mut member: Option<&mut Member>| {
         if !args.read_only {
