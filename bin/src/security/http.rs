@@ -1,19 +1,28 @@
-//! Reads a `file:`, `http:` or `https:` URL of an OAuth issuer, with one blocking request. It follows no redirect.
+//! Reads a `file:`, `http:` or `https:` URL of an OAuth issuer, with one blocking request. It follows
+//! no redirect, and uses no proxy.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::error::Error;
+use std::io::{self, Read};
+use std::sync::Arc;
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, TRANSFER_ENCODING};
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use tokio::sync::Notify;
+use tower::util::MapResponseLayer;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::Properties;
 use trialog_core::sasl::jaas::Entry;
-use trialog_tls::{Context, Stream};
+use trialog_tls::{Context, Failure};
 
-/// The largest response or file.
-const BYTES_MAX: u64 = 1 << 20;
+/// A longer body or file is truncated.
+const BYTES_MAX: usize = 1 << 20;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const MALFORMED: &str = "the HTTP response is malformed";
+const READ_TIMED_OUT: &str = "the server sent nothing within sasl.login.read.timeout.ms";
 
 /// The settings for requests to one issuer.
 pub struct Http {
@@ -53,42 +62,91 @@ impl Http {
         if let Some(path) = file_path(url) {
             let mut content = Vec::new();
             return std::fs::File::open(path)
-                .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut content))
+                .and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut content))
                 .map(|_| content)
                 .map_err(|error| error.to_string());
         }
-        let url: http::Uri = url.parse().map_err(|_| "the URL is malformed")?;
-        let (Some(host), Some(scheme @ ("http" | "https"))) = (url.host(), url.scheme_str()) else {
-            return Err("the URL must be of the scheme https, http or file".to_owned());
+        let url = parse_url(url)?;
+        let run = || {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let runtime = builder
+                .enable_all()
+                .build()
+                .map_err(|error| error.to_string())?;
+            let body =
+                runtime.block_on(async { self.read_body(self.send(url, form).await?).await });
+            // A name lookup that has timed out may still be running.
+            runtime.shutdown_background();
+            body
         };
-        let port = url
-            .port_u16()
-            .unwrap_or(if scheme == "http" { 80 } else { 443 });
-        let request = request(&url, host, form);
-        let host = host.trim_matches(['[', ']']);
-        let socket = self
-            .connect(host, port)
-            .map_err(|error| error.to_string())?;
-        if scheme == "http" {
-            return exchange(socket, &request);
-        }
-        let context = Context::client(&|name| self.tls.get(name).cloned());
-        let session = context.map_err(|error| error.to_string())?.connect(host);
-        let stream = session
-            .map_err(io::Error::from)
-            .and_then(|session| Stream::handshake(session, socket));
-        exchange(stream.map_err(|error| error.to_string())?, &request)
+        // A node loads its first keys inside its own runtime, where no other runtime can start.
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new()
+                .spawn_scoped(scope, run)
+                .map_err(|error| format!("cannot start a thread: {error}"))?;
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
-    fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
-        for address in (host, port).to_socket_addrs()? {
-            result = result.or_else(|_| TcpStream::connect_timeout(&address, self.connect_timeout));
+    /// Each request has a client of its own, so that it uses the current content of the stores.
+    async fn send(&self, url: Url, form: Option<&Form<'_>>) -> Result<Response, String> {
+        let tls = if url.scheme() == "https" {
+            let context = Context::client(&|name| self.tls.get(name).cloned())
+                .map_err(|error| error.to_string())?;
+            context.client_config().expect("a client opens connections")
+        } else {
+            trialog_tls::config_without_trust()
+        };
+        let connected = Arc::new(Notify::new());
+        // The read timeout of reqwest would also limit the time to connect.
+        let read_timeout = async {
+            connected.notified().await;
+            tokio::time::sleep(self.read_timeout).await;
+        };
+        let notify = Arc::clone(&connected);
+        let client = Client::builder()
+            .tls_backend_preconfigured(tls)
+            .redirect(Policy::none())
+            .no_proxy()
+            .http1_only()
+            .http1_title_case_headers()
+            .http1_max_headers(128)
+            .user_agent("trialog")
+            .connect_timeout(self.connect_timeout)
+            .connector_layer(MapResponseLayer::new(move |connection| {
+                notify.notify_one();
+                connection
+            }))
+            .build()
+            .map_err(|error| explain(&error))?;
+        tokio::select! {
+            response = request(&client, url, form).send() => response.map_err(|error| explain(&error)),
+            () = read_timeout => Err(READ_TIMED_OUT.to_owned()),
         }
-        let socket = result?;
-        socket.set_read_timeout(Some(self.read_timeout))?;
-        socket.set_write_timeout(Some(self.read_timeout))?;
-        Ok(socket)
+    }
+
+    async fn read_body(&self, mut response: Response) -> Result<Vec<u8>, String> {
+        if response.status() != StatusCode::OK {
+            let status = response.status().as_u16();
+            return Err(format!("the server returned HTTP status {status}"));
+        }
+        let ends_at_close = response.content_length().is_none()
+            && !response.headers().contains_key(TRANSFER_ENCODING);
+        let mut body = Vec::new();
+        while body.len() < BYTES_MAX {
+            match tokio::time::timeout(self.read_timeout, response.chunk()).await {
+                Ok(Ok(Some(chunk))) => body.extend_from_slice(&chunk),
+                Ok(Ok(None)) => break,
+                // Many servers close without TLS's own end marker. A truncated body is not valid JSON.
+                Ok(Err(_)) | Err(_) if ends_at_close => break,
+                Ok(Err(_)) => return Err(MALFORMED.to_owned()),
+                Err(_) => return Err(READ_TIMED_OUT.to_owned()),
+            }
+        }
+        body.truncate(BYTES_MAX);
+        Ok(body)
     }
 }
 
@@ -99,26 +157,34 @@ pub fn file_path(url: &str) -> Option<String> {
     Some(percent_decode_str(path).decode_utf8_lossy().into_owned())
 }
 
-fn request(url: &http::Uri, host: &str, form: Option<&Form>) -> String {
-    let target = url.path_and_query().map_or("/", |target| target.as_str());
-    let port = url
-        .port()
-        .map(|port| format!(":{port}"))
-        .unwrap_or_default();
-    let common = format!(
-        "{target} HTTP/1.1\r\nHost: {host}{port}\r\nAccept: application/json\r\nUser-Agent: trialog\r\nConnection: close\r\n"
-    );
-    let Some(form) = form else {
-        return format!("GET {common}\r\n");
+fn parse_url(text: &str) -> Result<Url, &'static str> {
+    let mut url = Url::parse(text).map_err(|_| "the URL is malformed")?;
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err("the URL must be of the scheme https, http or file");
+    }
+    // reqwest would send these in an Authorization header of its own.
+    url.set_username("")
+        .and(url.set_password(None))
+        .expect("an HTTP URL has a host");
+    Ok(url)
+}
+
+fn request(client: &Client, url: Url, form: Option<&Form>) -> RequestBuilder {
+    let request = match form {
+        None => client.get(url),
+        Some(form) => {
+            let fields = form.fields.iter();
+            let fields = fields.map(|(name, value)| format!("{name}={}", encode(value)));
+            client
+                .post(url)
+                .header(AUTHORIZATION, &form.authorization)
+                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                .body(fields.collect::<Vec<_>>().join("&"))
+        }
     };
-    let fields = form.fields.iter();
-    let fields = fields.map(|(name, value)| format!("{name}={}", encode(value)));
-    let body = fields.collect::<Vec<_>>().join("&");
-    format!(
-        "POST {common}Authorization: {}\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
-        form.authorization,
-        body.len()
-    )
+    request
+        .header(ACCEPT, "application/json")
+        .header(CONNECTION, "close")
 }
 
 fn encode(value: &str) -> impl std::fmt::Display {
@@ -126,60 +192,28 @@ fn encode(value: &str) -> impl std::fmt::Display {
     utf8_percent_encode(value, RESERVED)
 }
 
-fn exchange(mut stream: impl Read + Write, request: &str) -> Result<Vec<u8>, String> {
-    let mut response = Vec::new();
-    let sent = stream
-        .write_all(request.as_bytes())
-        .and_then(|()| stream.flush());
-    match sent.and_then(|()| stream.take(BYTES_MAX).read_to_end(&mut response)) {
-        // Many servers close without TLS's own end marker. A truncated body is not valid JSON.
-        Err(error) if response.is_empty() => Err(error.to_string()),
-        Ok(_) | Err(_) => body(&response),
+/// Names the root cause. The text of `error` itself has the URL, which may hold a secret.
+fn explain(error: &reqwest::Error) -> String {
+    if error.is_timeout() {
+        return "connection timed out".to_owned();
+    }
+    let root = std::iter::successors(error.source(), |error| cause(*error)).last();
+    match root {
+        Some(root) if let Some(failure) = Failure::of_rustls(root) => failure.to_string(),
+        Some(root) if root.is::<io::Error>() || error.is_connect() || error.is_builder() => {
+            root.to_string()
+        }
+        Some(_) | None => MALFORMED.to_owned(),
     }
 }
 
-fn body(response: &[u8]) -> Result<Vec<u8>, String> {
-    const MALFORMED: &str = "the HTTP response is malformed";
-    let mut headers = [httparse::EMPTY_HEADER; 128];
-    let mut head = httparse::Response::new(&mut headers);
-    let Ok(httparse::Status::Complete(start)) = head.parse(response) else {
-        return Err(MALFORMED.to_owned());
-    };
-    if let Some(status) = head.code.filter(|status| *status != 200) {
-        return Err(format!("the server returned HTTP status {status}"));
+/// The `source` of an I/O error skips the error that it wraps.
+fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => Some(error.get_ref()?),
+        None => error.source(),
     }
-    let mut rest = &response[start..];
-    let mut headers = head.headers.iter();
-    if !headers.any(|header| header.name.eq_ignore_ascii_case("transfer-encoding")) {
-        return Ok(rest.to_vec());
-    }
-    let mut body = Vec::new();
-    while let Ok(httparse::Status::Complete((start, len))) = httparse::parse_chunk_size(rest) {
-        if len == 0 {
-            return Ok(body);
-        }
-        let len = usize::try_from(len).map_err(|_| MALFORMED)?;
-        let (chunk, after) = rest[start..].split_at_checked(len).ok_or(MALFORMED)?;
-        body.extend_from_slice(chunk);
-        rest = after.strip_prefix(b"\r\n").ok_or(MALFORMED)?;
-    }
-    Err(MALFORMED.to_owned())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_chunked_body_is_joined_and_a_truncated_one_is_rejected() {
-        let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1;x\r\nc\r\n0\r\n\r\n";
-        assert_eq!(body(response).as_deref(), Ok(&b"abc"[..]));
-        for end in 0..response.len() - 2 {
-            assert!(body(&response[..end]).is_err(), "{end}");
-        }
-        let huge = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\nab";
-        assert!(body(huge).is_err());
-        let denied = body(b"HTTP/1.1 401 No\r\n\r\n{}");
-        assert_eq!(denied, Err("the server returned HTTP status 401".into()));
-    }
-}
+mod tests;

@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ClientConnection, Error, ServerConfig, SignatureScheme};
+use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, SignatureScheme};
 
 use crate::certificate::{Certificate, date};
 use crate::failure::{Failure, FailureKind, explain_certificate};
@@ -188,6 +188,13 @@ impl Context {
         ))
     }
 
+    /// The configuration for a library that drives rustls itself. `None` for a listener that opens
+    /// no connections. [`Failure::of_rustls`] explains the library's errors.
+    #[must_use]
+    pub fn client_config(&self) -> Option<ClientConfig> {
+        self.current().client.as_deref().cloned()
+    }
+
     /// Reads the stores' files, and uses their content if it has changed and is valid. Open sessions are not affected. This blocks.
     pub fn reload(&self) -> Reload {
         self.try_reload().unwrap_or_else(Reload::Rejected)
@@ -224,6 +231,16 @@ impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Context").finish_non_exhaustive()
     }
+}
+
+/// Rejects every server. It is for a library that requires a configuration even for plaintext.
+#[must_use]
+pub fn config_without_trust() -> ClientConfig {
+    ClientConfig::builder_with_provider(Arc::new(provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports them")
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth()
 }
 
 #[expect(

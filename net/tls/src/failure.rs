@@ -2,10 +2,11 @@
 
 use std::{fmt, io};
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use crate::certificate::date;
 use crate::path::Rejection;
+use crate::verifier::REJECTED;
 
 /// The cause of a [`Failure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,18 @@ impl Failure {
     #[must_use]
     pub fn of(error: &io::Error) -> Option<&Failure> {
         error.get_ref()?.downcast_ref()
+    }
+
+    /// Explains a client's error, if it is from rustls. Only the thread that ran the handshake can
+    /// name a rejected certificate.
+    #[must_use]
+    pub fn of_rustls(error: &(dyn std::error::Error + 'static)) -> Option<Failure> {
+        Some(match error.downcast_ref()? {
+            Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+                Failure::new(FailureKind::Plaintext, PLAINTEXT_RESPONSE)
+            }
+            error => Failure::explain(error, REJECTED.take().as_deref()),
+        })
     }
 
     pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
@@ -79,6 +92,8 @@ impl From<Failure> for io::Error {
     }
 }
 
+pub(crate) const PLAINTEXT_RESPONSE: &str =
+    "the peer responded without TLS. Check the port and security.protocol";
 const COMPARE_PROTOCOLS: &str = "Compare ssl.enabled.protocols and ssl.cipher.suites on both sides";
 
 /// Continues a sentence whose subject is a certificate.

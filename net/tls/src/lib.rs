@@ -4,9 +4,9 @@
 //! `trialog-net` drives it on tokio, and [`Stream`] drives it on a blocking socket. No error or `Debug` output contains a secret.
 #![forbid(unsafe_code)]
 
+mod asn1;
 mod certificate;
 mod context;
-mod der;
 mod distinguished_name;
 mod failure;
 mod path;
@@ -18,7 +18,7 @@ mod store;
 mod tests;
 mod verifier;
 
-pub use context::{Context, Listener, Reload};
+pub use context::{Context, Listener, Reload, config_without_trust};
 pub use failure::{Failure, FailureKind};
 pub use session::{Session, Stream};
 pub use settings::{CLIENT_PROPERTIES, ConfigError, Lookup};

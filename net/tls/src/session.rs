@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::{Connection, Error, PeerIncompatible, ServerConfig, ServerConnection};
 
-use crate::failure::{Failure, FailureKind};
+use crate::failure::{Failure, FailureKind, PLAINTEXT_RESPONSE};
 use crate::verifier::{REJECTED, Verifier};
 
 /// The first byte of a connection is the type of a handshake or alert record.
@@ -92,9 +92,7 @@ impl Session {
                         Connection::Server(_) => {
                             "the peer sent plaintext to a TLS listener. Set its security.protocol to SSL or SASL_SSL"
                         }
-                        Connection::Client(_) => {
-                            "the peer responded without TLS. Check the port and security.protocol"
-                        }
+                        Connection::Client(_) => PLAINTEXT_RESPONSE,
                     },
                 ));
             }

@@ -20,8 +20,8 @@ use rustls::{
     RootCertStore, SignatureScheme,
 };
 
+use crate::asn1::Malformed;
 use crate::certificate::{Certificate, PublicKey};
-use crate::der::Malformed;
 use crate::path::{self, Role};
 use crate::principal::MappingRules;
 use crate::settings::{ClientAuth, ConfigError, Settings};

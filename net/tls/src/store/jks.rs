@@ -3,11 +3,12 @@
 //! The format masks keys with a chain of SHA-1 digests, which no maintained cryptography crate offers. This module only undoes that mask
 //! for a local file; it protects nothing.
 
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest, Sha1};
 
 use super::{Entries, Purpose, StoreError, utf16};
-use crate::der::{Malformed, OCTET_STRING, Reader};
+use crate::asn1::{self, Malformed};
 
 const VERSION: u32 = 2;
 const PRIVATE_KEY_ENTRY: u32 = 1;
@@ -65,10 +66,10 @@ pub(super) fn parse(
 
 /// A protected key is a salt, the key masked with a chain of digests, and a checksum.
 fn recover_key(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let mut info = Reader(protected).sequence()?;
-    let _algorithm = info.sequence()?;
+    let info: EncryptedPrivateKeyInfo = asn1::decode_first(protected)?;
     let (salt, rest) = info
-        .content(OCTET_STRING)?
+        .encrypted_data
+        .as_bytes()
         .split_first_chunk::<DIGEST_BYTES>()
         .ok_or(Malformed)?;
     let (masked, checksum) = rest.split_last_chunk::<DIGEST_BYTES>().ok_or(Malformed)?;

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use der::asn1::{BitStringRef, OctetStringRef};
+use der::{AnyRef, Encode, Sequence};
+use pkcs12::safe_bag::PrivateKeyInfo;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::{StoreError, other};
+use crate::asn1::{self, Malformed};
 use crate::certificate::{Certificate, PublicKey};
-use crate::der::{self, BIT_STRING, INTEGER, Malformed, OCTET_STRING, Reader, SEQUENCE};
 
 pub(super) fn certify(
     key: &PrivateKeyDer<'_>,
@@ -62,16 +65,22 @@ fn with_public_key(
     key: &PrivateKeyDer<'_>,
     certificate: &Certificate<'_>,
 ) -> Result<PrivateKeyDer<'static>, Malformed> {
-    let mut pkcs8 = Reader(key.secret_der()).sequence()?;
-    let (_version, _algorithm) = (pkcs8.unsigned()?, pkcs8.sequence()?);
-    let mut fields = pkcs8.nested(OCTET_STRING)?.sequence()?;
-    let (version, secret) = (fields.element(INTEGER)?, fields.element(OCTET_STRING)?);
-    let public = der::encode(
-        BIT_STRING,
-        &[&[0], PublicKey::parse(certificate.key_info.content)?.key],
-    );
-    let public = der::encode(der::explicit(1), &[&public]);
-    Ok(PrivateKeyDer::Sec1(
-        der::encode(SEQUENCE, &[version.encoded, secret.encoded, &public]).into(),
-    ))
+    let pkcs8: PrivateKeyInfo = asn1::decode_first(key.secret_der())?;
+    let public = PublicKey::parse(certificate.key_info.content)?;
+    let completed = EcPrivateKey {
+        parameters: None,
+        public_key: Some(BitStringRef::from_bytes(public.key)?),
+        ..asn1::decode_first(pkcs8.private_key.as_bytes())?
+    };
+    Ok(PrivateKeyDer::Sec1(completed.to_der()?.into()))
+}
+
+#[derive(Sequence)]
+struct EcPrivateKey<'a> {
+    version: u8,
+    private_key: OctetStringRef<'a>,
+    #[asn1(context_specific = "0", optional = "true")]
+    parameters: Option<AnyRef<'a>>,
+    #[asn1(context_specific = "1", optional = "true")]
+    public_key: Option<BitStringRef<'a>>,
 }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
+use crate::asn1::Malformed;
 use crate::certificate::Certificate;
-use crate::der::Malformed;
 use crate::settings::{ConfigError, Source};
 
 /// A larger file is not a store.
@@ -32,6 +32,12 @@ pub(crate) enum StoreError {
 
 impl From<Malformed> for StoreError {
     fn from(_: Malformed) -> StoreError {
+        StoreError::Malformed
+    }
+}
+
+impl From<der::Error> for StoreError {
+    fn from(_: der::Error) -> StoreError {
         StoreError::Malformed
     }
 }

@@ -1,21 +1,28 @@
 //! PKCS12 stores (RFC 7292) with password privacy and integrity, as `keytool` and `openssl` write them.
 
+use cms::content_info::ContentInfo;
+use cms::encrypted_data::EncryptedData;
+use der::asn1::OctetStringRef;
+use der::oid::ObjectIdentifier;
+use der::oid::db::rfc5911::{ID_DATA, ID_ENCRYPTED_DATA};
+use der::{AnyRef, Decode, TagNumber};
+use pkcs12::cert_type::CertBag;
+use pkcs12::pfx::Pfx;
+use pkcs12::safe_bag::SafeBag;
+use pkcs12::{
+    PKCS_12_CERT_BAG_OID as CERTIFICATE_BAG, PKCS_12_KEY_BAG_OID as KEY_BAG,
+    PKCS_12_PKCS8_KEY_BAG_OID as SHROUDED_KEY_BAG,
+};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{Entries, Purpose, StoreError, encryption};
-use crate::der::{self, Malformed, OCTET_STRING, Reader, SEQUENCE, SET};
+use crate::asn1::{self, Malformed};
 
-const VERSION: u32 = 3;
-const DATA: &str = "1.2.840.113549.1.7.1";
-const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
-const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
-const SHROUDED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
-const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 /// The attribute of a certificate that belongs to a key.
-const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
+const LOCAL_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21");
 /// The attribute of a certificate that `keytool` imported as trusted.
-const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
-const ENCRYPTED_CONTENT: u8 = 0x80;
+const TRUSTED_KEY_USAGE: ObjectIdentifier =
+    ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
 
 /// As in Java, the MAC is checked only if there is a password.
 pub(super) fn parse(
@@ -23,15 +30,10 @@ pub(super) fn parse(
     password: Option<&str>,
     purpose: Purpose<'_>,
 ) -> Result<Entries, StoreError> {
-    let mut pfx = Reader(content).sequence()?;
-    let version = pfx.unsigned()?;
-    let (kind, mut safe) = content_info(&mut pfx)?;
-    if version != VERSION || kind != DATA {
-        return Err(StoreError::Malformed);
-    }
-    let safe = safe.content(OCTET_STRING)?;
-    if let (Some(mac), Some(password)) = (pfx.optional(SEQUENCE)?, password) {
-        encryption::verify_mac(Reader(mac.content), safe, password)?;
+    let pfx: Pfx = asn1::decode_first(content)?;
+    let safe = data(&pfx.auth_safe)?;
+    if let (Some(mac), Some(password)) = (&pfx.mac_data, password) {
+        encryption::verify_mac(mac, safe, password)?;
     }
     let mut bags = Bags {
         password: password.unwrap_or_default(),
@@ -39,13 +41,11 @@ pub(super) fn parse(
         entries: Entries::default(),
         has_key: false,
     };
-    let mut parts = Reader(safe).sequence()?;
-    while !parts.is_empty() {
-        let (kind, mut part) = content_info(&mut parts)?;
-        match kind.as_str() {
-            DATA => bags.read(part.content(OCTET_STRING)?)?,
-            ENCRYPTED_DATA => bags.read(&decrypt(part, bags.password)?)?,
-            _ => return Err(StoreError::Malformed),
+    for part in asn1::decode_first::<Vec<ContentInfo>>(safe)? {
+        if part.content_type == ID_ENCRYPTED_DATA {
+            bags.read(&decrypt(&part, bags.password)?)?;
+        } else {
+            bags.read(data(&part)?)?;
         }
     }
     // `openssl pkcs12 -nokeys` marks no certificate as trusted, but such a file has no other use.
@@ -55,18 +55,18 @@ pub(super) fn parse(
     Ok(bags.entries)
 }
 
-/// A type, and the content that it describes.
-fn content_info<'a>(parent: &mut Reader<'a>) -> Result<(String, Reader<'a>), Malformed> {
-    let mut info = parent.sequence()?;
-    Ok((info.oid()?, info.nested(der::explicit(0))?))
+/// The content of a part that is not encrypted.
+fn data(part: &ContentInfo) -> Result<&[u8], Malformed> {
+    if part.content_type != ID_DATA {
+        return Err(Malformed);
+    }
+    Ok(part.content.decode_as::<OctetStringRef<'_>>()?.as_bytes())
 }
 
-fn decrypt(mut part: Reader<'_>, password: &str) -> Result<Vec<u8>, StoreError> {
-    let mut data = part.sequence()?;
-    let _version = data.unsigned()?;
-    let mut info = data.sequence()?;
-    let _kind = info.oid()?;
-    encryption::decrypt(info.sequence()?, info.content(ENCRYPTED_CONTENT)?, password)?
+fn decrypt(part: &ContentInfo, password: &str) -> Result<Vec<u8>, StoreError> {
+    let info = part.content.decode_as::<EncryptedData>()?.enc_content_info;
+    let ciphertext = info.encrypted_content.ok_or(Malformed)?;
+    encryption::decrypt(&info.content_enc_alg, ciphertext.as_bytes(), password)?
         .ok_or(StoreError::WrongPassword)
 }
 
@@ -79,12 +79,12 @@ struct Bags<'a> {
 
 impl Bags<'_> {
     fn read(&mut self, contents: &[u8]) -> Result<(), StoreError> {
-        let mut bags = Reader(contents).sequence()?;
-        while !bags.is_empty() {
-            let mut bag = bags.sequence()?;
-            let (kind, value) = (bag.oid()?, bag.content(der::explicit(0))?);
+        for bag in asn1::decode_first::<Vec<SafeBag>>(contents)? {
+            let kind = bag.bag_id;
+            let explicit = TagNumber::N0.context_specific(true);
+            let value = asn1::content(AnyRef::from_der(&bag.bag_value)?, explicit)?;
             self.has_key |= kind == KEY_BAG || kind == SHROUDED_KEY_BAG;
-            match (kind.as_str(), self.purpose) {
+            match (kind, self.purpose) {
                 (KEY_BAG, Purpose::Keys { .. }) => self
                     .entries
                     .keys
@@ -96,12 +96,11 @@ impl Bags<'_> {
                     )?);
                 }
                 (CERTIFICATE_BAG, _) => {
-                    let (_, mut certificate) = content_info(&mut Reader(value))?;
                     let certificate =
-                        CertificateDer::from(certificate.content(OCTET_STRING)?.to_vec());
+                        CertificateDer::from(CertBag::from_der(value)?.cert_value.into_bytes());
                     self.entries
                         .trusted
-                        .extend(is_trusted(bag)?.then(|| certificate.clone()));
+                        .extend(is_trusted(&bag).then(|| certificate.clone()));
                     self.entries.chains.push(certificate);
                 }
                 _ => {}
@@ -111,13 +110,7 @@ impl Bags<'_> {
     }
 }
 
-/// Reads the attributes at the end of a bag.
-fn is_trusted(mut bag: Reader<'_>) -> Result<bool, Malformed> {
-    let mut attributes = Reader(bag.optional(SET)?.map_or(&[], |set| set.content));
-    while !attributes.is_empty() {
-        if [LOCAL_KEY_ID, TRUSTED_KEY_USAGE].contains(&attributes.sequence()?.oid()?.as_str()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+fn is_trusted(bag: &SafeBag) -> bool {
+    let mut attributes = bag.bag_attributes.iter().flat_map(|set| set.iter());
+    attributes.any(|attribute| [LOCAL_KEY_ID, TRUSTED_KEY_USAGE].contains(&attribute.oid))
 }

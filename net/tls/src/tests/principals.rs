@@ -14,6 +14,20 @@ fn a_name_is_printed_as_java_prints_it() {
 }
 
 #[test]
+fn a_general_string_and_a_long_arc_are_printed() {
+    let print = |name: &[u8]| crate::distinguished_name::print(name).unwrap();
+    assert_eq!(
+        print(b"\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x1b\x01a"),
+        "CN=a"
+    );
+    // Truncated to 32 bits, this identifier would be that of the common name.
+    assert_eq!(
+        print(b"\x31\x0e\x30\x0c\x06\x07\x55\x04\x90\x80\x80\x80\x03\x0c\x01a"),
+        "2.5.4.4294967299=#0c0161"
+    );
+}
+
+#[test]
 fn names_that_are_not_utf8_stay_distinct() {
     let latin1 = |letter| {
         crate::distinguished_name::print(&[0x31, 10, 0x30, 8, 6, 3, 85, 4, 3, 0x14, 1, letter])
