@@ -40,7 +40,7 @@ pub struct InFlight {
 
 /// What will happen to a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Fate {
+pub struct Delivery {
     /// When the actor must call [`Requests::take_due`]; `None` if the request is lost.
     pub takes_effect_at: Option<u64>,
     /// A fault delays it or makes it fail.
@@ -74,14 +74,14 @@ impl Requests {
             .expect("each timer has a request")
     }
 
-    /// Draws the fate of a request, and schedules its error if it fails.
+    /// Draws the latency of a request, and schedules its error if it fails.
     pub fn submit(
         &mut self,
         env: &mut Env<impl Host>,
         caller: Caller,
         request: &ObjectRequest,
         location: Location,
-    ) -> Fate {
+    ) -> Delivery {
         self.submitted += 1;
         let mut draws = Draws::new(env.seed, "object request", self.submitted);
         let (latency, timeout) = (draws.millis(1, 20), request.timeout.as_nanos() as u64);
@@ -117,7 +117,7 @@ impl Requests {
             };
             self.in_flight.insert(index, in_flight);
         }
-        Fate {
+        Delivery {
             takes_effect_at,
             is_disturbed: failure.is_some() || effect_after != Some(latency),
         }

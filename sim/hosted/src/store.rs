@@ -28,8 +28,8 @@ impl Actor<External> for Store {
             incarnation: env.machines[machine].incarnation,
             token: *token,
         };
-        let fate = self.requests.submit(env, caller, request, Location::Shared);
-        if let Some(at) = fate.takes_effect_at {
+        let delivery = self.requests.submit(env, caller, request, Location::Shared);
+        if let Some(at) = delivery.takes_effect_at {
             env.set_timer::<Self>(at);
         }
     }

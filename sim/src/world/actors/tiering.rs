@@ -178,12 +178,12 @@ impl Tiering {
 
     fn submit(&mut self, env: &mut Env, caller: Caller, request: &ObjectRequest) {
         let location = self.mount_mut(caller.machine).route(env, caller.machine);
-        let fate = self.requests.submit(env, caller, request, location);
-        if location != Location::Shared || fate.is_disturbed {
+        let delivery = self.requests.submit(env, caller, request, location);
+        if location != Location::Shared || delivery.is_disturbed {
             let until = env.now + request.timeout.as_nanos() as u64;
             env.host.checker.tiers.store_disturbed(until);
         }
-        if let Some(at) = fate.takes_effect_at {
+        if let Some(at) = delivery.takes_effect_at {
             env.set_timer::<Self>(at);
         }
     }
