@@ -8,8 +8,9 @@ use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{ApiVersionsRequest, ApiVersionsResponse, ErrorCode, KRaftVersionRecord, Str};
 
+use super::membership::Membership;
 use super::voters::{ReplicaKey, Voter, VoterSet};
-use super::{Control, MetadataLog, Quorum, Role, SentRequest};
+use super::{Control, MetadataLog, Quorum, QuorumConfig, Role, SentRequest};
 use crate::instrumentation::Mutant;
 
 /// Why the leader does not make a change.
@@ -54,7 +55,7 @@ impl Quorum {
     pub fn add_voter(&mut self, cx: &mut Cx, voter: Voter) -> Result<(), Rejection> {
         cx.wake(Trigger::Quorum);
         self.check_leader()?;
-        let (host, port) = self.check_voter(&voter)?;
+        let (host, port) = check_voter(&self.config, &voter)?;
         self.check_addition(cx, voter.key)?;
         let request = ApiVersionsRequest {
             client_software_name: Str::from_static("trialog"),
@@ -101,7 +102,7 @@ impl Quorum {
         self.check_addition(cx, key)?;
         let Some(response) = response.filter(|response| response.error_code == ErrorCode::NONE)
         else {
-            let (host, port) = self.check_voter(&voter)?;
+            let (host, port) = check_voter(&self.config, &voter)?;
             let message = format!(
                 "Controller {} does not respond at {host}:{port}. Start it, and check its advertised.listeners.",
                 key.id
@@ -111,8 +112,9 @@ impl Quorum {
         let mut features = response.supported_features.iter();
         let range = features.find(|feature| feature.name == "kraft.version");
         voter.versions = range.map_or((0, 0), |range| (range.min_version, range.max_version));
-        self.check_version(&voter)?;
-        if !self.has_caught_up(cx, key) {
+        check_version(&self.membership, &voter)?;
+        // A voter that lags would delay every commit that needs it.
+        if !self.role.has_caught_up(cx, key, self.config.fetch_timeout) {
             let message = format!(
                 "Controller {key} has not caught up with the metadata log. Check its directory id, or retry when it no longer lags."
             );
@@ -132,8 +134,8 @@ impl Quorum {
         self.check_leader()?;
         check_key(key)?;
         self.check_ready(cx)?;
-        self.check_dynamic()?;
-        self.check_member(key)?;
+        check_dynamic(&self.membership)?;
+        check_member(&self.membership, key)?;
         if self.voters().len() == 1 {
             let message = format!("Controller {} is the last voter.", key.id);
             return reject(ErrorCode::INVALID_REQUEST, message);
@@ -150,15 +152,15 @@ impl Quorum {
         voter: Voter,
     ) -> Result<(), Rejection> {
         cx.wake(Trigger::Quorum);
-        if epoch < self.state.epoch {
+        if epoch < self.state.epoch() {
             return reject(ErrorCode::FENCED_LEADER_EPOCH, "The epoch has ended.");
-        } else if epoch > self.state.epoch {
+        } else if epoch > self.state.epoch() {
             return reject(ErrorCode::UNKNOWN_LEADER_EPOCH, "The epoch is unknown.");
         }
         self.check_leader()?;
-        self.check_voter(&voter)?;
-        self.check_version(&voter)?;
-        self.check_member(voter.key)?;
+        check_voter(&self.config, &voter)?;
+        check_version(&self.membership, &voter)?;
+        check_member(&self.membership, voter.key)?;
         if self.kraft_version() == 0 {
             if let Role::Leader(leading) = &mut self.role {
                 leading.reported = leading.reported.with(voter);
@@ -180,7 +182,9 @@ impl Quorum {
         let Role::Leader(leading) = &self.role else {
             return Err("This controller is no longer the leader.".to_owned());
         };
-        let voters = leading.reported.with(self.local_voter());
+        let voters = leading
+            .reported
+            .with(self.membership.local_voter(&self.config));
         let is_ready = |id: &NodeId| voters.get(*id).is_some_and(|voter| voter.supports(1));
         match self.voters().ids().iter().find(|id| !is_ready(id)) {
             Some(id) => Err(format!(
@@ -203,18 +207,9 @@ impl Quorum {
         voters: &VoterSet,
     ) -> AppendedChange {
         AppendedChange {
-            epoch: self.state.epoch,
+            epoch: self.state.epoch(),
             offset: self.append_controls(cx, store, vec![Control::Voters(voters.to_record())]),
         }
-    }
-
-    /// A voter that lags would delay every commit that needs it.
-    fn has_caught_up(&self, cx: &Cx, key: ReplicaKey) -> bool {
-        let Role::Leader(leading) = &self.role else {
-            return false;
-        };
-        let caught_up_at = leading.replicas.get(key).caught_up_at;
-        caught_up_at.is_some_and(|at| cx.now.mono.since(at.mono) < self.config.fetch_timeout)
     }
 
     fn check_leader(&self) -> Result<(), Rejection> {
@@ -230,11 +225,13 @@ impl Quorum {
     fn check_ready(&self, cx: &mut Cx) -> Result<(), Rejection> {
         self.check_leader()?;
         // Ongaro, "bug in single-server membership changes" (2015): an uncommitted change of an earlier leader may be on other nodes.
-        if !self.has_committed_epoch() && !cx.mutants.has(Mutant::ChangeVotersBeforeEpochCommit) {
+        if !self.role.has_committed_epoch(&self.log)
+            && !cx.mutants.has(Mutant::ChangeVotersBeforeEpochCommit)
+        {
             let message = "The leader has not committed a record in its epoch yet. Retry.";
             return reject(ErrorCode::REQUEST_TIMED_OUT, message);
         }
-        let is_uncommitted = self.voters_offset() >= Some(self.high_watermark);
+        let is_uncommitted = self.voters_offset() >= Some(self.log.high_watermark());
         if self.addition.0 != Stage::Idle
             || (is_uncommitted && !cx.mutants.has(Mutant::OverlapVoterChanges))
         {
@@ -244,19 +241,9 @@ impl Quorum {
         Ok(())
     }
 
-    fn check_dynamic(&self) -> Result<(), Rejection> {
-        match self.kraft_version() {
-            0 => reject(
-                ErrorCode::UNSUPPORTED_VERSION,
-                "The quorum is static. Upgrade the feature kraft.version to 1 first.",
-            ),
-            _ => Ok(()),
-        }
-    }
-
     fn check_addition(&self, cx: &mut Cx, key: ReplicaKey) -> Result<(), Rejection> {
         self.check_ready(cx)?;
-        self.check_dynamic()?;
+        check_dynamic(&self.membership)?;
         match self.voters().get(key.id) {
             Some(voter) => reject(
                 ErrorCode::DUPLICATE_VOTER,
@@ -265,40 +252,50 @@ impl Quorum {
             None => Ok(()),
         }
     }
+}
 
-    fn check_member(&self, key: ReplicaKey) -> Result<(), Rejection> {
-        let voters = self.voters();
-        match voters.contains(key) {
-            true => Ok(()),
-            false => reject(
-                ErrorCode::VOTER_NOT_FOUND,
-                format!("Controller {key} is not a voter. The voters are {voters}."),
-            ),
-        }
+fn check_dynamic(membership: &Membership) -> Result<(), Rejection> {
+    match membership.kraft_version() {
+        0 => reject(
+            ErrorCode::UNSUPPORTED_VERSION,
+            "The quorum is static. Upgrade the feature kraft.version to 1 first.",
+        ),
+        _ => Ok(()),
     }
+}
 
-    /// Returns the address at which the other voters reach it.
-    fn check_voter(&self, voter: &Voter) -> Result<(String, u16), Rejection> {
-        check_key(voter.key)?;
-        let listener = &self.config.listener;
-        match voter.endpoints.get(listener) {
-            Some(address) => Ok(address.clone()),
-            None => reject(
-                ErrorCode::INVALID_REQUEST,
-                format!("The request has no endpoint for {listener}, the listener of the quorum."),
-            ),
-        }
+fn check_member(membership: &Membership, key: ReplicaKey) -> Result<(), Rejection> {
+    let voters = membership.voters();
+    match voters.contains(key) {
+        true => Ok(()),
+        false => reject(
+            ErrorCode::VOTER_NOT_FOUND,
+            format!("Controller {key} is not a voter. The voters are {voters}."),
+        ),
     }
+}
 
-    fn check_version(&self, voter: &Voter) -> Result<(), Rejection> {
-        let (id, version) = (voter.key.id, self.kraft_version());
-        match voter.versions.0 >= 0 && voter.supports(version) {
-            true => Ok(()),
-            false => reject(
-                ErrorCode::INVALID_REQUEST,
-                format!("Controller {id} does not support kraft.version {version}."),
-            ),
-        }
+fn check_version(membership: &Membership, voter: &Voter) -> Result<(), Rejection> {
+    let (id, version) = (voter.key.id, membership.kraft_version());
+    match voter.versions.0 >= 0 && voter.supports(version) {
+        true => Ok(()),
+        false => reject(
+            ErrorCode::INVALID_REQUEST,
+            format!("Controller {id} does not support kraft.version {version}."),
+        ),
+    }
+}
+
+/// Returns the address at which the other voters reach it.
+fn check_voter(config: &QuorumConfig, voter: &Voter) -> Result<(String, u16), Rejection> {
+    check_key(voter.key)?;
+    let listener = &config.listener;
+    match voter.endpoints.get(listener) {
+        Some(address) => Ok(address.clone()),
+        None => reject(
+            ErrorCode::INVALID_REQUEST,
+            format!("The request has no endpoint for {listener}, the listener of the quorum."),
+        ),
     }
 }
 

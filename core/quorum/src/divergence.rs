@@ -6,7 +6,7 @@
 //!
 //! | The leader's log is | It would | Check |
 //! |---|---|---|
-//! | shorter | truncate this one | No truncation goes below [`Quorum::committed_end`], which survives a restart, or removes an observer's records of the leader's own epoch. |
+//! | shorter | truncate this one | No truncation goes below [`Divergence::committed_end`], which survives a restart, or removes an observer's records of the leader's own epoch. |
 //! | longer, or in a later epoch | append to this one, or truncate its tail | An observer first compares one batch, the witness, with the leader's. |
 //! | trimmed beyond this one | replace it with a snapshot | The snapshot must have this broker, or the topic of one of its partitions. |
 
@@ -18,13 +18,14 @@ use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_log::ReadId;
 use trialog_wire::batch::{self, BatchView};
+use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{FetchResponse, MetadataRecord};
 
 use super::follower::Fetching;
-use super::{
-    CheckpointReader, Control, MetadataLog, Phase, Quorum, QuorumEvent, Role, SentRequest,
-};
+use super::local_log::LocalLog;
+use super::membership::Membership;
+use super::{Batch, CheckpointReader, Control, MetadataLog, Phase, Quorum, Role, SentRequest};
 use crate::instrumentation::Mutant;
 
 /// Exists from a rejection until a leader has the committed records again. It holds their end offset, in decimal.
@@ -48,7 +49,7 @@ pub(super) struct Divergence {
     /// The files on disk show the log to be committed below this offset.
     proven_end: Option<Offset>,
     /// The latest batch that is known to be committed, or else the first one after the snapshot.
-    pub witness: Option<Witness>,
+    witness: Option<Witness>,
     /// The last batch of the startup scan. It becomes the witness if the leader has trimmed the first one.
     last_scanned: Option<Witness>,
     /// During the startup scan: the last leader change, until a metadata record follows it.
@@ -108,15 +109,112 @@ impl Divergence {
         self.witness.take_if(|witness| witness.base >= end);
         self.last_scanned.take_if(|last| last.base >= end);
     }
+
+    /// A committed batch becomes the witness.
+    pub fn on_applied(&mut self, batch: &Batch) {
+        self.witness = Some(Witness {
+            base: batch.base,
+            epoch: batch.epoch,
+            timestamp: batch.timestamp,
+        });
+    }
+
+    /// The offset below which this node knows its log to be committed.
+    pub fn committed_end(&self, log: &LocalLog) -> Offset {
+        let proven = self.proven_end.unwrap_or(Offset(0));
+        log.high_watermark().max(proven.min(log.end()))
+    }
+
+    /// Does the leader's response for the `requested` witness show another history?
+    fn is_contradicted(
+        &self,
+        cx: &mut Cx,
+        log: &LocalLog,
+        requested: Witness,
+        partition: PartitionData,
+    ) -> bool {
+        let records = partition.records.unwrap_or_default().to_bytes();
+        let first = batch::batches(&records).next().and_then(Result::ok);
+        // This node may have applied further batches meanwhile, and so have a newer witness than the one that the response is about.
+        let latest = || self.witness;
+        let witness = cx
+            .mutants
+            .instead(Mutant::CompareLatestWitness, Some(requested), latest);
+        witness.is_some_and(|local| {
+            let is_committed = local.base < self.committed_end(log);
+            match first.as_ref().map(Witness::of) {
+                Some(theirs) if theirs == local => false,
+                // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
+                Some(theirs) if local.base == Offset(0) => {
+                    is_committed || theirs.epoch == local.epoch
+                }
+                Some(theirs) => is_committed || theirs.epoch <= local.epoch,
+                // The leader has trimmed that offset, or has not reached it. The next fetch decides.
+                None => is_committed && partition.diverging_epoch.epoch >= 0,
+            }
+        })
+    }
+
+    /// Must this node keep its log rather than replace it with the leader's snapshot `file`?
+    pub fn is_foreign_snapshot<L: MetadataLog>(
+        &self,
+        cx: &mut Cx,
+        store: &L,
+        log: &LocalLog,
+        membership: &Membership,
+        file: Bytes,
+    ) -> bool {
+        if log.end() == Offset(0) {
+            return false;
+        }
+        // A snapshot cannot show that the records of an earlier rejection are back.
+        let is_foreign = self.has_marker
+            || (!membership.is_voter()
+                && lacks_broker(file, membership.replica_key().id, &store.topic_ids()));
+        is_foreign && !cx.mutants.has(Mutant::TrustForeignSnapshot)
+    }
+
+    /// The leader's log continues this one, so an earlier rejection is resolved.
+    pub fn clear<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, log: &LocalLog) {
+        if std::mem::take(&mut self.has_marker)
+            && let Some(log) = log.id()
+        {
+            store.remove_file(cx, log, MARKER_NAME);
+        }
+    }
+
+    /// Writes a broker's high watermark to disk, if that is due.
+    pub fn save_committed_end<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        log: &LocalLog,
+    ) {
+        let end = log.high_watermark().min(log.synced());
+        let is_due = self.committed_due <= cx.now.mono
+            && self.committed_write.is_none()
+            && self.proven_end.unwrap_or(Offset(0)) < end;
+        if let Some(log) = log.id().filter(|_| is_due) {
+            let content = Bytes::from(format!("{end}\n"));
+            self.committed_write = Some(store.replace_file(cx, log, COMMITTED_NAME, content));
+            self.proven_end = Some(end);
+            self.committed_due = cx.now.mono + COMMITTED_INTERVAL;
+        }
+    }
+
+    /// A write has ended, successfully or not. False if it was not that of the high watermark.
+    pub fn on_committed_end_written(&mut self, write: ReadId) -> bool {
+        self.committed_write.take_if(|id| *id == write).is_some()
+    }
+
+    /// A write has ended, successfully or not. If it was the marker's, returns the exit message.
+    pub fn on_marker_written(&mut self, write: ReadId) -> Option<String> {
+        let exit = self.exit.take_if(|(id, _)| *id == write);
+        exit.map(|(_, message)| message)
+    }
 }
 
 impl Quorum {
-    /// The offset below which this node knows its log to be committed.
-    pub(super) fn committed_end(&self) -> Offset {
-        let proven = self.divergence.proven_end.unwrap_or(Offset(0));
-        self.high_watermark.max(proven.min(self.next))
-    }
-
     /// Requests the leader's batch at the offset of the witness, if this observer has not compared it lately. True if it did.
     pub(super) fn request_witness<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) -> bool {
         let (Role::Follower(following), Some(witness)) = (&self.role, self.divergence.witness)
@@ -130,7 +228,7 @@ impl Quorum {
         {
             return false;
         }
-        let (leader, epoch) = (following.leader, self.state.epoch);
+        let (leader, epoch) = (following.leader, self.state.epoch());
         let mut request = self.fetch_request(store, 0, 1);
         // Without a replica id, the leader does not take the offset for this node's progress.
         request.replica_state.replica_id = NodeId::NONE.0;
@@ -143,7 +241,7 @@ impl Quorum {
             partition.fetch_offset = witness.base.0;
             partition.last_fetched_epoch = witness.epoch.0;
         }
-        self.set_fetching(Fetching::Verifying(witness));
+        self.role.set_fetching(Fetching::Verifying(witness));
         let timeout = self.config.request_timeout;
         self.send(
             cx,
@@ -165,7 +263,7 @@ impl Quorum {
     ) {
         let requested = match &self.role {
             Role::Follower(following)
-                if epoch == self.state.epoch
+                if epoch == self.state.epoch()
                     && let Fetching::Verifying(witness) = following.fetching =>
             {
                 witness
@@ -184,30 +282,13 @@ impl Quorum {
             && !cx.mutants.has(Mutant::TrustTrimmedWitness)
         {
             self.divergence.witness = Some(last);
-            self.set_fetching(Fetching::Due(cx.now.mono));
+            self.role.set_fetching(Fetching::Due(cx.now.mono));
             return self.fetch_if_due(cx, store);
         }
-        let records = partition.records.unwrap_or_default().to_bytes();
-        let first = batch::batches(&records).next().and_then(Result::ok);
-        // This node may have applied further batches meanwhile, and so have a newer witness than the one that the response is about.
-        let latest = || self.divergence.witness;
-        let witness = cx
-            .mutants
-            .instead(Mutant::CompareLatestWitness, Some(requested), latest);
-        let differs = witness.is_some_and(|local| {
-            let is_committed = local.base < self.committed_end();
-            match first.as_ref().map(Witness::of) {
-                Some(theirs) if theirs == local => false,
-                // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
-                Some(theirs) if local.base == Offset(0) => {
-                    is_committed || theirs.epoch == local.epoch
-                }
-                Some(theirs) => is_committed || theirs.epoch <= local.epoch,
-                // The leader has trimmed that offset, or has not reached it. The next fetch decides.
-                None => is_committed && partition.diverging_epoch.epoch >= 0,
-            }
-        });
-        if differs {
+        if self
+            .divergence
+            .is_contradicted(cx, &self.log, requested, partition)
+        {
             return self.reject_leader(cx, store);
         }
         if let Role::Follower(following) = &mut self.role {
@@ -217,50 +298,12 @@ impl Quorum {
         self.fetch_if_due(cx, store);
     }
 
-    /// Must this node keep its log rather than replace it with the leader's snapshot `file`?
-    pub(super) fn is_foreign_snapshot<L: MetadataLog>(
-        &self,
-        cx: &mut Cx,
-        store: &L,
-        file: Bytes,
-    ) -> bool {
-        if self.next == Offset(0) {
-            return false;
-        }
-        // A snapshot cannot show that the records of an earlier rejection are back.
-        let is_foreign = self.divergence.has_marker
-            || (!self.is_voter() && lacks_broker(file, self.config.node_id, &store.topic_ids()));
-        is_foreign && !cx.mutants.has(Mutant::TrustForeignSnapshot)
-    }
-
-    /// The leader's log continues this one, so an earlier rejection is resolved.
-    pub(super) fn clear_divergence<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        if std::mem::take(&mut self.divergence.has_marker)
-            && let Some(log) = self.log
-        {
-            store.remove_file(cx, log, MARKER_NAME);
-        }
-    }
-
-    /// Writes a broker's high watermark to disk, if that is due.
-    pub(super) fn save_committed_end<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let (end, state) = (self.high_watermark.min(self.synced), &mut self.divergence);
-        let is_due = state.committed_due <= cx.now.mono
-            && state.committed_write.is_none()
-            && state.proven_end.unwrap_or(Offset(0)) < end;
-        if let Some(log) = self.log.filter(|_| is_due && !self.config.is_controller) {
-            let content = Bytes::from(format!("{end}\n"));
-            state.committed_write = Some(store.replace_file(cx, log, COMMITTED_NAME, content));
-            (state.proven_end, state.committed_due) = (Some(end), cx.now.mono + COMMITTED_INTERVAL);
-        }
-    }
-
     /// Stops this node, because the leader lacks committed records. The node exits once the marker is on disk.
     pub(super) fn reject_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| self.phase != Phase::Failed) else {
+        let Some(log) = self.log.id().filter(|_| self.phase != Phase::Failed) else {
             return;
         };
-        let (leader, log_end) = (self.leader().unwrap_or(NodeId::NONE), self.next);
+        let (leader, log_end) = (self.leader().unwrap_or(NodeId::NONE), self.log.end());
         let message = format!(
             "active controller {leader} lacks records that were committed: its disk was formatted again, or restored from an older copy. \
              This node may have their last copy (its metadata log ends at offset {log_end}), so it keeps them, and exits at every start until you decide. \
@@ -274,25 +317,15 @@ impl Quorum {
             ),
             false => message,
         };
-        let content = format!("{}\n", self.committed_end().min(self.synced));
+        let content = format!(
+            "{}\n",
+            self.divergence
+                .committed_end(&self.log)
+                .min(self.log.synced())
+        );
         let write = store.replace_file(cx, log, MARKER_NAME, Bytes::from(content));
         self.divergence.exit = Some((write, message));
         self.phase = Phase::Failed;
-    }
-
-    /// A write has ended, successfully or not. The node exits if it was the marker's. False if it is no write of this module.
-    pub(super) fn on_offset_written(&mut self, write: ReadId) -> bool {
-        if self
-            .divergence
-            .committed_write
-            .take_if(|id| *id == write)
-            .is_some()
-        {
-            return true;
-        }
-        let exit = self.divergence.exit.take_if(|(id, _)| *id == write);
-        exit.map(|(_, message)| self.events.push_back(QuorumEvent::Fatal(message)))
-            .is_some()
     }
 }
 

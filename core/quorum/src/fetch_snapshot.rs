@@ -15,9 +15,7 @@ use trialog_wire::{
 
 use super::follower::Fetching;
 use super::voting::TOPIC;
-use super::{
-    CheckpointReader, MetadataLog, Quorum, QuorumEvent, ReplicaKey, Role, SentRequest, SnapshotId,
-};
+use super::{CheckpointReader, MetadataLog, Quorum, ReplicaKey, SentRequest, SnapshotId};
 use crate::instrumentation::Mark;
 
 /// The maximum size of one chunk, both requested and served.
@@ -55,7 +53,7 @@ impl Quorum {
             return;
         };
         let (id, position) = (fetch.id, fetch.bytes.len() as i64);
-        let epoch = self.state.epoch;
+        let epoch = self.state.epoch();
         let partition = fetch_snapshot_request::PartitionSnapshot {
             current_leader_epoch: epoch.0,
             snapshot_id: fetch_snapshot_request::SnapshotId {
@@ -64,7 +62,7 @@ impl Quorum {
                 ..Default::default()
             },
             position,
-            replica_directory_id: self.directory_id,
+            replica_directory_id: self.replica_key().directory,
             ..Default::default()
         };
         let request = FetchSnapshotRequest {
@@ -78,7 +76,7 @@ impl Quorum {
             }],
             ..Default::default()
         };
-        self.set_fetching(Fetching::Snapshot);
+        self.role.set_fetching(Fetching::Snapshot);
         let waiter = SentRequest::Snapshot { epoch, position };
         let timeout = self.config.request_timeout;
         self.send(cx, leader, request.into(), timeout, waiter);
@@ -92,10 +90,11 @@ impl Quorum {
         (epoch, position): (LeaderEpoch, i64),
         response: Option<FetchSnapshotResponse>,
     ) {
-        if epoch != self.state.epoch || !self.is_fetching_snapshot() {
+        if epoch != self.state.epoch() || !self.role.is_fetching_snapshot() {
             return;
         }
-        self.set_fetching(Fetching::Due(cx.now.mono + super::follower::RETRY_BACKOFF));
+        self.role
+            .set_fetching(Fetching::Due(cx.now.mono + super::follower::RETRY_BACKOFF));
         let response = response.filter(|response| response.error_code == ErrorCode::NONE);
         let topic = response.and_then(|response| response.topics.into_iter().next());
         let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
@@ -119,7 +118,7 @@ impl Quorum {
             !partition.unaligned_records.is_empty(),
         );
         let is_complete = received == partition.size && is_intact(fetch.bytes.clone().freeze());
-        self.on_leader_contact(cx);
+        self.role.on_leader_contact(cx);
         if received < partition.size && progress {
             return self.resume_snapshot_fetch(cx, store);
         }
@@ -136,13 +135,17 @@ impl Quorum {
             .snapshot_fetch
             .as_ref()
             .map(|fetch| fetch.bytes.clone());
-        if self.is_foreign_snapshot(cx, store, file.unwrap_or_default().freeze()) {
+        let file = file.unwrap_or_default().freeze();
+        if self
+            .divergence
+            .is_foreign_snapshot(cx, store, &self.log, &self.membership, file)
+        {
             return self.reject_leader(cx, store);
         }
-        if let Some((log, fetch)) = self.log.zip(self.snapshot_fetch.as_mut()) {
+        if let Some((log, fetch)) = self.log.id().zip(self.snapshot_fetch.as_mut()) {
             let (name, content) = (fetch.id.file_name(), fetch.bytes.clone().freeze());
             fetch.storing = Some(store.replace_file(cx, log, &name, content));
-            self.set_fetching(Fetching::Snapshot);
+            self.role.set_fetching(Fetching::Snapshot);
         }
     }
 
@@ -157,6 +160,7 @@ impl Quorum {
         let is_this_write = |fetch: &SnapshotFetch| fetch.storing == Some(read);
         let Some(log) = self
             .log
+            .id()
             .filter(|_| self.snapshot_fetch.as_ref().is_some_and(is_this_write))
         else {
             return false;
@@ -170,9 +174,9 @@ impl Quorum {
                 cx.out.mark(Mark::SnapshotCopied);
                 self.reset_to_snapshot(cx, store, log, id);
             }
-            Err(_) => {
-                self.set_fetching(Fetching::Due(cx.now.mono + super::follower::RETRY_BACKOFF))
-            }
+            Err(_) => self
+                .role
+                .set_fetching(Fetching::Due(cx.now.mono + super::follower::RETRY_BACKOFF)),
         }
         true
     }
@@ -186,11 +190,8 @@ impl Quorum {
         id: SnapshotId,
     ) {
         self.phase = super::Phase::Emptying(id);
-        self.is_replacing_image = true;
         self.divergence.forget_batches();
-        self.in_flight.clear();
-        self.apply_read = None;
-        self.events.push_back(QuorumEvent::SnapshotStarted);
+        self.applier.replace_image();
         store.truncate_fully(cx, log, id.end);
     }
 
@@ -205,9 +206,9 @@ impl Quorum {
         let topic = request.topics.first();
         let requested = topic.and_then(|topic| topic.partitions.first());
         let requested = requested.ok_or(ErrorCode::INVALID_REQUEST)?;
-        let log = self.log.filter(|_| self.is_leading());
+        let log = self.log.id().filter(|_| self.is_leading());
         let log = log.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        if LeaderEpoch(requested.current_leader_epoch) != self.state.epoch {
+        if LeaderEpoch(requested.current_leader_epoch) != self.state.epoch() {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         let id = SnapshotId {
@@ -245,7 +246,7 @@ impl Quorum {
             },
             current_leader: LeaderIdAndEpoch {
                 leader_id: self.leader().map_or(-1, |leader| leader.0),
-                leader_epoch: self.state.epoch.0,
+                leader_epoch: self.state.epoch().0,
                 ..Default::default()
             },
             position: requested.position,
@@ -282,10 +283,6 @@ impl Quorum {
         self.snapshot_fetch
             .as_ref()
             .is_some_and(|fetch| fetch.storing.is_some())
-    }
-
-    fn is_fetching_snapshot(&self) -> bool {
-        matches!(&self.role, Role::Follower(following) if following.fetching == Fetching::Snapshot)
     }
 }
 

@@ -9,22 +9,21 @@ use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::{Failure, Reply};
 use trialog_base::time::Instant;
-use trialog_base::work::ValidBatch;
-use trialog_log::{Append, AppendError, Origin};
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use trialog_wire::{
     ApiVersionsRequest, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchResponse,
-    FetchSnapshotRequest, Parts, Str, VoteRequest, batch,
+    FetchSnapshotRequest, Str, VoteRequest,
 };
 
 use super::divergence::Witness;
 use super::joining::Joining;
+use super::leader::end_epoch_request;
+use super::local_log::AppendFailure;
 use super::membership::address_in;
-use super::restart_wait::RestartWait;
 use super::voting::TOPIC;
-use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId, records};
+use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId};
 use crate::instrumentation::{Mark, Mutant};
 
 /// The `max_wait_ms` of a Fetch, as in Kafka.
@@ -61,14 +60,6 @@ pub(super) enum Fetching {
     Snapshot,
 }
 
-/// Why fetched records were not appended.
-enum AppendFailure {
-    /// The log is closing. This is normal during a shutdown, so it is not logged.
-    Stopping,
-    /// Any other reason, for the operator.
-    Rejected(String),
-}
-
 impl Quorum {
     /// Becomes a follower of `leader` in `epoch`.
     pub(super) fn follow<L: MetadataLog>(
@@ -80,9 +71,9 @@ impl Quorum {
     ) {
         invariant!(
             cx.mutants,
-            epoch >= self.state.epoch,
+            epoch >= self.state.epoch(),
             "following node {leader} in epoch {epoch}, after epoch {}",
-            self.state.epoch
+            self.state.epoch()
         );
         invariant!(
             cx.mutants,
@@ -91,13 +82,10 @@ impl Quorum {
         );
         invariant!(
             cx.mutants,
-            epoch > self.state.epoch || !matches!(self.role, Role::Leader(_)),
+            epoch > self.state.epoch() || !matches!(self.role, Role::Leader(_)),
             "following node {leader} in epoch {epoch}, which this node leads"
         );
-        if epoch > self.state.epoch {
-            self.state.set_vote(None);
-        }
-        let returns = matches!(self.role, Role::Candidate(_)) && self.state.leader == leader;
+        let returns = matches!(self.role, Role::Candidate(_)) && self.state.leader() == leader;
         if self.leader() != Some(leader) && !returns {
             cx.out
                 .event(Event::Cluster(ClusterEvent::ControllerElected {
@@ -105,7 +93,7 @@ impl Quorum {
                     epoch,
                 }));
         }
-        (self.state.epoch, self.state.leader) = (epoch, leader);
+        self.state.follow(epoch, leader);
         self.become_role(Role::Follower(Following {
             leader,
             last_contact_at: cx.now.mono,
@@ -122,9 +110,9 @@ impl Quorum {
 
     pub(super) fn follower_deadline(&self, following: &Following) -> Instant {
         let deadline = following.last_contact_at + self.config.fetch_timeout;
-        let deadline = deadline.max(self.search.next_at);
+        let deadline = deadline.max(self.search.next_at());
         match following.fetching {
-            Fetching::Due(at) if self.synced >= self.next && !self.is_saving() => deadline.min(at),
+            Fetching::Due(at) if self.log.is_synced() && !self.is_saving() => deadline.min(at),
             _ => deadline,
         }
     }
@@ -134,7 +122,7 @@ impl Quorum {
             return;
         };
         if cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout {
-            if self.may_campaign() {
+            if self.membership.may_campaign(self.log.high_watermark()) {
                 cx.out.mark(Mark::LeaderLost);
                 let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
                 return self.start_election(cx, store, pre_vote);
@@ -146,7 +134,7 @@ impl Quorum {
 
     /// Sends the next Fetch if it is due and the log is synced.
     pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let synced = self.synced >= self.next || cx.mutants.has(Mutant::FetchBeforeSync);
+        let synced = self.log.is_synced() || cx.mutants.has(Mutant::FetchBeforeSync);
         let is_active = self.phase == Phase::Voting && !self.is_storing_snapshot();
         let ready = is_active && synced && !self.is_saving();
         let Role::Follower(following) = &self.role else {
@@ -156,12 +144,11 @@ impl Quorum {
         if !ready || !is_due {
             return;
         }
-        if self.lacks_state && following.is_caught_up {
-            // No committed record is missing, so this node can vote from now on.
-            self.lacks_state = false;
+        if self.state.is_lacking() && following.is_caught_up {
+            self.state.on_caught_up();
             return self.save(cx, store);
         }
-        let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
+        let (leader, epoch, from) = (following.leader, self.state.epoch(), self.log.end());
         if self.request_witness(cx, store) {
             return;
         }
@@ -175,9 +162,9 @@ impl Quorum {
         }
         invariant!(
             cx.mutants,
-            from <= self.synced,
+            from <= self.log.synced(),
             "reporting offset {from} to the leader, but the metadata log is synced to {}",
-            self.synced
+            self.log.synced()
         );
         let waiter = SentRequest::Fetch { epoch, from };
         self.send(cx, leader, request.into(), timeout, waiter);
@@ -191,13 +178,13 @@ impl Quorum {
         max_bytes: i32,
     ) -> FetchRequest {
         let partition = FetchPartition {
-            current_leader_epoch: self.state.epoch.0,
-            fetch_offset: self.next.0,
+            current_leader_epoch: self.state.epoch().0,
+            fetch_offset: self.log.end().0,
             last_fetched_epoch: self.last_written_epoch(store).0,
             log_start_offset: 0,
             partition_max_bytes: max_bytes,
-            replica_directory_id: self.directory_id,
-            high_watermark: self.high_watermark.0,
+            replica_directory_id: self.replica_key().directory,
+            high_watermark: self.log.high_watermark().0,
             ..Default::default()
         };
         FetchRequest {
@@ -234,12 +221,16 @@ impl Quorum {
     ) {
         let from = reply.from;
         let response = reply.outcome.as_ref().ok();
+        let address = self
+            .membership
+            .address(&self.config, self.state.epoch(), from);
         self.contacts.on_reply(from, response.is_some());
         match reply.waiter {
             SentRequest::Vote { epoch, pre } => {
                 if let Some(response) = response.and_then(|response| response.read::<VoteRequest>())
                 {
-                    self.report_cluster_id(cx, store, from, response.error_code);
+                    self.contacts
+                        .report_cluster_id(cx, store, from, address, response.error_code);
                     self.on_vote_response(cx, store, from, (epoch, pre), &response);
                 } else if pre && reply.outcome == Err(Failure::NotSent) && self.peers.knows(from) {
                     // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
@@ -252,7 +243,8 @@ impl Quorum {
                 let Some(response) = response else {
                     return;
                 };
-                self.report_cluster_id(cx, store, from, response.error_code);
+                self.contacts
+                    .report_cluster_id(cx, store, from, address, response.error_code);
                 if let Some(partition) = response
                     .topics
                     .first()
@@ -270,14 +262,19 @@ impl Quorum {
                 self.on_versions(cx, store, response);
             }
             SentRequest::Membership { epoch, api } => {
-                self.on_membership_reply(cx, epoch, api, reply)
+                if let Role::Follower(following) = &mut self.role
+                    && epoch == self.state.epoch()
+                {
+                    following.joining.on_reply(cx, api, reply);
+                }
             }
             SentRequest::Fetch { epoch, .. } | SentRequest::Witness { epoch } => {
                 let response = response.and_then(|response| response.read::<FetchRequest>());
                 if let Some(response) = &response {
-                    self.report_cluster_id(cx, store, from, response.error_code);
+                    self.contacts
+                        .report_cluster_id(cx, store, from, address, response.error_code);
                 }
-                if response.is_none() && !self.may_campaign() {
+                if response.is_none() && !self.membership.may_campaign(self.log.high_watermark()) {
                     self.seek_leader(cx, store);
                 }
                 match reply.waiter {
@@ -290,7 +287,8 @@ impl Quorum {
             SentRequest::Leader => {
                 let response = response.and_then(|response| response.read::<FetchRequest>());
                 if let Some(response) = &response {
-                    self.report_cluster_id(cx, store, from, response.error_code);
+                    self.contacts
+                        .report_cluster_id(cx, store, from, address, response.error_code);
                 }
                 self.on_leader_named(cx, store, from, response);
             }
@@ -301,9 +299,14 @@ impl Quorum {
             }
             SentRequest::EndEpoch { epoch, is_retry } => {
                 // The idle connection to a voter that has rebooted fails at its first use.
-                if response.is_none() && !is_retry && epoch == self.state.epoch {
+                if response.is_none() && !is_retry && epoch == self.state.epoch() {
                     let voter = self.voters().get(from).map(|voter| voter.key);
-                    let request = self.end_epoch_request(voter.as_slice());
+                    let request = end_epoch_request(
+                        &self.config,
+                        &self.membership,
+                        self.state.epoch(),
+                        voter.as_slice(),
+                    );
                     self.send_when_saved(
                         cx,
                         from,
@@ -329,9 +332,9 @@ impl Quorum {
         let Role::Follower(following) = &self.role else {
             return;
         };
-        if epoch != self.state.epoch
+        if epoch != self.state.epoch()
             || following.fetching != Fetching::InFlight
-            || from != self.next
+            || from != self.log.end()
         {
             return;
         }
@@ -347,21 +350,27 @@ impl Quorum {
                 epoch: LeaderEpoch(partition.snapshot_id.epoch),
             };
             let recoveries = |offset: Offset| offset.0 / super::checkpoint::RECOVERY_OFFSET_STEP;
-            if self.next > Offset(0) && recoveries(id.end) > recoveries(self.next) {
-                return self.fail(super::startup::predates_recovery(self.next));
+            if self.log.end() > Offset(0) && recoveries(id.end) > recoveries(self.log.end()) {
+                return self.fail(super::startup::predates_recovery(self.log.end()));
             }
-            if id.end > self.high_watermark && !cx.mutants.has(Mutant::PassOverSnapshot) {
+            if id.end > self.log.high_watermark() && !cx.mutants.has(Mutant::PassOverSnapshot) {
                 self.begin_snapshot_fetch(cx, store, id);
             }
             return;
         }
-        self.set_fetching(Fetching::Due(cx.now.mono));
-        self.clear_divergence(cx, store);
+        self.role.set_fetching(Fetching::Due(cx.now.mono));
+        self.divergence.clear(cx, store, &self.log);
         let records = partition.records.unwrap_or_default();
-        if let Err(error) = self.append_fetched(cx, store, &records) {
-            if let Role::Follower(following) = &mut self.role {
-                following.fetching = Fetching::Due(cx.now.mono + Duration::from_secs(1));
-            }
+        let on_batch = |last, bytes, controls: &[_]| {
+            self.snapshots.note_bytes(bytes);
+            self.membership.append(last, controls);
+        };
+        if let Err(error) = self
+            .log
+            .append_fetched(cx, store, &records, epoch, on_batch)
+        {
+            self.role
+                .set_fetching(Fetching::Due(cx.now.mono + Duration::from_secs(1)));
             if let AppendFailure::Rejected(why) = error {
                 super::note(
                     cx,
@@ -372,23 +381,23 @@ impl Quorum {
             }
             return;
         }
-        if let Err(message) = self.check_kraft_version() {
+        if let Err(message) = self.membership.check_kraft_version() {
             return self.fail(message);
         }
         let rule = Mutant::ReplayUncommitted;
         let leader_high_watermark =
             cx.mutants
-                .instead(rule, Offset(partition.high_watermark), || self.next);
-        if leader_high_watermark > self.high_watermark {
-            self.high_watermark = leader_high_watermark.min(self.next);
+                .instead(rule, Offset(partition.high_watermark), || self.log.end());
+        self.log.on_leader_high_watermark(leader_high_watermark);
+        if !self.config.is_controller {
+            self.divergence.save_committed_end(cx, store, &self.log);
         }
-        self.save_committed_end(cx, store);
-        let is_caught_up =
-            leader_high_watermark <= self.next && self.is_of_epoch(store, leader_high_watermark);
+        let is_caught_up = leader_high_watermark <= self.log.end()
+            && self.is_of_epoch(store, leader_high_watermark);
         if let Role::Follower(following) = &mut self.role {
             following.is_caught_up |= is_caught_up;
             if is_caught_up {
-                self.restart_wait = RestartWait::Over;
+                self.reports.end_restart_wait();
             }
         }
         self.advance(cx, store);
@@ -418,67 +427,18 @@ impl Quorum {
             return None;
         }
         following.verified_until = verified_until;
-        self.on_leader_contact(cx);
-        self.lost_state.reports.clear();
+        self.role.on_leader_contact(cx);
+        self.reports.clear();
         Some(partition)
     }
 
     /// Is a record of the current epoch below `end`? Until one is committed, a new leader's high watermark may lag behind the committed
     /// records.
     fn is_of_epoch<L: MetadataLog>(&self, store: &L, end: Offset) -> bool {
-        let epoch = self.state.epoch;
+        let epoch = self.state.epoch();
         let former = LeaderEpoch(epoch.0 - 1);
-        let begin = self.log.map(|log| store.epoch_end(log, former).1);
+        let begin = self.log.id().map(|log| store.epoch_end(log, former).1);
         self.last_written_epoch(store) == epoch && begin.is_some_and(|begin| end > begin)
-    }
-
-    /// Appends batches as the leader wrote them.
-    fn append_fetched<L: MetadataLog>(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut L,
-        records: &Parts,
-    ) -> Result<(), AppendFailure> {
-        let Some(log) = self.log.filter(|_| !records.is_empty()) else {
-            return Ok(());
-        };
-        let (bytes, from) = (records.to_bytes(), self.next);
-        for view in batch::batches(&bytes) {
-            // Kafka may end a response inside a batch, which the next Fetch then returns.
-            if matches!(view, Err(batch::BatchError::Short { .. })) && self.next > from {
-                break;
-            }
-            let view =
-                view.map_err(|error| AppendFailure::Rejected(format!("invalid batch: {error:?}")))?;
-            let header = view.header;
-            if header.base_offset != self.next || header.leader_epoch > self.state.epoch {
-                return Err(AppendFailure::Rejected(format!(
-                    "received a batch at offset {} in epoch {}, expected offset {}",
-                    header.base_offset, header.leader_epoch, self.next
-                )));
-            }
-            let batch = ValidBatch::trusted(&view.bytes).filter(|_| view.crc_holds());
-            let batch =
-                batch.ok_or_else(|| AppendFailure::Rejected("a batch is damaged".to_owned()))?;
-            let controls = records::controls(&view).map_err(AppendFailure::Rejected)?;
-            let append = Append {
-                batch,
-                epoch: header.leader_epoch,
-                origin: Origin::Coordinator,
-            };
-            let appended = store.append(cx, log, append);
-            let appended = appended.map_err(|error| {
-                if matches!(error, AppendError::Stopping) {
-                    AppendFailure::Stopping
-                } else {
-                    AppendFailure::Rejected(error.to_string())
-                }
-            })?;
-            self.snapshots.note_bytes(view.bytes.len());
-            self.next = appended.last.next();
-            self.history.append(appended.last, &controls);
-        }
-        Ok(())
     }
 
     /// Truncates the log to the point where it diverges from the leader's.
@@ -488,62 +448,39 @@ impl Quorum {
         store: &mut L,
         partition: &PartitionData,
     ) {
-        let Some(log) = self.log else {
+        let Some(log) = self.log.id() else {
             return;
         };
         let diverging = &partition.diverging_epoch;
         let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
         let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
         // A leader never loses records of its own epoch, so this one has reused the epoch. Only an observer can outlive a history.
-        let is_reused = diverging.epoch == self.state.epoch.0
+        let is_reused = diverging.epoch == self.state.epoch().0
             && !self.is_voter()
             && !cx.mutants.has(Mutant::TruncateWithinLeaderEpoch);
-        if is_reused || common_end < self.committed_end() || common_end >= self.next {
+        if is_reused
+            || common_end < self.divergence.committed_end(&self.log)
+            || common_end >= self.log.end()
+        {
             return self.reject_leader(cx, store);
         }
         if cx.mutants.has(Mutant::KeepDivergingTail) {
             return;
         }
         cx.out.mark(Mark::MetadataTruncated);
-        if let Role::Follower(following) = &mut self.role {
-            following.fetching = Fetching::Truncating;
-        }
-        invariant!(
-            cx.mutants,
-            common_end >= self.high_watermark,
-            "truncating the metadata log to offset {common_end}, below the high watermark {}",
-            self.high_watermark
-        );
-        self.truncating = true;
-        store.truncate(cx, log, common_end);
-    }
-
-    pub(super) fn set_fetching(&mut self, fetching: Fetching) {
-        if let Role::Follower(following) = &mut self.role {
-            following.fetching = fetching;
-        }
-    }
-
-    /// Records a successful response from the leader.
-    pub(super) fn on_leader_contact(&mut self, cx: &Cx) {
-        if let Role::Follower(following) = &mut self.role {
-            (following.last_contact_at, following.has_responded) = (cx.now.mono, true);
-        }
+        self.role.set_fetching(Fetching::Truncating);
+        self.log.truncate(cx, store, log, common_end);
     }
 
     /// The truncation has finished, and the log ends at `end`.
     pub(super) fn on_truncated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, end: Offset) {
-        (self.next, self.synced, self.truncating) = (end, end, false);
+        self.log.on_truncated(end);
         self.divergence.truncate(end);
-        if self.voters_offset() >= Some(end) && !cx.mutants.has(Mutant::KeepTruncatedVoters) {
-            self.history.truncate(end);
-        }
+        self.membership.truncate(cx, end);
         if let Phase::Emptying(id) = self.phase {
             return self.restart_from(cx, store, id);
         }
-        if let Role::Follower(following) = &mut self.role {
-            following.fetching = Fetching::Due(cx.now.mono);
-        }
+        self.role.set_fetching(Fetching::Due(cx.now.mono));
         self.fetch_if_due(cx, store);
     }
 }

@@ -11,23 +11,24 @@ impl Quorum {
         if self.phase != Phase::Voting {
             return;
         }
-        let (applied, committed, synced, end) =
-            (self.applied, self.high_watermark, self.synced, self.next);
+        let (applied, committed, synced, end) = (
+            self.applier.applied(),
+            self.log.high_watermark(),
+            self.log.synced(),
+            self.log.end(),
+        );
         // A single voter applies its entire log before it commits the first record of its epoch.
         assert!(
             (applied <= committed || self.is_alone()) && committed <= end && synced <= end,
             "the metadata log is applied to {applied}, committed to {committed}, synced to {synced} and ends at {end}"
         );
-        assert!(
-            self.held.is_empty() || self.is_saving() || self.unsaved,
-            "requests wait for a write of quorum-state that is not in progress"
-        );
+        self.state.check();
         assert!(
             self.voters_offset() < Some(end),
             "the voters in force are from offset {:?}, but the metadata log ends at {end}",
             self.voters_offset()
         );
-        let (me, state) = (self.config.node_id, &self.state);
+        let (me, state) = (self.config.node_id, self.state.current());
         match &self.role {
             Role::Leader(leading) => {
                 assert!(state.leader == me, "node {me} leads with {state:?}");

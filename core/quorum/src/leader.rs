@@ -8,7 +8,7 @@ use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_wire::ids::{NodeId, Offset};
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::leader_change_message::Voter as GrantingVoter;
 use trialog_wire::{
     BeginQuorumEpochRequest, EndQuorumEpochRequest, LeaderChangeMessage, Str,
@@ -16,11 +16,15 @@ use trialog_wire::{
 };
 
 use super::changes::version_and_voters;
+use super::local_log::LocalLog;
+use super::membership::Membership;
 use super::progress::Replicas;
-use super::restart_wait::RestartWait;
 use super::voters::listeners_of;
 use super::voting::TOPIC;
-use super::{Batch, Control, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, VoterSet};
+use super::{
+    Batch, Control, MetadataLog, Phase, Quorum, QuorumConfig, ReplicaKey, Role, SentRequest,
+    VoterSet,
+};
 use crate::instrumentation::{Mark, Mutant};
 
 /// A leader's state.
@@ -39,6 +43,44 @@ pub(super) struct Leading {
     pub(super) check_at: Instant,
 }
 
+impl Leading {
+    /// The offset below which a majority of the voters has synced the log. A leader that is not a voter does not count.
+    fn majority_end(&self, cx: &mut Cx, membership: &Membership, log: &LocalLog) -> Offset {
+        let (me, rule) = (membership.replica_key(), Mutant::CountVotersFromCommit);
+        let voters = cx.mutants.instead(rule, membership.voters(), || {
+            membership.voters_at(log.high_watermark())
+        });
+        let local_end = cx
+            .mutants
+            .instead(Mutant::CountOwnUnsynced, log.synced(), || log.end());
+        let ends = voters.keys().map(|voter| match voter.matches(me) {
+            true => local_end,
+            false => self.replicas.get(voter).end,
+        });
+        let mut ends: Vec<Offset> = ends.collect();
+        if !voters.contains(me) && cx.mutants.has(Mutant::CountRemovedLeader) {
+            ends.push(local_end);
+        }
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        ends.get(voters.majority() - 1)
+            .copied()
+            .unwrap_or(Offset(0))
+    }
+
+    /// The number of voters that have synced the record at `offset`.
+    fn voters_with(&self, offset: Offset, membership: &Membership, log: &LocalLog) -> usize {
+        let me = membership.replica_key();
+        let ends = membership
+            .voters()
+            .keys()
+            .map(|voter| match voter.matches(me) {
+                true => log.synced(),
+                false => self.replicas.get(voter).end,
+            });
+        ends.filter(|end| *end > offset).count()
+    }
+}
+
 impl Quorum {
     /// Becomes the leader with these votes. The epoch opens once `quorum-state` is synced.
     pub(super) fn lead<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, votes: Vec<NodeId>) {
@@ -47,20 +89,18 @@ impl Quorum {
             cx.mutants,
             votes.len() >= self.voters().majority(),
             "leading epoch {} with the votes {votes:?} of {} voters",
-            self.state.epoch,
+            self.state.epoch(),
             self.voters().len()
         );
         invariant!(
             cx.mutants,
-            !self.truncating,
+            !self.log.is_truncating(),
             "leading epoch {} while the metadata log is being truncated",
-            self.state.epoch
+            self.state.epoch()
         );
-        self.state.leader = me;
-        self.state.set_vote(None);
-        self.lacks_state = false;
-        self.lost_state.reports.clear();
-        self.restart_wait = RestartWait::Over;
+        self.state.lead(me);
+        self.reports.clear();
+        self.reports.end_restart_wait();
         self.become_role(Role::Leader(Leading {
             opened: false,
             first: Offset(i64::MAX),
@@ -75,19 +115,10 @@ impl Quorum {
 
     /// Starts to track the progress of any new voters.
     pub(super) fn track_voters(&mut self, cx: &Cx) {
-        let voters = self.other_voters();
+        let voters = self.membership.other_voters();
         if let Role::Leader(leading) = &mut self.role {
             leading.replicas.track(cx.now.mono, &voters);
         }
-    }
-
-    /// Does this node lead an epoch whose first record is committed?
-    pub(super) fn has_committed_epoch(&self) -> bool {
-        matches!(&self.role, Role::Leader(leading) if leading.first < self.high_watermark)
-    }
-
-    fn is_removed(&self) -> bool {
-        !self.is_voter() && self.voters_offset() < Some(self.high_watermark)
     }
 
     /// Writes the first record of the epoch.
@@ -101,18 +132,18 @@ impl Quorum {
         }
         invariant!(
             cx.mutants,
-            self.saving.is_empty() && !self.unsaved,
+            self.state.is_synced(),
             "opening epoch {} before quorum-state is synced",
-            self.state.epoch
+            self.state.epoch()
         );
         invariant!(
             cx.mutants,
-            self.in_flight.is_empty(),
+            self.applier.in_flight().is_empty(),
             "opening epoch {} with {} uncommitted batches of an earlier one",
-            self.state.epoch,
-            self.in_flight.len()
+            self.state.epoch(),
+            self.applier.in_flight().len()
         );
-        leading.first = self.next;
+        leading.first = self.log.end();
         let voter = |id: NodeId| GrantingVoter {
             voter_id: id.0,
             ..Default::default()
@@ -126,19 +157,21 @@ impl Quorum {
         };
         let mut controls = vec![Control::LeaderChange(change)];
         if self.kraft_version() > 0 && self.is_voter() {
-            let voters = self.voters().with(self.local_voter());
+            let voters = self
+                .voters()
+                .with(self.membership.local_voter(&self.config));
             if self.voters_offset().is_none() || voters != *self.voters() {
                 controls.extend(version_and_voters(self.kraft_version(), &voters));
             }
         }
         self.append_controls(cx, store, controls);
         if !self.is_alone() && cx.mutants.has(Mutant::DecideBeforeReplay) {
-            let epoch = self.state.epoch;
-            self.events.push_back(super::QuorumEvent::Leads { epoch });
+            let epoch = self.state.epoch();
+            self.applier.emit(super::QuorumEvent::Leads { epoch });
         }
         if !self.is_alone() {
             cx.out.mark(Mark::ControllerElected);
-            let epoch = self.state.epoch;
+            let epoch = self.state.epoch();
             let leader = self.config.node_id;
             cx.out
                 .event(Event::Cluster(ClusterEvent::ControllerElected {
@@ -151,12 +184,13 @@ impl Quorum {
 
     /// Resigns if a majority has not fetched recently. Otherwise sends BeginQuorumEpoch to the silent voters.
     pub(super) fn check_quorum(&mut self, cx: &mut Cx) {
-        if self.is_removed() {
+        if self.membership.is_removed(self.log.high_watermark()) {
             return self.resign(cx);
         }
         let timeout = self.config.fetch_timeout;
-        let (epoch, needed) = (self.state.epoch, self.voters().majority());
-        let (mut others, local_vote) = (self.other_voters(), usize::from(self.is_voter()));
+        let (epoch, needed) = (self.state.epoch(), self.voters().majority());
+        let (mut others, local_vote) =
+            (self.membership.other_voters(), usize::from(self.is_voter()));
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
@@ -183,7 +217,7 @@ impl Quorum {
                 ..Default::default()
             };
             let request = BeginQuorumEpochRequest {
-                cluster_id: self.cluster_id.clone(),
+                cluster_id: self.membership.cluster_id(),
                 voter_id: voter.id.0,
                 topics: vec![begin_quorum_epoch_request::TopicData {
                     topic_name: Str::from_static(TOPIC),
@@ -191,7 +225,7 @@ impl Quorum {
                     ..Default::default()
                 }],
                 leader_endpoints: listeners_of!(
-                    self.local_endpoints(),
+                    self.membership.local_endpoints(&self.config),
                     begin_quorum_epoch_request::LeaderEndpoint
                 ),
                 ..Default::default()
@@ -204,79 +238,50 @@ impl Quorum {
     /// this one (Raft, figure 8), because `in_flight` has only batches of this epoch.
     pub(super) fn advance<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         if let Role::Leader(leading) = &self.role {
-            let common = self.majority_end(cx, &leading.replicas);
+            let common = leading.majority_end(cx, &self.membership, &self.log);
             let committed = self
-                .in_flight
+                .applier
+                .in_flight()
                 .iter()
                 .take_while(|batch| batch.last < common);
             if let Some(Batch { last, epoch, .. }) = committed.last() {
                 invariant!(
                     cx.mutants,
-                    *epoch == self.state.epoch,
+                    *epoch == self.state.epoch(),
                     "committing offset {last} of epoch {epoch} in epoch {}",
-                    self.state.epoch
+                    self.state.epoch()
                 );
                 invariant!(
                     cx.mutants,
-                    *last < self.next,
+                    *last < self.log.end(),
                     "committing offset {last}, but the metadata log ends at {}",
-                    self.next
+                    self.log.end()
                 );
                 invariant!(
                     cx.mutants,
-                    self.voters_with(*last, &leading.replicas) >= self.voters().majority(),
+                    leading.voters_with(*last, &self.membership, &self.log)
+                        >= self.voters().majority(),
                     "committing offset {last}, which only {} of {} voters have synced",
-                    self.voters_with(*last, &leading.replicas),
+                    leading.voters_with(*last, &self.membership, &self.log),
                     self.voters().len()
                 );
-                self.high_watermark = self.high_watermark.max(last.next());
-            } else if common > self.high_watermark && cx.mutants.has(Mutant::CommitEarlierEpoch) {
-                self.high_watermark = common;
+                self.log.commit(last.next());
+            } else if common > self.log.high_watermark()
+                && cx.mutants.has(Mutant::CommitEarlierEpoch)
+            {
+                self.log.commit(common);
             }
         }
-        if self.is_removed()
+        if self.membership.is_removed(self.log.high_watermark())
             && let Role::Leader(leading) = &mut self.role
         {
             // It resigns in the next step, after the followers have received the high watermark.
             leading.check_at = cx.now.mono;
         }
-        if let Some(log) = self.log {
-            store.note_high_watermark(log, self.high_watermark);
+        if let Some(log) = self.log.id() {
+            store.note_high_watermark(log, self.log.high_watermark());
         }
         self.apply_committed(cx, store);
-    }
-
-    /// The offset below which a majority of the voters has synced the log. A leader that is not a voter does not count.
-    fn majority_end(&self, cx: &mut Cx, replicas: &Replicas) -> Offset {
-        let (me, rule) = (self.replica_key(), Mutant::CountVotersFromCommit);
-        let voters = cx
-            .mutants
-            .instead(rule, self.voters(), || self.committed_voters());
-        let local_end = cx
-            .mutants
-            .instead(Mutant::CountOwnUnsynced, self.synced, || self.next);
-        let ends = voters.keys().map(|voter| match voter.matches(me) {
-            true => local_end,
-            false => replicas.get(voter).end,
-        });
-        let mut ends: Vec<Offset> = ends.collect();
-        if !voters.contains(me) && cx.mutants.has(Mutant::CountRemovedLeader) {
-            ends.push(local_end);
-        }
-        ends.sort_unstable_by(|a, b| b.cmp(a));
-        ends.get(voters.majority() - 1)
-            .copied()
-            .unwrap_or(Offset(0))
-    }
-
-    /// The number of voters that have synced the record at `offset`.
-    fn voters_with(&self, offset: Offset, replicas: &Replicas) -> usize {
-        let me = self.replica_key();
-        let ends = self.voters().keys().map(|voter| match voter.matches(me) {
-            true => self.synced,
-            false => replicas.get(voter).end,
-        });
-        ends.filter(|end| *end > offset).count()
     }
 
     /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.
@@ -296,46 +301,56 @@ impl Quorum {
         let Role::Leader(leading) = &self.role else {
             return;
         };
-        let mut successors = self.other_voters();
+        let mut successors = self.membership.other_voters();
         successors.sort_unstable_by_key(|voter| {
             std::cmp::Reverse((leading.replicas.get(*voter).end, voter.id))
         });
-        let request = self.end_epoch_request(&successors);
+        let request = end_epoch_request(
+            &self.config,
+            &self.membership,
+            self.state.epoch(),
+            &successors,
+        );
         let sent = SentRequest::EndEpoch {
-            epoch: self.state.epoch,
+            epoch: self.state.epoch(),
             is_retry: false,
         };
-        for voter in self.other_voters() {
+        for voter in self.membership.other_voters() {
             self.send_when_saved(cx, voter.id, request.clone(), sent);
         }
         self.unattached(cx);
     }
+}
 
-    /// The request that ends the current epoch and names the preferred successors.
-    pub(super) fn end_epoch_request(&self, successors: &[ReplicaKey]) -> EndQuorumEpochRequest {
-        let candidate = |voter: &ReplicaKey| end_quorum_epoch_request::ReplicaInfo {
-            candidate_id: voter.id.0,
-            candidate_directory_id: voter.directory,
-            ..Default::default()
-        };
-        EndQuorumEpochRequest {
-            cluster_id: self.cluster_id.clone(),
-            topics: vec![end_quorum_epoch_request::TopicData {
-                topic_name: Str::from_static(TOPIC),
-                partitions: vec![end_quorum_epoch_request::PartitionData {
-                    leader_id: self.config.node_id.0,
-                    leader_epoch: self.state.epoch.0,
-                    preferred_candidates: successors.iter().map(candidate).collect(),
-                    preferred_successors: successors.iter().map(|voter| voter.id.0).collect(),
-                    ..Default::default()
-                }],
+/// The request that ends `epoch` and names the preferred successors.
+pub(super) fn end_epoch_request(
+    config: &QuorumConfig,
+    membership: &Membership,
+    epoch: LeaderEpoch,
+    successors: &[ReplicaKey],
+) -> EndQuorumEpochRequest {
+    let candidate = |voter: &ReplicaKey| end_quorum_epoch_request::ReplicaInfo {
+        candidate_id: voter.id.0,
+        candidate_directory_id: voter.directory,
+        ..Default::default()
+    };
+    EndQuorumEpochRequest {
+        cluster_id: membership.cluster_id(),
+        topics: vec![end_quorum_epoch_request::TopicData {
+            topic_name: Str::from_static(TOPIC),
+            partitions: vec![end_quorum_epoch_request::PartitionData {
+                leader_id: config.node_id.0,
+                leader_epoch: epoch.0,
+                preferred_candidates: successors.iter().map(candidate).collect(),
+                preferred_successors: successors.iter().map(|voter| voter.id.0).collect(),
                 ..Default::default()
             }],
-            leader_endpoints: listeners_of!(
-                self.local_endpoints(),
-                end_quorum_epoch_request::LeaderEndpoint
-            ),
             ..Default::default()
-        }
+        }],
+        leader_endpoints: listeners_of!(
+            membership.local_endpoints(config),
+            end_quorum_epoch_request::LeaderEndpoint
+        ),
+        ..Default::default()
     }
 }

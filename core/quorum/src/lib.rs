@@ -5,11 +5,12 @@
 //! single voter elects itself and is its own majority. The quorum does not interpret metadata records.
 #![forbid(unsafe_code)]
 
+mod applier;
 mod changes;
 pub mod checkpoint;
-mod cluster_id;
 mod commits;
 mod config;
+mod contacts;
 mod divergence;
 mod fetch_snapshot;
 mod follower;
@@ -18,49 +19,48 @@ mod instrumentation;
 mod invariants;
 mod joining;
 mod leader;
-mod lost_state;
+mod local_log;
 mod membership;
 mod observer;
 mod outage;
 mod progress;
 pub mod records;
-mod restart_wait;
+mod restore;
+mod role;
 mod serving;
 mod snapshots;
 mod startup;
 pub mod state_file;
+mod state_writer;
 pub mod status;
 mod store;
+mod voter_reports;
 mod voters;
 mod voting;
-
-use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
-use trialog_base::peer::{PeerRequest, Peers};
+use trialog_base::peer::Peers;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::ValidBatch;
-use trialog_log::{Append, AppendError, LogEvent, Origin, ReadError, ReadId, Records};
-use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
-use trialog_wire::{ApiKey, MetadataRecord, Str};
+use trialog_log::{AppendError, LogEvent, ReadError, ReadId, Records};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use trialog_wire::{ApiKey, MetadataRecord};
 
+use applier::Applier;
 use changes::Addition;
+use contacts::Contacts;
 use divergence::Divergence;
-use follower::Following;
-use history::VoterHistory;
-use leader::Leading;
-use lost_state::LostState;
-use membership::LeaderAddress;
+use local_log::LocalLog;
+use membership::Membership;
 use observer::Search;
-use outage::Contacts;
-use restart_wait::RestartWait;
+use role::Role;
 use snapshots::Snapshots;
-use voting::Campaign;
+use state_writer::StateWriter;
+use voter_reports::VoterReports;
 
 pub use changes::{AppendedChange, Rejection};
 use checkpoint::CheckpointReader;
@@ -151,20 +151,6 @@ enum Phase {
     Failed,
 }
 
-/// A node's role in its epoch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Role {
-    /// It knows no leader. At `election_at` a voter starts an election, and an observer searches for the leader.
-    Unattached {
-        election_at: Instant,
-    },
-    /// It requests votes or pre-votes.
-    Candidate(Campaign),
-    /// It replicates the leader's log.
-    Follower(Following),
-    Leader(Leading),
-}
-
 /// The request to another node that a response belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -183,59 +169,28 @@ pub enum SentRequest {
 /// One voter or observer of the metadata quorum.
 ///
 /// Invariants: an epoch is synced to `quorum-state` before any message of it is sent; no voter leads the same epoch in two incarnations;
-/// `applied <= high_watermark <= next`.
+/// `applied <= high_watermark <= log end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
     config: QuorumConfig,
     phase: Phase,
-    log: Option<LogId>,
-    directory_id: Uuid,
-    cluster_id: Option<Str>,
-    state: QuorumState,
-    /// This node has no record of its votes: it has never been in the quorum, or it has lost `quorum-state` and not recovered from that yet.
-    lacks_state: bool,
-    lost_state: LostState,
-    restart_wait: RestartWait,
-    divergence: Divergence,
-    contacts: Contacts,
     role: Role,
-    /// A warning about why this node cannot vote or be elected has been logged.
-    warned: bool,
-    /// The writes of `quorum-state` and its copy that are in progress.
-    saving: Vec<ReadId>,
-    /// `state` has changed since those writes began.
-    unsaved: bool,
-    /// The requests to send once `quorum-state` is synced, each with its destination and timeout.
-    held: Vec<(NodeId, PeerRequest, Duration, SentRequest)>,
-    peers: Peers<SentRequest>,
-    /// The voters whose last response was INCONSISTENT_CLUSTER_ID.
-    foreign_voters: BTreeSet<NodeId>,
-    search: Search,
-    history: VoterHistory,
-    leader_address: Option<LeaderAddress>,
-    addition: Addition,
-    /// The log is being truncated.
-    truncating: bool,
-    bootstrap: Vec<MetadataRecord>,
-    /// The log end offset. During startup, the offset at which replay continues.
-    next: Offset,
-    /// The log survives power loss up to here.
-    synced: Offset,
-    high_watermark: Offset,
-    /// All batches below this offset have been emitted as events.
-    applied: Offset,
-    /// The read of committed batches that is in progress.
-    apply_read: Option<ReadId>,
-    /// The batches, including control batches, that this leader has appended and not applied yet, in log order.
-    in_flight: VecDeque<Batch>,
-    events: VecDeque<QuorumEvent>,
+    state: StateWriter,
+    log: LocalLog,
+    membership: Membership,
+    applier: Applier,
     snapshots: Snapshots,
     /// The snapshot that is being fetched from the leader.
     snapshot_fetch: Option<SnapshotFetch>,
-    /// The snapshot being restored replaces the records that were applied before.
-    is_replacing_image: bool,
-    /// The epoch of the last record in the snapshot that was loaded.
-    restored_epoch: LeaderEpoch,
+    reports: VoterReports,
+    divergence: Divergence,
+    peers: Peers<SentRequest>,
+    contacts: Contacts,
+    search: Search,
+    addition: Addition,
+    bootstrap: Vec<MetadataRecord>,
+    /// A warning about why this node cannot vote or be elected has been logged.
+    warned: bool,
     /// When the next chunk of startup or replay is due.
     resume_at: Option<Instant>,
 }
@@ -244,53 +199,29 @@ impl Quorum {
     /// A quorum that has not started.
     #[must_use]
     pub fn new(config: QuorumConfig) -> Quorum {
-        let state = QuorumState {
-            epoch: LeaderEpoch(0),
-            leader: NodeId::NONE,
-            voted: NodeId::NONE,
-            voted_directory: Uuid::ZERO,
-        };
         let client_id = format!("controller-{}", config.node_id);
         let peers = Peers::new(Component::Quorum, client_id, config.setup_timeout)
             .with_login(config.mechanism);
         Quorum {
-            history: VoterHistory::new(config.static_voter_set()),
+            membership: Membership::new(&config),
             config,
             phase: Phase::Stopped,
-            log: None,
-            directory_id: Uuid::ZERO,
-            cluster_id: None,
-            state,
-            lacks_state: true,
-            lost_state: LostState::default(),
-            restart_wait: RestartWait::NotStarted,
-            divergence: Divergence::default(),
-            contacts: Contacts::default(),
-            warned: false,
             role: Role::Unattached {
                 election_at: Instant(u64::MAX),
             },
-            saving: Vec::new(),
-            unsaved: false,
-            held: Vec::new(),
-            peers,
-            foreign_voters: BTreeSet::new(),
-            search: Search::default(),
-            leader_address: None,
-            addition: Addition::default(),
-            truncating: false,
-            bootstrap: Vec::new(),
-            next: Offset(0),
-            synced: Offset(0),
-            high_watermark: Offset(0),
-            applied: Offset(0),
-            apply_read: None,
-            in_flight: VecDeque::new(),
-            events: VecDeque::new(),
+            state: StateWriter::new(),
+            log: LocalLog::new(),
+            applier: Applier::default(),
             snapshots: Snapshots::default(),
             snapshot_fetch: None,
-            is_replacing_image: false,
-            restored_epoch: LeaderEpoch(0),
+            reports: VoterReports::default(),
+            divergence: Divergence::default(),
+            peers,
+            contacts: Contacts::default(),
+            search: Search::default(),
+            addition: Addition::default(),
+            bootstrap: Vec::new(),
+            warned: false,
             resume_at: None,
         }
     }
@@ -315,27 +246,27 @@ impl Quorum {
     /// Starts on `log`, the opened metadata log.
     pub fn start<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, log: LogId) {
         cx.wake(Trigger::Quorum);
-        self.log = Some(log);
-        self.directory_id = store.directory_id(log);
-        self.cluster_id = store.cluster_id();
+        self.log.open(log);
+        self.membership
+            .identify(store.directory_id(log), store.cluster_id());
         self.phase = Phase::State(store.read_file(cx, log, state_file::FILE_NAME));
     }
 
     /// The next event, in order.
     pub fn next_event(&mut self) -> Option<QuorumEvent> {
-        self.events.pop_front()
+        self.applier.next_event()
     }
 
     /// Whether [`Quorum::next_event`] has an event.
     #[must_use]
     pub fn has_events(&self) -> bool {
-        !self.events.is_empty()
+        self.applier.has_events()
     }
 
     /// The metadata log.
     #[must_use]
     pub fn log(&self) -> Option<LogId> {
-        self.log
+        self.log.id()
     }
 
     /// Is this node a leader that may append?
@@ -358,26 +289,26 @@ impl Quorum {
     /// The epoch that this node is in.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
-        self.state.epoch
+        self.state.epoch()
     }
 
     /// The log end offset.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
-        self.next
+        self.log.end()
     }
 
     /// One past the last committed record.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
-        self.high_watermark
+        self.log.high_watermark()
     }
 
     /// Has this follower caught up with the leader's epoch, and applied all records that it knows to be committed?
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let complete = matches!(&self.role, Role::Follower(following) if following.is_caught_up);
-        complete && self.applied >= self.high_watermark && self.events.is_empty()
+        complete && self.applier.applied() >= self.log.high_watermark() && !self.has_events()
     }
 
     /// The records that an empty cluster starts with; none if formatting wrote none.
@@ -430,7 +361,7 @@ impl Quorum {
             LogEvent::ReadDone(id, result) => self.on_read(cx, store, *id, result),
             LogEvent::Written(log, end) => self.on_written(cx, store, *log, *end),
             LogEvent::Acknowledged(log, end) => self.on_durable(cx, store, *log, *end),
-            LogEvent::Truncated(log, end) if self.log == Some(*log) => {
+            LogEvent::Truncated(log, end) if self.log.id() == Some(*log) => {
                 self.on_truncated(cx, store, *end);
                 true
             }
@@ -479,14 +410,19 @@ impl Quorum {
         id: ReadId,
         result: &Result<(), String>,
     ) -> bool {
-        if !self.saving.contains(&id) {
-            return self.on_offset_written(id)
+        if let Some(message) = self.divergence.on_marker_written(id) {
+            self.applier.emit(QuorumEvent::Fatal(message));
+            return true;
+        }
+        if !self.state.awaits(id) {
+            return self.divergence.on_committed_end_written(id)
                 || self.on_fetched_snapshot_stored(cx, store, id, result)
-                || self.on_snapshot_stored(cx, store, id, result);
+                || self
+                    .snapshots
+                    .on_stored(cx, store, &self.config, &self.log, id, result);
         }
         match result {
-            Ok(()) if self.saving.len() > 1 => self.saving.retain(|write| *write != id),
-            Ok(()) => self.on_saved(cx, store),
+            Ok(()) => self.on_saved(cx, store, id),
             Err(why) => self.fail(format!("quorum-state cannot be written: {why}. Repair the disk of the metadata log and start again")),
         }
         true
@@ -500,11 +436,7 @@ impl Quorum {
         id: ReadId,
         result: &Result<Records, ReadError>,
     ) -> bool {
-        if self
-            .apply_read
-            .take_if(|apply_read| *apply_read == id)
-            .is_some()
-        {
+        if self.applier.finish_read(id) {
             self.on_committed_chunk(cx, result.clone());
             return true;
         }
@@ -530,7 +462,7 @@ impl Quorum {
         if cx.mutants.has(trialog_log::Mutant::AckBeforeSync) {
             return self.on_durable(cx, store, log, end);
         }
-        self.log == Some(log)
+        self.log.id() == Some(log)
     }
 
     /// The log survives power loss up to `end`.
@@ -541,10 +473,10 @@ impl Quorum {
         log: LogId,
         end: Offset,
     ) -> bool {
-        if self.log != Some(log) {
+        if self.log.id() != Some(log) {
             return false;
         }
-        self.synced = self.synced.max(end.min(self.next));
+        self.log.on_synced(end);
         if self.phase == Phase::Voting {
             self.advance(cx, store);
             self.fetch_if_due(cx, store);
@@ -554,7 +486,7 @@ impl Quorum {
 
     /// Stops the node if the failed log is the metadata log.
     fn on_lost(&mut self, log: LogId, message: &str) -> bool {
-        if self.log != Some(log) {
+        if self.log.id() != Some(log) {
             return false;
         }
         self.fail(format!("the metadata log failed: {message}"));
@@ -584,10 +516,10 @@ impl Quorum {
     ) -> Offset {
         let bytes = records::encode_control(&controls, cx.now.wall.0);
         let last = self.append_batch(cx, store, &bytes, Content::Control(controls.clone()));
-        if last < self.next {
-            self.history.append(last, &controls);
+        if last < self.log.end() {
+            self.membership.append(last, &controls);
             self.track_voters(cx);
-            if !self.lost_state.has_copy && !self.is_alone() {
+            if !self.state.has_copy() && !self.is_alone() {
                 // The only voter kept no copy of `quorum-state`.
                 self.save(cx, store);
             }
@@ -603,39 +535,34 @@ impl Quorum {
         content: Content,
     ) -> Offset {
         let batch = ValidBatch::trusted(bytes).expect("a batch that was just encoded is valid");
-        let expected = Offset(self.next.0 + i64::from(batch.header.last_offset_delta));
+        let base = self.log.end();
+        let expected = Offset(base.0 + i64::from(batch.header.last_offset_delta));
         // The caller has not seen `Resigned` yet. Nothing is written, and the offset is never reported as committed.
-        let Some(log) = self.log.filter(|_| self.is_leading()) else {
+        let Some(log) = self.log.id().filter(|_| self.is_leading()) else {
             return expected;
         };
         invariant!(
             cx.mutants,
-            self.state.leader == self.config.node_id,
+            self.state.leader() == self.config.node_id,
             "appending in epoch {}, which node {} leads",
-            self.state.epoch,
-            self.state.leader
+            self.state.epoch(),
+            self.state.leader()
         );
-        let append = Append {
-            batch,
-            epoch: self.state.epoch,
-            origin: Origin::Coordinator,
-        };
-        match store.append(cx, log, append) {
+        match self.log.append(cx, store, log, batch, self.state.epoch()) {
             Ok(appended) => {
                 assert_eq!(
-                    appended.base, self.next,
+                    appended.base, base,
                     "only the quorum appends to the metadata log"
                 );
                 let batch = Batch {
                     base: appended.base,
                     last: appended.last,
-                    epoch: self.state.epoch,
+                    epoch: self.state.epoch(),
                     timestamp: cx.now.wall.0,
                     content,
                 };
-                self.next = batch.last.next();
                 self.snapshots.note_bytes(bytes.len());
-                self.in_flight.push_back(batch);
+                self.applier.on_appended(batch);
             }
             // An append during shutdown never commits, so it is never acknowledged.
             Err(AppendError::Stopping) => {}
@@ -647,14 +574,13 @@ impl Quorum {
     /// The latest epoch that this voter has seen. KAFKA-10527: an epoch whose unsynced tail was lost must not be reused, so every incarnation
     /// leads a new one.
     fn last_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
-        let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
-        self.state.epoch.max(in_log).max(self.restored_epoch)
+        self.state.epoch().max(self.log.last_epoch(store))
     }
 
     fn fail(&mut self, message: String) {
         if self.phase != Phase::Failed {
             self.phase = Phase::Failed;
-            self.events.push_back(QuorumEvent::Fatal(message));
+            self.applier.emit(QuorumEvent::Fatal(message));
         }
     }
 }

@@ -35,7 +35,7 @@ struct OutdatedLeader {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Search {
     /// The next round starts no sooner.
-    pub(super) next_at: Instant,
+    next_at: Instant,
     /// The nodes whose response is outstanding.
     in_flight: BTreeSet<NodeId>,
     /// The nodes that were logged as unresponsive.
@@ -43,15 +43,48 @@ pub(super) struct Search {
     outdated: Option<OutdatedLeader>,
 }
 
+impl Search {
+    /// The earliest start of the next round.
+    pub fn next_at(&self) -> Instant {
+        self.next_at
+    }
+
+    fn start_round_if_due(&mut self, cx: &Cx) -> bool {
+        let is_due = self.next_at <= cx.now.mono;
+        if is_due {
+            self.next_at = cx.now.mono + BACKOFF;
+        }
+        is_due
+    }
+
+    /// An outdated leader has named itself. Returns since when it has, with pauses below `timeout`.
+    fn on_outdated_leader(
+        &mut self,
+        now: Instant,
+        epoch: LeaderEpoch,
+        leader: NodeId,
+        timeout: Duration,
+    ) -> Instant {
+        let series = self.outdated.filter(|known| {
+            (known.epoch, known.leader) == (epoch, leader) && now.since(known.last_at) < timeout
+        });
+        let since = series.map_or(now, |known| known.since);
+        self.outdated = Some(OutdatedLeader {
+            epoch,
+            leader,
+            since,
+            last_at: now,
+        });
+        since
+    }
+}
+
 impl Quorum {
     /// Starts an observer's next round, if it is due. The observer keeps fetching from its old leader meanwhile.
     pub(super) fn seek_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
-        let is_due = self.search.next_at <= cx.now.mono;
-        if is_due {
-            self.search.next_at = cx.now.mono + BACKOFF;
-        }
+        let is_due = self.search.start_round_if_due(cx);
         if let Role::Unattached { election_at } = &mut self.role {
-            *election_at = self.search.next_at;
+            *election_at = self.search.next_at();
         }
         if is_due && !(self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
             self.request_leader(cx, store);
@@ -61,7 +94,7 @@ impl Quorum {
     /// Sends one round of requests.
     pub(super) fn request_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
         // The leader may count this node as a voter, and takes a fetch offset as synced.
-        if self.config.is_controller && self.synced < self.next {
+        if self.config.is_controller && self.log.synced() < self.log.end() {
             return;
         }
         let mut nodes: BTreeSet<NodeId> = self.voters().ids().into_iter().collect();
@@ -92,7 +125,7 @@ impl Quorum {
             if self.leader().is_none() && self.search.reported.insert(node) {
                 let message = format!(
                     "{} does not respond. This node retries until it finds the active controller.",
-                    self.describe_peer(node)
+                    describe_peer(node, self.address(node))
                 );
                 super::note(cx, message);
             }
@@ -125,39 +158,30 @@ impl Quorum {
     ) -> bool {
         let named = address.as_ref().map(|(host, port)| (host.as_str(), *port));
         let is_from_leader = sender == leader || (named.is_some() && named == self.address(sender));
-        let is_outdated = epoch < self.state.epoch
-            || (epoch == self.state.epoch && self.leader().is_some_and(|known| known != leader));
+        let is_outdated = epoch < self.state.epoch()
+            || (epoch == self.state.epoch() && self.leader().is_some_and(|known| known != leader));
         if is_from_leader && is_outdated && epoch.0 > 0 && !self.config.is_controller {
             let (now, timeout) = (cx.now.mono, self.config.fetch_timeout);
-            let series = self.search.outdated.filter(|known| {
-                (known.epoch, known.leader) == (epoch, leader) && now.since(known.last_at) < timeout
-            });
-            let since = series.map_or(now, |known| known.since);
-            self.search.outdated = Some(OutdatedLeader {
-                epoch,
-                leader,
-                since,
-                last_at: now,
-            });
+            let since = self.search.on_outdated_leader(now, epoch, leader, timeout);
             if now.since(since) >= timeout * LASTING_LEADER_TIMEOUTS {
                 let message = format!(
                     "Controller {leader} leads epoch {epoch}, although this node has seen epoch {}. The controllers have lost quorum-state or their disks.",
-                    self.state.epoch
+                    self.state.epoch()
                 );
                 super::note(cx, message);
-                (self.state.epoch, self.state.leader) = (epoch, NodeId::NONE);
+                self.state.return_to_epoch(epoch);
                 self.unattached(cx);
             }
         }
         self.on_epoch_report(cx, store, epoch, leader, address)
     }
+}
 
-    /// Names a voter or a bootstrap server at the start of a sentence.
-    fn describe_peer(&self, node: NodeId) -> String {
-        let (host, port) = self.address(node).unwrap_or_default();
-        match node.0 < 0 {
-            true => format!("The bootstrap controller at {host}:{port}"),
-            false => format!("Controller {node} at {host}:{port}"),
-        }
+/// Names a voter or a bootstrap server at the start of a sentence.
+fn describe_peer(node: NodeId, address: Option<(&str, u16)>) -> String {
+    let (host, port) = address.unwrap_or_default();
+    match node.0 < 0 {
+        true => format!("The bootstrap controller at {host}:{port}"),
+        false => format!("Controller {node} at {host}:{port}"),
     }
 }

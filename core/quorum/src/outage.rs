@@ -1,16 +1,15 @@
 //! Reports that the quorum has been without a leader for longer than an election takes, and why.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
-use trialog_wire::ErrorCode;
 use trialog_wire::ids::{NodeId, Offset};
 
-use super::{Phase, Quorum, Role};
+use super::membership::Membership;
+use super::{Phase, Quorum, QuorumConfig, Role};
 
 const FIRST_REPORT: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -67,56 +66,36 @@ impl Outage {
     }
 }
 
-/// The results of the latest requests to other nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Contacts {
-    /// The nodes whose last request got no response.
-    silent: BTreeSet<NodeId>,
-    /// The voters that rejected the last vote request as meant for another directory.
-    new_disks: BTreeSet<NodeId>,
-}
-
-impl Contacts {
-    pub fn on_reply(&mut self, node: NodeId, has_responded: bool) {
-        match has_responded {
-            true => self.silent.remove(&node),
-            false => self.silent.insert(node),
-        };
-    }
-
-    pub fn on_vote_response(&mut self, voter: NodeId, error: ErrorCode) {
-        match error {
-            ErrorCode::INVALID_VOTER_KEY => self.new_disks.insert(voter),
-            _ => self.new_disks.remove(&voter),
-        };
-    }
-}
-
 impl Quorum {
     /// The visible cause of an outage and the advice for the operator, in complete sentences.
     fn outage_cause(&self) -> String {
-        let mut sentences = Vec::from_iter(self.describe_moved_address());
+        let mut sentences = Vec::from_iter(describe_moved_address(&self.config, &self.membership));
         let mut missing = 0;
-        for voter in self.other_voters() {
+        for voter in self.membership.other_voters() {
             let problem = self.describe_missing_voter(voter.id);
             missing += usize::from(problem.is_some());
             sentences.extend(problem);
         }
         let (all, needed) = (self.voters().len(), self.voters().majority());
-        if self.next == Offset(0) {
+        if self.log.end() == Offset(0) {
             sentences.push("This node has no metadata yet. If it has a new disk, it cannot vote until it has caught up with an active controller.".to_owned());
         } else if all > 0 && all - missing < needed {
             sentences.push(format!(
                 "An election needs {needed} of the {all} voters, with their disks and at these addresses. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log; this node's ends at offset {}.",
-                self.next
+                self.log.end()
             ));
-        } else if self.is_surveying() && self.is_voter() {
-            let voters = Vec::from_iter(self.unreported_voters().iter().map(NodeId::to_string));
+        } else if self.state.is_surveying(&self.log, &self.membership) && self.is_voter() {
+            let voters = Vec::from_iter(
+                self.reports
+                    .unreported(&self.membership)
+                    .iter()
+                    .map(NodeId::to_string),
+            );
             sentences.push(format!(
                 "This node has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
                 voters.join(", ")
             ));
-        } else if self.is_voter() && !self.awaited_voters().is_empty() {
+        } else if self.is_voter() && !self.reports.awaited(&self.membership).is_empty() {
             sentences.push("This node has restarted, and waits up to trialog.leader.verification.timeout.ms to compare its metadata log with those of the other voters.".to_owned());
         } else {
             sentences.push(
@@ -129,34 +108,25 @@ impl Quorum {
 
     /// Why another voter cannot take part in an election, if this node knows a reason.
     fn describe_missing_voter(&self, voter: NodeId) -> Option<String> {
-        let reported = self.lost_state.reports.get(&voter);
-        let is_empty = self.next > Offset(0) && reported.is_some_and(|(_, end)| *end == Offset(0));
-        let problem = if self.contacts.silent.contains(&voter) {
-            "does not respond"
-        } else if self.foreign_voters.contains(&voter) {
-            "has another cluster id"
-        } else if is_empty || self.contacts.new_disks.contains(&voter) {
-            "has lost its disk, and cannot vote"
-        } else {
-            return None;
-        };
+        let has_lost_log = self.log.end() > Offset(0) && self.reports.has_empty_log(voter);
+        let problem = self.contacts.problem(voter, has_lost_log)?;
         let (host, port) = self.address(voter).unwrap_or_default();
         Some(format!("Voter {voter} at {host}:{port} {problem}."))
     }
+}
 
-    /// Reports if the other voters have an outdated address for this one.
-    fn describe_moved_address(&self) -> Option<String> {
-        let is_recorded = self.kraft_version() > 0 && self.config.static_voters.is_empty();
-        let voter = self.voters().get(self.config.node_id);
-        let voter = voter.filter(|_| is_recorded && self.is_voter())?;
-        let recorded = voter.endpoints.get(&self.config.listener)?;
-        let local = self.local_endpoints();
-        let current = local.get(&self.config.listener)?;
-        (recorded != current).then(|| {
+/// Reports if the other voters have an outdated address for this one.
+fn describe_moved_address(config: &QuorumConfig, membership: &Membership) -> Option<String> {
+    let is_recorded = membership.kraft_version() > 0 && config.static_voters.is_empty();
+    let voter = membership.voters().get(config.node_id);
+    let voter = voter.filter(|_| is_recorded && membership.is_voter())?;
+    let recorded = voter.endpoints.get(&config.listener)?;
+    let local = membership.local_endpoints(config);
+    let current = local.get(&config.listener)?;
+    (recorded != current).then(|| {
             format!(
                 "This node's address has changed from {}:{} to {}:{}, and only an active controller can record that in the voter set.",
                 recorded.0, recorded.1, current.0, current.1
             )
         })
-    }
 }

@@ -44,7 +44,7 @@ impl Quorum {
             high_watermark: -1,
             current_leader: LeaderIdAndEpoch {
                 leader_id: self.leader().unwrap_or(NodeId::NONE).0,
-                leader_epoch: self.state.epoch.0,
+                leader_epoch: self.state.epoch().0,
                 ..Default::default()
             },
             records: Some(Parts::new()),
@@ -55,18 +55,18 @@ impl Quorum {
         let requested = requested.filter(|topic| topic.topic_id == Uuid::METADATA_TOPIC);
         let requested = requested.and_then(|topic| topic.partitions.first());
         let epoch = requested.map(|requested| LeaderEpoch(requested.current_leader_epoch));
-        response.error_code = match (epoch, self.log) {
+        response.error_code = match (epoch, self.log.id()) {
             (None, _) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            (Some(epoch), _) if epoch != LeaderEpoch::NONE && epoch < self.state.epoch => {
+            (Some(epoch), _) if epoch != LeaderEpoch::NONE && epoch < self.state.epoch() => {
                 ErrorCode::FENCED_LEADER_EPOCH
             }
-            (Some(epoch), _) if epoch > self.state.epoch => ErrorCode::UNKNOWN_LEADER_EPOCH,
+            (Some(epoch), _) if epoch > self.state.epoch() => ErrorCode::UNKNOWN_LEADER_EPOCH,
             _ if !self.is_leading() => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (Some(_), None) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (Some(_), Some(_)) => ErrorCode::NONE,
         };
         let (Some(requested), Some(log), ErrorCode::NONE) =
-            (requested, self.log, response.error_code)
+            (requested, self.log.id(), response.error_code)
         else {
             return FetchOutcome::Ready(Box::new(response));
         };
@@ -113,9 +113,9 @@ impl Quorum {
             from,
         );
         // A new leader's high watermark may lag behind the committed records, so it reports none until its first record is committed.
-        let is_reliable = self.has_committed_epoch();
+        let is_reliable = self.role.has_committed_epoch(&self.log);
         let committed = if is_reliable {
-            self.high_watermark.0
+            self.log.high_watermark().0
         } else {
             -1
         };
@@ -124,7 +124,7 @@ impl Quorum {
         let read = Read {
             from,
             max_bytes: u32::try_from(requested.partition_max_bytes).unwrap_or(0),
-            below: self.served_end(),
+            below: self.role.served_end(&self.log),
             at_least_one: true,
             skips_empty: false,
             component: Component::Api,
@@ -158,7 +158,7 @@ impl Quorum {
         replica: ReplicaKey,
         end: Offset,
     ) {
-        let key = self.tracked_key(cx, replica);
+        let key = self.membership.tracked_key(cx, replica);
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
@@ -169,27 +169,19 @@ impl Quorum {
         {
             return;
         }
-        let voters = &self.history.latest().voters;
+        let voters = self.membership.voters();
         leading
             .replicas
-            .on_fetch(cx.now, voters, key, end, self.next);
+            .on_fetch(cx.now, voters, key, end, self.log.end());
         self.advance(cx, store);
     }
 
     /// A follower has requested something other than records, so it is alive.
     pub(super) fn note_request(&mut self, cx: &mut Cx, replica: ReplicaKey) {
-        let key = self.tracked_key(cx, replica);
+        let key = self.membership.tracked_key(cx, replica);
         if let Role::Leader(leading) = &mut self.role {
             leading.replicas.on_request(cx.now.mono, key);
         }
-    }
-
-    /// The key under which the leader tracks a replica. A voter's node with another directory is an observer.
-    fn tracked_key(&self, cx: &mut Cx, replica: ReplicaKey) -> ReplicaKey {
-        let voter = self.voters().get(replica.id).map(|voter| voter.key);
-        voter
-            .filter(|key| key.matches(replica) || cx.mutants.has(Mutant::IgnoreVoterDirectory))
-            .unwrap_or(replica)
     }
 
     /// The state whose change can complete a delayed fetch: the epoch, leadership, the served log end and the high watermark.
@@ -197,20 +189,11 @@ impl Quorum {
     pub fn fetch_state(&self) -> (LeaderEpoch, bool, Offset, Offset) {
         let leads = self.is_leading();
         (
-            self.state.epoch,
+            self.state.epoch(),
             leads,
-            self.served_end(),
-            self.high_watermark,
+            self.role.served_end(&self.log),
+            self.log.high_watermark(),
         )
-    }
-
-    /// The end of the records that fetches get. None of an epoch leaves before its first is synced, so a leader that loses `quorum-state`
-    /// still finds in its log every epoch of which another node has a record.
-    fn served_end(&self) -> Offset {
-        match &self.role {
-            Role::Leader(leading) if self.synced <= leading.first => leading.first.min(self.next),
-            _ => self.next,
-        }
     }
 
     /// The DescribeQuorum response. A node that does not lead only names the leader.
@@ -219,8 +202,8 @@ impl Quorum {
         let me = self.replica_key();
         let mut response = Described {
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
-            leader_epoch: self.state.epoch.0,
-            high_watermark: self.high_watermark.0,
+            leader_epoch: self.state.epoch().0,
+            high_watermark: self.log.high_watermark().0,
             ..Default::default()
         };
         let Role::Leader(leading) = &self.role else {
@@ -236,9 +219,9 @@ impl Quorum {
             ..Default::default()
         };
         let local = Progress {
-            end: self.next,
+            end: self.log.end(),
             active_at: now.mono,
-            fetched: Some((now, self.next)),
+            fetched: Some((now, self.log.end())),
             caught_up_at: Some(now),
         };
         let voters = self.voters().keys().map(|key| match key.matches(me) {

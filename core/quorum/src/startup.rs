@@ -3,14 +3,15 @@
 //! A single voter then replays its entire log and leads. Any other node replays the log once it learns the high watermark.
 
 use bytes::Bytes;
-use trialog_base::io::{Component, Cx};
-use trialog_log::{Read, ReadError, ReadOutcome, Records};
+use trialog_base::io::Cx;
+use trialog_log::{ReadError, ReadOutcome, Records};
 use trialog_wire::batch;
 use trialog_wire::ids::Offset;
 
+use super::local_log::chunk_read;
 use super::{
-    Batch, CHUNK_BYTES, Checkpoint, Content, KRAFT_VERSION_MAX, MetadataLog, Phase, Quorum,
-    QuorumEvent, QuorumState, checkpoint, divergence, readable, records, state_file,
+    CHUNK_BYTES, Checkpoint, MetadataLog, Phase, Quorum, QuorumEvent, checkpoint, divergence,
+    readable, records, state_file,
 };
 use crate::instrumentation::Mutant;
 
@@ -24,15 +25,9 @@ impl Quorum {
         store: &mut L,
         file: &Result<Option<Bytes>, String>,
     ) -> Result<(), String> {
-        if let Some(bytes) = readable(state_file::FILE_NAME, file)? {
-            let text = String::from_utf8_lossy(bytes);
-            self.lacks_state = false;
-            self.state = QuorumState::parse(&text).map_err(|why| {
-                format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
-            })?;
-        }
-        let log = self.log.ok_or("the metadata log is not open")?;
-        self.lost_state.is_missing = self.lacks_state && self.config.is_controller;
+        self.state
+            .load(readable(state_file::FILE_NAME, file)?, &self.membership)?;
+        let log = self.log.id().ok_or("the metadata log is not open")?;
         self.phase = match self.config.is_controller {
             true => Phase::VoteCopy(store.read_file(cx, log, state_file::COPY_NAME)),
             false => Phase::Committed(store.read_file(cx, log, divergence::COMMITTED_NAME)),
@@ -46,8 +41,9 @@ impl Quorum {
         store: &mut L,
         file: &Result<Option<Bytes>, String>,
     ) -> Result<(), String> {
-        let log = self.log.ok_or("the metadata log is not open")?;
-        self.on_vote_copy(cx, store, log, readable(state_file::COPY_NAME, file)?);
+        let log = self.log.id().ok_or("the metadata log is not open")?;
+        let copy = readable(state_file::COPY_NAME, file)?;
+        self.state.load_copy(cx, store, log, &self.config, copy);
         self.phase = Phase::Marker(store.read_file(cx, log, divergence::MARKER_NAME));
         Ok(())
     }
@@ -58,7 +54,7 @@ impl Quorum {
         store: &mut L,
         file: &Result<Option<Bytes>, String>,
     ) -> Result<(), String> {
-        let log = self.log.ok_or("the metadata log is not open")?;
+        let log = self.log.id().ok_or("the metadata log is not open")?;
         if let Some(bytes) = readable(divergence::COMMITTED_NAME, file)? {
             self.divergence.load_committed(bytes);
         }
@@ -90,27 +86,20 @@ impl Quorum {
             let checkpoint = Checkpoint::decode(bytes).map_err(|why| format!("{name} is damaged: {why}. Format the log directory again if it was never started"))?;
             self.bootstrap = checkpoint.records;
         }
-        self.scan(cx, store, self.next);
+        self.scan(cx, store, self.log.end());
         Ok(())
     }
 
     /// Continues the search for voter sets at `from`. At the log's end the node knows whether it votes.
     pub(super) fn scan<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, from: Offset) {
-        let Some(log) = self.log else {
+        let Some(log) = self.log.id() else {
             return;
         };
         let (_, end) = store.bounds(log);
         if from >= end {
             return self.finish_scan(cx, store, end);
         }
-        let read = Read {
-            from,
-            max_bytes: SCAN_BYTES,
-            below: end,
-            at_least_one: true,
-            skips_empty: false,
-            component: Component::Quorum,
-        };
+        let read = chunk_read(from, end, SCAN_BYTES);
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) => self.on_scanned(cx, store, from, Ok(records)),
             Ok(ReadOutcome::Later(id)) => self.phase = Phase::Scanning(from, Some(id)),
@@ -137,13 +126,13 @@ impl Quorum {
                 .map_err(|error| format!("the metadata log contains an invalid batch: {error:?}"));
             match view.and_then(|view| Ok((records::controls(&view)?, view))) {
                 Ok((controls, view)) => {
-                    self.history.append(view.header.last_offset(), &controls);
+                    self.membership.append(view.header.last_offset(), &controls);
                     self.divergence.scan(&view, &controls);
                 }
                 Err(message) => return self.fail(message),
             }
         }
-        let end = self.log.map_or(from, |log| store.bounds(log).1);
+        let end = self.log.id().map_or(from, |log| store.bounds(log).1);
         if records.next >= end {
             return self.finish_scan(cx, store, end);
         }
@@ -152,13 +141,16 @@ impl Quorum {
     }
 
     fn finish_scan<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, log_end: Offset) {
-        if let Err(message) = self.check_voters(log_end) {
+        if let Err(message) =
+            self.membership
+                .check_voters(&self.config, self.state.leader(), log_end)
+        {
             return self.fail(message);
         }
         // Old voters that have adopted a recovered quorum's epoch could elect each other in a later one, and depose its leader.
         let skipped = self
             .state
-            .epoch
+            .epoch()
             .0
             .saturating_sub(self.last_written_epoch(store).0);
         if log_end > Offset(0)
@@ -168,10 +160,9 @@ impl Quorum {
             return self.fail(predates_recovery(log_end));
         }
         let is_dynamic = self.kraft_version() > 0;
-        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored backup keeps that id, but it has records.
-        self.lacks_state &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
-        self.assess_missing_state(cx, store, log_end);
-        if log_end > self.high_watermark
+        self.state
+            .assess_missing_state(cx, store, &self.log, &self.membership, log_end);
+        if log_end > self.log.high_watermark()
             && !self.is_alone()
             && cx.mutants.has(Mutant::ForgetCommittedMetadata)
         {
@@ -184,27 +175,20 @@ impl Quorum {
             self.phase = Phase::Loading(None);
             self.load(cx, store);
         } else {
-            self.events.push_back(QuorumEvent::Joined);
+            self.applier.emit(QuorumEvent::Joined);
             self.join(cx, store);
         }
     }
 
     pub(super) fn load<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| self.phase == Phase::Loading(None)) else {
+        let Some(log) = self.log.id().filter(|_| self.phase == Phase::Loading(None)) else {
             return;
         };
         let (_, end) = store.bounds(log);
-        if self.next >= end {
+        if self.log.end() >= end {
             return self.lead_alone(cx, store);
         }
-        let read = Read {
-            from: self.next,
-            max_bytes: CHUNK_BYTES,
-            below: end,
-            at_least_one: true,
-            skips_empty: false,
-            component: Component::Quorum,
-        };
+        let read = chunk_read(self.log.end(), end, CHUNK_BYTES);
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) => self.on_chunk(cx, store, Ok(records)),
             Ok(ReadOutcome::Later(id)) => self.phase = Phase::Loading(Some(id)),
@@ -227,82 +211,46 @@ impl Quorum {
         let batches = chunk
             .map_err(|error| format!("the metadata log cannot be read: {error:?}"))
             .and_then(|records| {
-                let progress = records.next > self.next;
+                let progress = records.next > self.log.end();
                 let bytes = records.parts.to_bytes();
                 self.snapshots.note_bytes(bytes.len());
                 let batches = records::decode(&bytes)?;
                 if !progress {
                     return Err(format!(
                         "the metadata log has no record at offset {}",
-                        self.next
+                        self.log.end()
                     ));
                 }
-                self.next = records.next;
+                self.log.on_replayed(records.next);
                 Ok(batches)
             });
         match batches {
             Err(message) => return self.fail(message),
             Ok(batches) => batches
                 .into_iter()
-                .for_each(|batch| self.take_loaded(batch)),
+                .for_each(|batch| self.applier.replay(batch)),
         }
         let (_, end) = self
             .log
+            .id()
             .map_or((Offset(0), Offset(0)), |log| store.bounds(log));
-        if self.next >= end {
+        if self.log.end() >= end {
             self.lead_alone(cx, store);
         } else {
             self.resume_at = Some(cx.now.mono);
         }
     }
 
-    fn take_loaded(&mut self, batch: Batch) {
-        if let Content::Records(records) = batch.content {
-            self.events.push_back(QuorumEvent::Loaded {
-                last: batch.last,
-                epoch: batch.epoch,
-                records,
-            });
-        }
-    }
-
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        self.state.epoch = match super::voting::next_epoch(self.last_epoch(store)) {
+        let epoch = match super::voting::next_epoch(self.last_epoch(store)) {
             Ok(epoch) => epoch,
             Err(message) => return self.fail(message),
         };
+        self.state.enter_epoch(epoch, None);
         self.phase = Phase::Voting;
-        self.applied = self.next;
+        self.applier.on_replayed(self.log.end());
         self.lead(cx, store, vec![self.config.node_id]);
-    }
-
-    /// Rejects a directory with which this node could never join the quorum.
-    fn check_voters(&self, log_end: Offset) -> Result<(), String> {
-        self.check_kraft_version()?;
-        let (me, voters) = (self.replica_key(), self.voters());
-        let has_led = self.state.leader == me.id;
-        if voters.is_empty() && (has_led || self.config.bootstrap_servers.is_empty()) {
-            return Err("the directory belongs to a static quorum, but controller.quorum.voters is not set: set it, and remove it only after upgrading kraft.version to 1".to_owned());
-        }
-        // Otherwise the log may still be catching up, and later sets may have other voters.
-        let is_final = has_led || log_end == Offset(0);
-        match voters.get(me.id) {
-            Some(only) if voters.len() == 1 && !only.key.matches(me) && is_final => Err(format!(
-                "the voter of node {} has directory id {}, but this log directory has {}, so it cannot vote. Restore the original directory, or format a new cluster",
-                me.id, only.key.directory, me.directory
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    pub(super) fn check_kraft_version(&self) -> Result<(), String> {
-        match self.kraft_version() {
-            ..=KRAFT_VERSION_MAX => Ok(()),
-            version => Err(format!(
-                "the cluster has finalized kraft.version {version}; this release implements {KRAFT_VERSION_MAX}"
-            )),
-        }
     }
 }
 

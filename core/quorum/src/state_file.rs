@@ -5,7 +5,7 @@
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::ReplicaKey;
-use super::lost_state::LogEnd;
+use super::local_log::LogEnd;
 
 /// The file's name, in the directory of the metadata log.
 pub const FILE_NAME: &str = "quorum-state";

@@ -29,7 +29,7 @@ impl Quorum {
     #[must_use]
     pub fn is_current(&self, now: Instant) -> bool {
         match &self.role {
-            Role::Leader(_) => self.events.is_empty(),
+            Role::Leader(_) => !self.has_events(),
             Role::Follower(following) => {
                 self.is_caught_up() && now.since(following.last_contact_at) < Duration::from_secs(1)
             }
@@ -50,9 +50,9 @@ impl Quorum {
                 Role::Unattached { .. } => "unattached",
             },
             leader: self.leader().unwrap_or(NodeId::NONE),
-            vote: self.state.voted,
+            vote: self.state.current().voted,
             epoch: self.epoch(),
-            high_watermark: self.high_watermark(),
+            high_watermark: self.log.high_watermark(),
             log_end: self.next_offset(),
         }
     }

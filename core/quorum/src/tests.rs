@@ -5,7 +5,7 @@ mod history_check;
 mod interop;
 mod snapshots;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_base::config::Config;
@@ -13,12 +13,12 @@ use trialog_base::io::{Component, Effects};
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
 use trialog_base::time::{Instant, Now};
-use trialog_log::{AppendError, Appended, Read, ReadOutcome};
+use trialog_log::{Append, AppendError, Appended, Read, ReadOutcome};
 use trialog_wire::batch::batches;
 use trialog_wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use trialog_wire::{
-    ErrorCode, FeatureLevelRecord, FetchRequest, MetadataRecord, NoOpRecord, Parts,
+    ErrorCode, FeatureLevelRecord, FetchRequest, MetadataRecord, NoOpRecord, Parts, Str,
 };
 
 use super::*;

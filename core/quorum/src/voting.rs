@@ -1,6 +1,6 @@
 //! Elections: votes and epochs. KIP-595, with the pre-vote of KIP-996.
 //!
-//! Owns `quorum-state`, which is synced before any message that depends on it is sent.
+//! `quorum-state` is synced before any message that depends on it is sent.
 //!
 //! A static voter whose disk was replaced must not elect a leader that lacks committed records. So a voter without `quorum-state` and with an
 //! empty log votes only for a candidate with an empty log, and such a candidate needs every vote. The first leader of a new cluster is thus
@@ -12,7 +12,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -20,16 +19,17 @@ use trialog_base::peer::PeerRequest;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_log::ReadId;
+use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_wire::{
     BeginQuorumEpochRequest, EndQuorumEpochRequest, ErrorCode, Str, VoteRequest, VoteResponse,
     begin_quorum_epoch_response, vote_request, vote_response,
 };
 
-use super::membership::{LeaderAddress, address_in};
-use super::{
-    Address, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, endpoints_of, state_file,
-};
+use super::local_log::LogEnd;
+use super::membership::address_in;
+use super::state_writer::{HeldRequest, SaveProgress};
+use super::{Address, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, endpoints_of};
 use crate::instrumentation::{Mark, Mutant};
 
 /// The metadata log's topic.
@@ -53,29 +53,24 @@ impl Quorum {
     /// Ends the startup of an observer, or of one of several voters.
     pub(super) fn join<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.phase = Phase::Voting;
-        if let Some(log) = self.log {
-            // An opened log is fully synced.
-            self.next = store.bounds(log).1;
-            self.synced = self.next;
-        }
+        self.log.skip_replay(store);
         let epoch = self.last_epoch(store);
-        if epoch > self.state.epoch {
+        if epoch > self.state.epoch() {
             // The log has a later epoch only if `quorum-state` was lost. The vote of that epoch is unknown, so this node casts no other in it.
-            self.state.epoch = epoch;
-            self.state.leader = NodeId::NONE;
             let vote = self.config.is_controller.then(|| self.replica_key());
-            self.state.set_vote(vote);
+            self.state.enter_epoch(epoch, vote);
         }
-        self.start_restart_wait(cx);
+        self.reports
+            .start_restart_wait(cx, self.state.epoch(), self.config.verification_timeout);
         // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
         match &self.role {
-            Role::Follower(following) if self.state.leader != NodeId::NONE => {
+            Role::Follower(following) if self.state.leader() != NodeId::NONE => {
                 // The snapshot proves that the leader is alive, so this voter keeps rejecting pre-votes (KIP-996).
                 let is_alive = following.has_responded
                     && cx.now.mono.since(following.last_contact_at) < self.config.fetch_timeout;
-                self.follow(cx, store, self.state.epoch, self.state.leader);
+                self.follow(cx, store, self.state.epoch(), self.state.leader());
                 if is_alive {
-                    self.on_leader_contact(cx);
+                    self.role.on_leader_contact(cx);
                 }
             }
             _ => self.unattached(cx),
@@ -85,27 +80,18 @@ impl Quorum {
     /// Becomes unattached: waits for a leader, and starts an election if none appears.
     pub(super) fn unattached(&mut self, cx: &mut Cx) {
         let wait = self.config.election_timeout;
-        let election_at = match self.may_campaign() {
+        let election_at = match self.membership.may_campaign(self.log.high_watermark()) {
             false => cx.now.mono,
-            true => cx.now.mono + wait + self.jitter(cx, wait),
+            true => cx.now.mono + wait + jitter(cx, self.config.node_id, wait),
         };
         self.become_role(Role::Unattached { election_at });
-    }
-
-    /// A random duration below `max`, keyed by node and time.
-    pub(super) fn jitter(&self, cx: &Cx, max: Duration) -> Duration {
-        let max = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
-        let subject = u64::from(self.config.node_id.0.unsigned_abs());
-        let nanos = cx.rng.below(max, Purpose::Election, subject, cx.now.mono.0);
-        Duration::from_nanos(nanos)
     }
 
     /// Changes the role. A leader that has opened its epoch emits `Resigned`.
     pub(super) fn become_role(&mut self, role: Role) {
         let previous = std::mem::replace(&mut self.role, role);
         if matches!(previous, Role::Leader(leading) if leading.opened) {
-            self.in_flight.clear();
-            self.events.push_back(super::QuorumEvent::Resigned);
+            self.applier.on_resigned();
         }
     }
 
@@ -127,7 +113,9 @@ impl Quorum {
             return;
         }
         match &self.role {
-            Role::Unattached { .. } if !self.may_campaign() => self.seek_leader(cx, store),
+            Role::Unattached { .. } if !self.membership.may_campaign(self.log.high_watermark()) => {
+                self.seek_leader(cx, store)
+            }
             Role::Unattached { .. } => self.start_election(cx, store, true),
             Role::Candidate(_) => self.on_election_lost(cx, store),
             Role::Follower(_) => self.on_follower_timer(cx, store),
@@ -139,15 +127,17 @@ impl Quorum {
     pub(super) fn start_election<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
         // Such a node still sends pre-votes, which report its log end to the others.
-        let end = (self.last_written_epoch(store), self.next);
+        let end = (self.last_written_epoch(store), self.log.end());
         let is_unfit = !pre
-            && (self.is_surveying() || self.is_below_survey(end) || self.withholds_vote(cx, end));
-        if self.is_storing_snapshot() || self.truncating || is_unfit {
+            && (self.state.is_surveying(&self.log, &self.membership)
+                || self.state.is_below_survey(end)
+                || self.reports.withholds_vote(cx, &self.membership, end));
+        if self.is_storing_snapshot() || self.log.is_truncating() || is_unfit {
             // Wait for a leader instead.
             return self.unattached(cx);
         }
         if !pre {
-            let next = match next_epoch(self.state.epoch) {
+            let next = match next_epoch(self.state.epoch()) {
                 Ok(next) => next,
                 Err(message) => {
                     if !std::mem::replace(&mut self.warned, true) {
@@ -158,15 +148,13 @@ impl Quorum {
             };
             cx.out.mark(Mark::Candidate);
             let rule = Mutant::StandInSameEpoch;
-            self.state.epoch = cx
+            let epoch = cx
                 .mutants
-                .instead(rule, next, || self.state.epoch.max(LeaderEpoch(1)));
-            self.state.leader = NodeId::NONE;
-            self.state.set_vote(Some(self.replica_key()));
-            let epoch = self.state.epoch;
+                .instead(rule, next, || self.state.epoch().max(LeaderEpoch(1)));
+            self.state.enter_epoch(epoch, None);
+            self.state.vote(self.replica_key());
             cx.out
                 .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
-            self.lacks_state = false;
             self.save(cx, store);
             invariant!(
                 cx.mutants,
@@ -179,20 +167,20 @@ impl Quorum {
             pre,
             granted: BTreeSet::new(),
             rejected: BTreeSet::new(),
-            ends_at: cx.now.mono + wait + self.jitter(cx, wait),
+            ends_at: cx.now.mono + wait + jitter(cx, self.config.node_id, wait),
         };
         self.become_role(Role::Candidate(campaign));
-        let epoch = self.state.epoch;
+        let epoch = self.state.epoch();
         let partition = vote_request::PartitionData {
             replica_epoch: epoch.0,
             replica_id: me.0,
-            replica_directory_id: self.directory_id,
+            replica_directory_id: self.replica_key().directory,
             last_offset_epoch: self.last_written_epoch(store).0,
-            last_offset: self.next.0,
+            last_offset: self.log.end().0,
             pre_vote: pre,
             ..Default::default()
         };
-        for voter in self.other_voters() {
+        for voter in self.membership.other_voters() {
             let partition = vote_request::PartitionData {
                 voter_directory_id: voter.directory,
                 ..partition.clone()
@@ -216,15 +204,14 @@ impl Quorum {
 
     /// The epoch of the last record. It comes from a snapshot if the log is empty, for example after a truncation to its start.
     pub(super) fn last_written_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
-        let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
-        let before = self.snapshots.epoch_before(self.next);
-        in_log.max(self.restored_epoch).max(before)
+        let before = self.snapshots.epoch_before(self.log.end());
+        self.log.last_epoch(store).max(before)
     }
 
     /// Ends a lost election. The next starts after a random backoff, which breaks repeated ties. After a pre-vote the node follows its previous
     /// leader again, which other voters may still reach.
     fn on_election_lost<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let (epoch, leader) = (self.state.epoch, self.state.leader);
+        let (epoch, leader) = (self.state.epoch(), self.state.leader());
         if self.kraft_version() > 0 {
             // The voters in this log may all have been replaced.
             self.request_leader(cx, store);
@@ -247,7 +234,8 @@ impl Quorum {
                 ),
             );
         }
-        let election_at = cx.now.mono + self.jitter(cx, self.config.election_backoff_max);
+        let election_at =
+            cx.now.mono + jitter(cx, self.config.node_id, self.config.election_backoff_max);
         self.become_role(Role::Unattached { election_at });
     }
 
@@ -273,16 +261,45 @@ impl Quorum {
             self.on_epoch_report(cx, store, current, leader, address_in!(response, leader));
         if pre
             && partition.vote_granted
-            && (self.is_surveying() || self.awaited_voters().contains(&from))
+            && (self.state.is_surveying(&self.log, &self.membership)
+                || self.reports.awaited(&self.membership).contains(&from))
             && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
         {
             // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
-            let end = (self.last_written_epoch(store), self.next);
+            let end = (self.last_written_epoch(store), self.log.end());
             self.on_voter_report(cx, store, voter, end);
         }
         if !has_changed_role {
             self.count_vote(cx, store, from, (epoch, pre), partition.vote_granted);
         }
+    }
+
+    /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
+    fn on_voter_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voter: ReplicaKey,
+        end: LogEnd,
+    ) {
+        if !self.voters().contains(voter) {
+            return;
+        }
+        self.reports.insert(voter.id, end);
+        let Some(log) = self
+            .log
+            .id()
+            .filter(|_| self.state.is_surveying(&self.log, &self.membership))
+        else {
+            return;
+        };
+        if !self.reports.unreported(&self.membership).is_empty()
+            || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
+        {
+            return;
+        }
+        self.state
+            .end_survey(cx, store, log, &self.membership, self.reports.greatest());
     }
 
     /// Counts a response to this node's campaign, and ends the campaign once it is decided.
@@ -302,7 +319,7 @@ impl Quorum {
         let Role::Candidate(campaign) = &mut self.role else {
             return;
         };
-        if campaign.pre != pre || self.state.epoch != epoch || !is_voter {
+        if campaign.pre != pre || self.state.epoch() != epoch || !is_voter {
             return;
         }
         match is_granted {
@@ -313,9 +330,9 @@ impl Quorum {
             let votes = campaign.granted.iter().copied().collect();
             invariant!(
                 cx.mutants,
-                pre || self.state.leader == NodeId::NONE,
+                pre || self.state.leader() == NodeId::NONE,
                 "winning epoch {epoch}, which node {} leads",
-                self.state.leader
+                self.state.leader()
             );
             match pre {
                 true => self.start_election(cx, store, false),
@@ -327,23 +344,7 @@ impl Quorum {
     }
 
     fn needs_every_vote(&self) -> bool {
-        self.next == Offset(0) && self.kraft_version() == 0
-    }
-
-    /// Does this node accept an election or epoch of `sender`? A sender that addresses it by `directory` belongs to a dynamic quorum, and may
-    /// have joined after the end of the local log.
-    fn accepts(&self, cx: &mut Cx, sender: NodeId, directory: Uuid) -> bool {
-        let is_dynamic = self.kraft_version() > 0 || directory != Uuid::ZERO;
-        self.voters().contains_id(sender)
-            || (is_dynamic && sender.0 >= 0 && !cx.mutants.has(Mutant::RejectUnknownLeader))
-    }
-
-    /// Is a request for this voter meant for another replica, such as this node's previous disk? Version 0 names no voter.
-    fn is_misdirected(&self, cx: &mut Cx, voter: ReplicaKey) -> bool {
-        let me = self.replica_key();
-        voter.id.0 >= 0
-            && !voter.matches(me)
-            && (voter.id != me.id || !cx.mutants.has(Mutant::IgnoreVoterDirectory))
+        self.log.end() == Offset(0) && self.kraft_version() == 0
     }
 
     /// Another node reported an epoch, its leader and perhaps that leader's address. True if this node's role changed.
@@ -359,19 +360,15 @@ impl Quorum {
             return false;
         }
         let is_other = leader.0 >= 0 && leader != self.config.node_id;
-        if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch) {
-            self.leader_address = Some(LeaderAddress {
-                epoch,
-                leader,
-                address,
-            });
+        if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch()) {
+            self.membership.on_leader_address(epoch, leader, address);
         }
         let leads = is_other
             && self.address(leader).is_some()
             && (self.voters().contains_id(leader)
                 || !self.is_voter()
                 || !cx.mutants.has(Mutant::RejectUnknownLeader));
-        if epoch > self.state.epoch {
+        if epoch > self.state.epoch() {
             match leads {
                 true => self.follow(cx, store, epoch, leader),
                 false => self.enter_epoch(cx, store, epoch),
@@ -381,10 +378,10 @@ impl Quorum {
         let is_free = match &self.role {
             Role::Unattached { .. } => true,
             // A candidate that has timed out on its leader ignores reports that name the same leader.
-            Role::Candidate(_) => self.state.leader != leader,
+            Role::Candidate(_) => self.state.leader() != leader,
             Role::Leader(_) | Role::Follower(_) => false,
         };
-        if epoch == self.state.epoch && leads && is_free {
+        if epoch == self.state.epoch() && leads && is_free {
             self.follow(cx, store, epoch, leader);
             return true;
         }
@@ -395,13 +392,11 @@ impl Quorum {
     fn enter_epoch<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
         invariant!(
             cx.mutants,
-            epoch > self.state.epoch,
+            epoch > self.state.epoch(),
             "clearing the vote of epoch {} to enter epoch {epoch}",
-            self.state.epoch
+            self.state.epoch()
         );
-        self.state.epoch = epoch;
-        self.state.leader = NodeId::NONE;
-        self.state.set_vote(None);
+        self.state.enter_epoch(epoch, None);
         self.save(cx, store);
         self.unattached(cx);
     }
@@ -427,18 +422,18 @@ impl Quorum {
         let error_code = match () {
             () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
             () if epoch == EPOCH_LIMIT => ErrorCode::INVALID_REQUEST,
-            () if epoch < self.state.epoch => ErrorCode::FENCED_LEADER_EPOCH,
+            () if epoch < self.state.epoch() => ErrorCode::FENCED_LEADER_EPOCH,
             () if candidate.id == self.config.node_id
-                || !self.accepts(cx, candidate.id, voter.directory) =>
+                || !self.membership.accepts(cx, candidate.id, voter.directory) =>
             {
                 ErrorCode::INCONSISTENT_VOTER_SET
             }
-            () if self.is_misdirected(cx, voter) => ErrorCode::INVALID_VOTER_KEY,
+            () if self.membership.is_misdirected(cx, voter) => ErrorCode::INVALID_VOTER_KEY,
             () => ErrorCode::NONE,
         };
         let mut vote_granted = false;
         if error_code == ErrorCode::NONE {
-            if epoch > self.state.epoch {
+            if epoch > self.state.epoch() {
                 self.enter_epoch(cx, store, epoch);
             }
             let end = (
@@ -450,19 +445,19 @@ impl Quorum {
             if vote_granted && !requested.pre_vote {
                 invariant!(
                     cx.mutants,
-                    self.state.leader == NodeId::NONE && self.state.may_vote_for(candidate),
+                    self.state.leader() == NodeId::NONE
+                        && self.state.current().may_vote_for(candidate),
                     "voting for {candidate} in epoch {epoch}, which has the vote {} and the leader {}",
-                    self.state.voted,
-                    self.state.leader
+                    self.state.current().voted,
+                    self.state.leader()
                 );
-                let local_end = (self.last_written_epoch(store), self.next);
+                let local_end = (self.last_written_epoch(store), self.log.end());
                 invariant!(
                     cx.mutants,
                     end >= local_end,
                     "voting for {candidate}, whose log ends at {end:?}, before this node's at {local_end:?}"
                 );
-                self.state.set_vote(Some(candidate));
-                self.lacks_state = false;
+                self.state.vote(candidate);
                 self.save(cx, store);
                 invariant!(
                     cx.mutants,
@@ -475,7 +470,7 @@ impl Quorum {
         let partition = vote_response::PartitionData {
             error_code,
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
-            leader_epoch: self.state.epoch.0,
+            leader_epoch: self.state.epoch().0,
             vote_granted,
             ..Default::default()
         };
@@ -508,19 +503,25 @@ impl Quorum {
                     || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
             }
             Role::Unattached { .. } | Role::Candidate(_) => {
-                let has_led = self.state.leader != NodeId::NONE;
-                let is_open = !has_led && self.state.may_vote_for(candidate);
+                let has_led = self.state.leader() != NodeId::NONE;
+                let is_open = !has_led && self.state.current().may_vote_for(candidate);
                 pre || is_open || cx.mutants.has(Mutant::VoteTwice)
             }
         };
-        let local_end = (self.last_written_epoch(store), self.next);
+        let local_end = (self.last_written_epoch(store), self.log.end());
         if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
             return false;
         }
-        if self.is_surveying() || self.is_below_survey(end) || self.withholds_vote(cx, end) {
+        if self.state.is_surveying(&self.log, &self.membership)
+            || self.state.is_below_survey(end)
+            || self.reports.withholds_vote(cx, &self.membership, end)
+        {
             return false;
         }
-        if self.lacks_state && end.1 > Offset(0) && !cx.mutants.has(Mutant::VoteWithBlankDisk) {
+        if self.state.is_lacking()
+            && end.1 > Offset(0)
+            && !cx.mutants.has(Mutant::VoteWithBlankDisk)
+        {
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
@@ -550,12 +551,12 @@ impl Quorum {
             Some(partition) if partition.leader_epoch == EPOCH_LIMIT.0 => {
                 ErrorCode::INVALID_REQUEST
             }
-            Some(partition) if LeaderEpoch(partition.leader_epoch) < self.state.epoch => {
+            Some(partition) if LeaderEpoch(partition.leader_epoch) < self.state.epoch() => {
                 ErrorCode::FENCED_LEADER_EPOCH
             }
             // A leader of another cluster, or with other voters, must not displace this quorum's leader.
             Some(partition)
-                if !self.accepts(
+                if !self.membership.accepts(
                     cx,
                     NodeId(partition.leader_id),
                     partition.voter_directory_id,
@@ -572,7 +573,7 @@ impl Quorum {
                 let address = endpoints.get(&self.config.listener).cloned();
                 self.on_epoch_report(cx, store, epoch, leader, address);
                 let voter = ReplicaKey::new(request.voter_id, partition.voter_directory_id);
-                match self.is_misdirected(cx, voter) {
+                match self.membership.is_misdirected(cx, voter) {
                     true => ErrorCode::INVALID_VOTER_KEY,
                     false => ErrorCode::NONE,
                 }
@@ -581,7 +582,7 @@ impl Quorum {
         begin_quorum_epoch_response::PartitionData {
             error_code,
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
-            leader_epoch: self.state.epoch.0,
+            leader_epoch: self.state.epoch().0,
             ..Default::default()
         }
     }
@@ -597,10 +598,10 @@ impl Quorum {
             LeaderEpoch(partition.leader_epoch),
             NodeId(partition.leader_id),
         );
-        if epoch < self.state.epoch {
+        if epoch < self.state.epoch() {
             return ErrorCode::FENCED_LEADER_EPOCH;
         }
-        if epoch == self.state.epoch && self.leader() == Some(leader) {
+        if epoch == self.state.epoch() && self.leader() == Some(leader) {
             let me = self.config.node_id.0;
             let by_id = partition
                 .preferred_successors
@@ -616,32 +617,23 @@ impl Quorum {
         ErrorCode::NONE
     }
 
-    /// Writes the current state to `quorum-state`. A node whose disk may have been replaced writes none until it has caught up.
+    /// Writes the current state to `quorum-state`.
     pub(super) fn save<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| !self.lacks_state) else {
-            return;
-        };
-        if self.is_saving() {
-            self.unsaved = true;
-            return;
+        if let Some(log) = self.log.id() {
+            self.state.save(cx, store, log, &self.membership);
         }
-        let text = self
-            .state
-            .to_text(self.kraft_version(), self.voters().ids());
-        let name = state_file::FILE_NAME;
-        let write = store.replace_file(cx, log, name, Bytes::from(text));
-        let copy = self.save_vote_copy(cx, store, log);
-        self.saving.extend([write].into_iter().chain(copy));
     }
 
-    /// `quorum-state` is synced: sends the messages that were waiting for it.
-    pub(super) fn on_saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        self.saving.clear();
-        if std::mem::take(&mut self.unsaved) {
-            return self.save(cx, store);
-        }
-        for (to, request, timeout, waiter) in std::mem::take(&mut self.held) {
-            self.send(cx, to, request, timeout, waiter);
+    /// A write of `quorum-state` or its copy is synced. The last one releases the waiting messages.
+    pub(super) fn on_saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, write: ReadId) {
+        let held = match self.state.on_synced(write) {
+            SaveProgress::Pending => return,
+            SaveProgress::Outdated => return self.save(cx, store),
+            SaveProgress::Synced(held) => held,
+        };
+        let timeout = self.config.request_timeout;
+        for held in held {
+            self.send(cx, held.to, held.request, timeout, held.waiter);
         }
         self.open_epoch(cx, store);
         self.fetch_if_due(cx, store);
@@ -651,7 +643,7 @@ impl Quorum {
     /// True while `quorum-state` is being written. Responses to other voters must wait for that.
     #[must_use]
     pub fn is_saving(&self) -> bool {
-        !self.saving.is_empty()
+        self.state.is_saving()
     }
 
     /// Sends a request to another node once `quorum-state` is synced.
@@ -662,10 +654,15 @@ impl Quorum {
         request: impl Into<PeerRequest>,
         waiter: SentRequest,
     ) {
-        let timeout = self.config.request_timeout;
-        match self.is_saving() {
-            true => self.held.push((to, request.into(), timeout, waiter)),
-            false => self.send(cx, to, request.into(), timeout, waiter),
+        let request = request.into();
+        if self.is_saving() {
+            self.state.send_after_sync(HeldRequest {
+                to,
+                request,
+                waiter,
+            });
+        } else {
+            self.send(cx, to, request, self.config.request_timeout, waiter);
         }
     }
 
@@ -701,4 +698,12 @@ pub(super) fn next_epoch(epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
             "this controller cannot start an election, because no epoch follows {epoch}. A faulty node has probably sent that epoch"
         )),
     }
+}
+
+/// A random duration below `max`, keyed by node and time.
+fn jitter(cx: &Cx, node: NodeId, max: Duration) -> Duration {
+    let max = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
+    let subject = u64::from(node.0.unsigned_abs());
+    let nanos = cx.rng.below(max, Purpose::Election, subject, cx.now.mono.0);
+    Duration::from_nanos(nanos)
 }

@@ -8,7 +8,8 @@ use super::*;
 
 fn voter() -> World {
     let mut world = World::new(&[1, 2, 3]);
-    (world.quorum.log, world.quorum.phase) = (Some(LOG_ID), Phase::Voting);
+    world.quorum.log.open(LOG_ID);
+    world.quorum.phase = Phase::Voting;
     world
 }
 

@@ -32,8 +32,10 @@ fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
         ..Default::default()
     });
     world.with(|quorum, cx, store| {
-        (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
-        (quorum.next, quorum.synced, quorum.high_watermark) = (Offset(4), Offset(4), Offset(4));
+        quorum.log.open(LOG_ID);
+quorum.phase = Phase::Voting;
+        quorum.log.on_replayed(Offset(4));
+quorum.log.on_synced(Offset(4));quorum.log.commit(Offset(4));
         quorum.on_committed_chunk(cx, Ok(chunk(0)));
         quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
         assert!(matches!(&quorum.role, Role::Follower(following)
@@ -65,8 +67,10 @@ fn the_last_batch_replaces_a_witness_that_the_leader_has_trimmed() {
         let mut trimmed = PartitionData::default();
         trimmed.snapshot_id.end_offset = 1;
         world.with(|quorum, cx, store| {
-            (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
-            (quorum.next, quorum.synced) = (Offset(4), Offset(4));
+            quorum.log.open(LOG_ID);
+            quorum.phase = Phase::Voting;
+            quorum.log.on_replayed(Offset(4));
+            quorum.log.on_synced(Offset(4));
             for view in batches(&bytes(LOG)).take(2) {
                 quorum.divergence.scan(&view.expect("a batch"), &[]);
             }

@@ -10,7 +10,8 @@ use super::*;
 fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
     let mut world = World::new(&[1, 2, 3]);
     world.with(|quorum, cx, store| {
-        (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
+        quorum.log.open(LOG_ID);
+        quorum.phase = Phase::Voting;
         quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
     });
     let log = bytes(LOG);
@@ -38,7 +39,8 @@ fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
 fn voters_without_pre_vote_get_a_real_election() {
     let mut world = World::new(&[1, 2, 3]);
     world.with(|quorum, cx, store| {
-        (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
+        quorum.log.open(LOG_ID);
+        quorum.phase = Phase::Voting;
         quorum.start_election(cx, store, true);
         for voter in [2, 3] {
             let reply = Reply {

@@ -69,7 +69,7 @@ fn a_start_empties_a_log_that_diverges_from_the_snapshot() {
             epoch: LeaderEpoch(epoch),
         };
         world.store.files.insert(id.file_name(), Bytes::new());
-        world.quorum.log = Some(LOG_ID);
+        world.quorum.log.open(LOG_ID);
         assert_eq!(
             world.with(|quorum, cx, store| quorum.find_snapshot(cx, store)),
             Ok(())

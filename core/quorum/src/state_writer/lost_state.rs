@@ -20,49 +20,50 @@
 //!
 //! No fewer reports are enough: the missing voter could be C, or have the last replica of a committed record.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_log::ReadId;
-use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use trialog_wire::ids::{LogId, NodeId, Offset};
 
-use super::state_file::{self, VoteCopy};
-use super::{MetadataLog, Quorum, ReplicaKey};
+use super::StateWriter;
 use crate::instrumentation::Mutant;
+use crate::local_log::{LocalLog, LogEnd};
+use crate::membership::Membership;
+use crate::state_file::{self, VoteCopy};
+use crate::{MetadataLog, QuorumConfig};
 
-/// The epoch of a log's last record, and its end offset. Votes compare logs in this order.
-pub(super) type LogEnd = (LeaderEpoch, Offset);
+impl StateWriter {
+    /// Does this node have no record of its votes?
+    pub fn is_lacking(&self) -> bool {
+        self.lacks_state
+    }
 
-/// The state of both rules.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct LostState {
-    /// Startup found no `quorum-state`, and has not logged that yet.
-    pub is_missing: bool,
-    /// The last write of `quorum-state` included the copy.
-    pub has_copy: bool,
-    /// The log end that each voter has reported since this node last had a leader.
-    pub reports: BTreeMap<NodeId, LogEnd>,
-    /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps it across restarts.
-    pub min_log_end: Option<LogEnd>,
-}
+    /// Did the last write include the copy?
+    pub fn has_copy(&self) -> bool {
+        self.has_copy
+    }
 
-impl Quorum {
+    /// No committed record is missing, so this node can vote from now on.
+    pub fn on_caught_up(&mut self) {
+        self.lacks_state = false;
+    }
+
     /// Takes the content of `trialog-vote` at startup. A corrupt copy counts as missing.
-    pub(super) fn on_vote_copy<L: MetadataLog>(
+    pub fn load_copy<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         log: LogId,
+        config: &QuorumConfig,
         file: Option<&Bytes>,
     ) {
         let Some(copy) = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)))
         else {
             return;
         };
-        self.lost_state.min_log_end = copy.min_log_end;
-        if !self.lost_state.is_missing
+        self.min_log_end = copy.min_log_end;
+        if !self.is_missing
             || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
             || cx.mutants.has(Mutant::VoteWithoutState)
         {
@@ -72,7 +73,7 @@ impl Quorum {
         // The manual has the operator delete the list of incarnations after a restore that the file system does not reveal.
         let is_restored = origin.is_copy
             || origin.fingerprint != copy.fingerprint
-            || (self.config.is_broker && !origin.lists_incarnations);
+            || (config.is_broker && !origin.lists_incarnations);
         match is_restored {
             // The next start may no longer see those signs.
             true => store.remove_file(cx, log, state_file::COPY_NAME),
@@ -81,18 +82,23 @@ impl Quorum {
     }
 
     /// Decides at the end of startup whether a missing `quorum-state` suspends this node's vote, and logs the result.
-    pub(super) fn assess_missing_state<L: MetadataLog>(
+    pub fn assess_missing_state<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &L,
+        log: &LocalLog,
+        membership: &Membership,
         log_end: Offset,
     ) {
-        if !std::mem::take(&mut self.lost_state.is_missing) || log_end == Offset(0) {
+        let is_dynamic = membership.kraft_version() > 0;
+        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored backup keeps that id, but it has records.
+        self.lacks_state &= log_end > Offset(0) || (!is_dynamic && !membership.voters().is_empty());
+        if !std::mem::take(&mut self.is_missing) || log_end == Offset(0) {
             return;
         }
-        self.lacks_state |= self.last_epoch(store) > self.state.epoch;
+        self.lacks_state |= log.last_epoch(store) > self.state.epoch;
         self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
-        let (level, result) = match (self.is_alone(), self.lacks_state) {
+        let (level, result) = match (membership.is_alone(), self.lacks_state) {
             (true, _) => (
                 Level::Info,
                 "This node is the only voter, and continues from its metadata log.",
@@ -116,46 +122,38 @@ impl Quorum {
         cx: &mut Cx,
         store: &mut L,
         log: LogId,
+        membership: &Membership,
     ) -> Option<ReadId> {
-        self.lost_state.has_copy = self.config.is_controller && !self.is_alone();
-        self.lost_state.has_copy.then(|| {
+        self.has_copy = membership.is_controller() && !membership.is_alone();
+        self.has_copy.then(|| {
             let copy = VoteCopy {
                 state: self.state,
                 fingerprint: store.origin(log).fingerprint,
-                min_log_end: self.lost_state.min_log_end,
+                min_log_end: self.min_log_end,
             };
             store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text()))
         })
     }
 
-    /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
-    pub(super) fn on_voter_report<L: MetadataLog>(
+    /// Every other voter has reported, and the longest of their logs ends at `greatest`.
+    pub fn end_survey<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        voter: ReplicaKey,
-        end: LogEnd,
+        log: LogId,
+        membership: &Membership,
+        greatest: Option<LogEnd>,
     ) {
-        if !self.voters().contains(voter) {
-            return;
-        }
-        self.lost_state.reports.insert(voter.id, end);
-        let Some(log) = self.log.filter(|_| self.is_surveying()) else {
-            return;
-        };
-        if !self.unreported_voters().is_empty() || cx.mutants.has(Mutant::AwaitLeaderWithoutState) {
-            return;
-        }
         self.lacks_state = false;
-        self.lost_state.min_log_end = self.lost_state.reports.values().copied().max();
+        self.min_log_end = greatest;
         if self.state.leader == NodeId::NONE {
             // The forgotten vote may be from this epoch.
-            self.state.set_vote(Some(self.replica_key()));
+            self.state.set_vote(Some(membership.replica_key()));
         }
         // The copy goes first: with only `quorum-state` on disk, a restart would lose the minimum.
-        let write = self.save_vote_copy(cx, store, log);
+        let write = self.save_vote_copy(cx, store, log, membership);
         self.saving.extend(write);
-        self.save(cx, store);
+        self.save(cx, store, log, membership);
         let (level, epoch) = (Level::Info, self.state.epoch);
         let message = format!(
             "All other voters have responded. This node writes a new quorum-state, and votes in the epochs after {epoch}."
@@ -164,20 +162,12 @@ impl Quorum {
     }
 
     /// Does this node have metadata, but no record of its votes?
-    pub(super) fn is_surveying(&self) -> bool {
-        self.lacks_state && self.config.is_controller && self.next > Offset(0)
-    }
-
-    /// The voters whose report the survey still needs.
-    pub(super) fn unreported_voters(&self) -> Vec<NodeId> {
-        let others = self.other_voters().into_iter().map(|voter| voter.id);
-        others
-            .filter(|id| !self.lost_state.reports.contains_key(id))
-            .collect()
+    pub fn is_surveying(&self, log: &LocalLog, membership: &Membership) -> bool {
+        self.lacks_state && membership.is_controller() && log.end() > Offset(0)
     }
 
     /// Could a log that ends at `end` lack committed records, according to the survey?
-    pub(super) fn is_below_survey(&self, end: LogEnd) -> bool {
-        Some(end) < self.lost_state.min_log_end
+    pub fn is_below_survey(&self, end: LogEnd) -> bool {
+        Some(end) < self.min_log_end
     }
 }

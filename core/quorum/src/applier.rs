@@ -1,0 +1,138 @@
+//! The quorum's output: the queue of events, and how far the log has been turned into them.
+
+use std::collections::VecDeque;
+
+use trialog_log::{Read, ReadId};
+use trialog_wire::ids::Offset;
+
+use super::local_log::chunk_read;
+use super::{Batch, CHUNK_BYTES, Content, Control, QuorumEvent};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Applier {
+    /// All batches below this offset have been emitted as events.
+    applied: Offset,
+    /// The read of committed batches that is in progress.
+    read: Option<ReadId>,
+    /// The batches, including control batches, that this leader has appended and not applied yet,
+    /// in log order.
+    in_flight: VecDeque<Batch>,
+    /// The snapshot being restored replaces the records that were applied before.
+    is_replacing_image: bool,
+    events: VecDeque<QuorumEvent>,
+}
+
+impl Applier {
+    pub fn applied(&self) -> Offset {
+        self.applied
+    }
+
+    pub fn in_flight(&self) -> &VecDeque<Batch> {
+        &self.in_flight
+    }
+
+    pub fn emit(&mut self, event: QuorumEvent) {
+        self.events.push_back(event);
+    }
+
+    pub fn next_event(&mut self) -> Option<QuorumEvent> {
+        self.events.pop_front()
+    }
+
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    /// Keeps a batch of this leader until it is committed.
+    pub fn on_appended(&mut self, batch: Batch) {
+        self.in_flight.push_back(batch);
+    }
+
+    /// If another leader commits this node's batches, they are read from the log.
+    pub fn on_resigned(&mut self) {
+        self.in_flight.clear();
+        self.emit(QuorumEvent::Resigned);
+    }
+
+    /// Takes the next batch to apply, if it is in memory and below `end`.
+    pub fn next_local_batch(&mut self, end: Offset) -> Option<Batch> {
+        let applied = self.applied;
+        let is_next = |batch: &mut Batch| batch.base == applied && batch.last < end;
+        self.in_flight.pop_front_if(is_next)
+    }
+
+    /// The read of the next batches below `end` that are not in memory.
+    pub fn next_read(&self, end: Offset) -> Option<Read> {
+        let below = self
+            .in_flight
+            .front()
+            .map_or(end, |first| end.min(first.base));
+        (self.applied < below).then(|| chunk_read(self.applied, below, CHUNK_BYTES))
+    }
+
+    pub fn is_reading(&self) -> bool {
+        self.read.is_some()
+    }
+
+    pub fn await_read(&mut self, id: ReadId) {
+        self.read = Some(id);
+    }
+
+    /// False if `id` is not the awaited read.
+    pub fn finish_read(&mut self, id: ReadId) -> bool {
+        self.read.take_if(|read| *read == id).is_some()
+    }
+
+    /// Emits the metadata records of the next committed batch, or returns its control records.
+    pub fn apply(&mut self, batch: Batch, is_local: bool) -> Option<Vec<Control>> {
+        let (last, epoch) = (batch.last, batch.epoch);
+        self.applied = last.next();
+        let event = match batch.content {
+            Content::Records(records) if is_local => QuorumEvent::Committed {
+                last,
+                epoch,
+                records,
+            },
+            Content::Records(records) => QuorumEvent::Loaded {
+                last,
+                epoch,
+                records,
+            },
+            Content::Control(controls) => return Some(controls),
+        };
+        self.emit(event);
+        None
+    }
+
+    /// Emits a batch that a single voter has read at startup.
+    pub fn replay(&mut self, batch: Batch) {
+        if let Content::Records(records) = batch.content {
+            self.emit(QuorumEvent::Loaded {
+                last: batch.last,
+                epoch: batch.epoch,
+                records,
+            });
+        }
+    }
+
+    /// A single voter has replayed its entire log, which ends at `end`.
+    pub fn on_replayed(&mut self, end: Offset) {
+        self.applied = end;
+    }
+
+    /// A snapshot is about to replace the log, and all records that were applied.
+    pub fn replace_image(&mut self) {
+        self.is_replacing_image = true;
+        self.in_flight.clear();
+        self.read = None;
+        self.emit(QuorumEvent::SnapshotStarted);
+    }
+
+    /// All records of a snapshot that ends at `end` have been emitted.
+    pub fn on_restored(&mut self, end: Offset) {
+        self.applied = end;
+        if std::mem::take(&mut self.is_replacing_image) {
+            self.emit(QuorumEvent::SnapshotLoaded);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! A node's role in its epoch (KIP-595), with the state that ends when the role changes.
+
+use std::time::Duration;
+
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_wire::ids::Offset;
+
+use super::ReplicaKey;
+use super::follower::{Fetching, Following};
+use super::leader::Leading;
+use super::local_log::LocalLog;
+use super::voting::Campaign;
+
+/// A node's role in its epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It knows no leader. At `election_at` a voter starts an election, and an observer searches for the leader.
+    Unattached {
+        election_at: Instant,
+    },
+    /// It requests votes or pre-votes.
+    Candidate(Campaign),
+    /// It replicates the leader's log.
+    Follower(Following),
+    Leader(Leading),
+}
+
+impl Role {
+    pub fn set_fetching(&mut self, fetching: Fetching) {
+        if let Role::Follower(following) = self {
+            following.fetching = fetching;
+        }
+    }
+
+    /// Records a successful response from the leader.
+    pub fn on_leader_contact(&mut self, cx: &Cx) {
+        if let Role::Follower(following) = self {
+            following.last_contact_at = cx.now.mono;
+            following.has_responded = true;
+        }
+    }
+
+    pub fn is_fetching_snapshot(&self) -> bool {
+        matches!(self, Role::Follower(following) if following.fetching == Fetching::Snapshot)
+    }
+
+    /// Does this node lead an epoch whose first record is committed?
+    pub fn has_committed_epoch(&self, log: &LocalLog) -> bool {
+        matches!(self, Role::Leader(leading) if leading.first < log.high_watermark())
+    }
+
+    /// The end of the records that fetches get. None of an epoch leaves before its first is synced, so a leader that loses `quorum-state`
+    /// still finds in its log every epoch of which another node has a record.
+    pub fn served_end(&self, log: &LocalLog) -> Offset {
+        match self {
+            Role::Leader(leading) if log.synced() <= leading.first => leading.first.min(log.end()),
+            _ => log.end(),
+        }
+    }
+
+    /// Does this node lead, and has the replica reached its log end within `timeout`?
+    pub fn has_caught_up(&self, cx: &Cx, key: ReplicaKey, timeout: Duration) -> bool {
+        let Role::Leader(leading) = self else {
+            return false;
+        };
+        let caught_up_at = leading.replicas.get(key).caught_up_at;
+        caught_up_at.is_some_and(|at| cx.now.mono.since(at.mono) < timeout)
+    }
+}
