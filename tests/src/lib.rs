@@ -31,6 +31,7 @@ pub mod guide;
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;
+pub mod memory_disk;
 #[cfg(not(madsim))]
 pub mod metrics;
 pub mod reference;

@@ -8,7 +8,6 @@ mod cluster;
 mod connections;
 mod creation;
 mod describing;
-mod disk;
 mod durability;
 mod events;
 mod expiry;
@@ -23,32 +22,28 @@ mod strays;
 mod wide_produce;
 mod world;
 
-use bytes::Bytes;
 use trialog_base::config::Config;
-use trialog_wire::ids::{DirId, Uuid};
+use trialog_test_disk::Disk;
+use trialog_wire::ids::Uuid;
 
 use crate::format::Format;
 
 /// Formats the log directory as `trialog format` does.
-fn format(disk: &mut disk::Disk, root: DirId, config: &Config) {
+fn format(disk: &mut Disk, config: &Config) {
     let number = u8::try_from(config.node_id()).expect("a small one");
-    format_as(disk, root, config, Uuid([8 + number; 16]));
+    format_as(disk, config, Uuid([8 + number; 16]));
 }
 
 /// The same, with this directory id.
-fn format_as(disk: &mut disk::Disk, root: DirId, config: &Config, directory: Uuid) {
+fn format_as(disk: &mut Disk, config: &Config, directory: Uuid) {
     let directory_ids = [directory];
     let format = Format::new(config, "AAAAAAAAQACAAAAAAAAAAQ", &directory_ids);
-    write_format(disk, root, &format);
+    write_format(disk, &format);
 }
 
-fn write_format(disk: &mut disk::Disk, root: DirId, format: &Format) {
+fn write_format(disk: &mut Disk, format: &Format) {
     for file in format.files().expect("a good configuration").remove(0) {
         let dir = file.dir.map(|dir| format!("{dir}/")).unwrap_or_default();
-        disk.put(
-            root,
-            &format!("{dir}{}", file.name),
-            Bytes::clone(&file.content),
-        );
+        disk.put(&format!("{dir}{}", file.name), &file.content);
     }
 }

@@ -1,7 +1,7 @@
 //! Carries out [`DiskOp`]s.
 //!
-//! [`files::FileDisk`] is the operating system's; [`memory::MemoryDisk`] holds everything in memory, for tests and for
-//! the shell simulation. The suite of the simulated disk holds both to the words of [`trialog_core::io`]: `tests/tests/storage/conformance.rs`.
+//! [`files::FileDisk`] is the operating system's. The conformance suite of the simulated disk
+//! holds it to the contract of [`trialog_core::io`]: `tests/tests/storage/conformance.rs`.
 
 use std::task::{Context, Poll};
 
@@ -18,7 +18,6 @@ pub mod files;
 pub mod fingerprint;
 mod foreground_syncs;
 mod log_dir;
-pub mod memory;
 mod outcome;
 mod preallocation;
 mod reads;

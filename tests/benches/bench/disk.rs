@@ -1,32 +1,24 @@
 //! A node's environment in the benchmarks: its boot parameters, and a disk that keeps all of a small file and the beginning of a large one.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use trialog_core::config::Config;
 use trialog_core::format::Format;
 use trialog_core::ids::{DirId, FileId, Uuid};
-use trialog_core::io::{Boot, DiskDone, DiskError, DiskOp, Entry, ListenerBoot, LogDirBoot, Name};
+use trialog_core::io::{Boot, DiskDone, DiskError, DiskOp, ListenerBoot, LogDirBoot};
 
 /// The log directories: how the node knows them, what it calls them, where they are here.
-const ROOTS: [(DirId, &str, &str); 2] = [(DirId(1), "/d", ""), (DirId(2), "/e", "e")];
+const ROOTS: [(DirId, &str, &str); 2] = [(DirId(1), "/d", "d"), (DirId(2), "/e", "e")];
 
 /// So many bytes of a file are kept.
 const KEPT: u64 = 32 << 20;
 
-/// A directory's path and the name in it.
-type EntryKey = (String, String);
-
-/// Directories and files by path; nothing is ever lost.
-#[derive(Default)]
+/// The test disk, without the writes that would fill the memory.
 pub struct Disk {
-    /// Paths of the open directories.
-    pub dirs: BTreeMap<DirId, String>,
-    /// Places of the open files.
-    pub files: BTreeMap<FileId, EntryKey>,
-    /// Content of files; `None`: a directory.
-    pub entries: BTreeMap<EntryKey, Option<Vec<u8>>>,
+    files: trialog_test_disk::Disk,
+    /// The handles that this process has opened in the second log directory.
+    second_dirs: BTreeSet<DirId>,
+    second_files: BTreeSet<FileId>,
     /// Files of more than 64 KiB lose what is beyond.
     pub forgetful: bool,
     /// The second log directory can be written no more.
@@ -57,165 +49,63 @@ pub fn boot(config: &Config) -> Boot {
 impl Disk {
     /// A disk that is formatted for `config`.
     pub fn formatted(config: &Config) -> Disk {
-        let mut disk = Disk::default();
+        let mut disk = trialog_test_disk::Disk::write_through(DirId(0));
         let ids = [Uuid([9; 16]), Uuid([10; 16])];
         let ids = &ids[..config.log_dirs().len()];
         let format = Format::new(config, "AAAAAAAAQACAAAAAAAAAAQ", ids);
         let files = format.files().expect("a good format");
-        for ((_, _, root), files) in ROOTS.iter().zip(files) {
+        for ((dir, _, root), files) in ROOTS.iter().zip(files) {
+            disk.add_root(root, *dir);
             for file in files {
-                let key = ((*root).to_owned(), file.name.to_string());
-                disk.entries.insert(key, Some(file.content.to_vec()));
+                disk.put(&format!("{root}/{}", file.name), &file.content);
             }
         }
-        disk.close_all();
-        disk
+        Disk {
+            files: disk,
+            second_dirs: BTreeSet::new(),
+            second_files: BTreeSet::new(),
+            forgetful: false,
+            second_fails: false,
+        }
     }
 
     /// The process has ended: nothing is open but the log directories.
     pub fn close_all(&mut self) {
-        self.dirs = ROOTS
-            .iter()
-            .map(|(dir, _, root)| (*dir, (*root).to_owned()))
-            .collect();
-        self.files.clear();
-    }
-
-    fn key(&self, dir: DirId, name: &Name) -> EntryKey {
-        (self.dirs[&dir].clone(), name.to_string())
-    }
-
-    fn path(&self, dir: DirId, name: &Name) -> String {
-        format!("{}/{name}", self.dirs[&dir])
+        self.files.close_all();
+        self.second_dirs.clear();
+        self.second_files.clear();
     }
 
     /// Carries an operation out.
     pub fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError> {
-        match op {
-            DiskOp::MakeDir { parent, name, dir } => {
-                let key = self.key(parent, &name);
-                self.entries.insert(key, None);
-                let path = self.path(parent, &name);
-                self.dirs.insert(dir, path);
-            }
-            DiskOp::OpenDir { parent, name, dir } => {
-                if !self.entries.contains_key(&self.key(parent, &name)) {
-                    return Err(DiskError::NotFound);
-                }
-                let path = self.path(parent, &name);
-                self.dirs.insert(dir, path);
-            }
-            DiskOp::List { dir, after, limit } => {
-                let path = self.dirs[&dir].clone();
-                let after = after.map_or(String::new(), |name| name.to_string());
-                let from = Bound::Excluded((path.clone(), after));
-                let rest = self.entries.range((from, Bound::Unbounded));
-                let mut here = rest.take_while(|((dir, _), _)| *dir == path);
-                let entry = |((_, name), content): (&EntryKey, &Option<Vec<u8>>)| {
-                    let len = content.as_ref().map_or(0, |content| content.len() as u64);
-                    let dir = content.is_none();
-                    Name::new(name.clone()).map(|name| Entry {
-                        name,
-                        dir,
-                        len,
-                        modified: None,
-                    })
-                };
-                let page = here.by_ref().take(limit as usize);
-                let entries = page.filter_map(entry).collect();
-                let more = here.next().is_some();
-                return Ok(DiskDone::Listed { entries, more });
-            }
-            DiskOp::Create { dir, name, file } => {
-                let key = self.key(dir, &name);
-                self.entries.insert(key.clone(), Some(Vec::new()));
-                self.files.insert(file, key);
-            }
-            DiskOp::Open { dir, name, file } => {
-                let key = self.key(dir, &name);
-                let Some(Some(content)) = self.entries.get(&key) else {
-                    return Err(DiskError::NotFound);
-                };
-                let len = content.len() as u64;
-                self.files.insert(file, key);
-                return Ok(DiskDone::Opened { len });
-            }
-            DiskOp::Rename { dir, from, to } => {
-                let (from, to) = (self.key(dir, &from), self.key(dir, &to));
-                let content = self.entries.remove(&from).ok_or(DiskError::NotFound)?;
-                if content.is_none() {
-                    self.move_dir(
-                        &format!("{}/{}", from.0, from.1),
-                        &format!("{}/{}", to.0, to.1),
-                    );
-                }
-                self.entries.insert(to, content);
-            }
-            DiskOp::Unlink { dir, name } => {
-                let key = self.key(dir, &name);
-                self.entries.remove(&key).ok_or(DiskError::NotFound)?;
-            }
-            DiskOp::Write { file, .. }
-                if self.second_fails && self.files[&file].0.starts_with('e') =>
-            {
+        self.track_second_directory(&op);
+        if let DiskOp::Write { file, at, .. } | DiskOp::WriteSynced { file, at, .. } = &op {
+            if self.second_fails && self.second_files.contains(file) {
                 return Err(DiskError::Failed);
             }
-            DiskOp::Write { file, at, data } => {
-                let most = if self.forgetful { 65_536 } else { KEPT };
-                let content = self.entries.get_mut(&self.files[&file]);
-                if let Some(Some(content)) = content.filter(|_| at < most) {
-                    let end = at as usize + data.len();
-                    content.resize(content.len().max(end), 0);
-                    content[at as usize..end].copy_from_slice(&data.to_bytes());
-                }
-                return Ok(DiskDone::Written);
+            let kept = if self.forgetful { 65_536 } else { KEPT };
+            if *at >= kept {
+                let is_synced = matches!(op, DiskOp::WriteSynced { .. });
+                return Ok(if is_synced {
+                    DiskDone::Synced
+                } else {
+                    DiskDone::Written
+                });
             }
-            DiskOp::WriteSynced { file, at, data } => {
-                self.run(DiskOp::Write { file, at, data })?;
-                return Ok(DiskDone::Synced);
-            }
-            DiskOp::Read { file, at, len } => {
-                let Some(Some(content)) = self.entries.get(&self.files[&file]) else {
-                    return Err(DiskError::Failed);
-                };
-                let from = content.len().min(at as usize);
-                let to = content.len().min(from + len as usize);
-                return Ok(DiskDone::Read(Bytes::copy_from_slice(&content[from..to])));
-            }
-            DiskOp::Truncate { file, len } => {
-                if let Some(Some(content)) = self.entries.get_mut(&self.files[&file]) {
-                    content.resize(len as usize, 0);
-                }
-            }
-            DiskOp::RemoveDir { parent, name } => {
-                let key = self.key(parent, &name);
-                self.entries.remove(&key).ok_or(DiskError::NotFound)?;
-            }
-            DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => return Ok(DiskDone::Synced),
-            DiskOp::CloseDir { .. }
-            | DiskOp::Close { .. }
-            | DiskOp::Allocate { .. }
-            | DiskOp::SetModified { .. } => {}
         }
-        Ok(DiskDone::Done)
+        self.files.run(op)
     }
 
-    /// A directory has another name: its entries go with it, and ids follow.
-    fn move_dir(&mut self, from: &str, to: &str) {
-        let first = (from.to_owned(), String::new());
-        let inside = self.entries.range(first..);
-        let inside = inside.take_while(|((dir, _), _)| dir == from);
-        let names: Vec<EntryKey> = inside.map(|(key, _)| key.clone()).collect();
-        for key in names {
-            if let Some(content) = self.entries.remove(&key) {
-                self.entries.insert((to.to_owned(), key.1), content);
-            }
-        }
-        for path in self.dirs.values_mut().filter(|path| *path == from) {
-            to.clone_into(path);
-        }
-        for key in self.files.values_mut().filter(|key| key.0 == from) {
-            to.clone_into(&mut key.0);
+    fn track_second_directory(&mut self, op: &DiskOp) {
+        let is_second = |dir: &DirId| *dir == ROOTS[1].0 || self.second_dirs.contains(dir);
+        if let DiskOp::MakeDir { parent, dir, .. } | DiskOp::OpenDir { parent, dir, .. } = op
+            && is_second(parent)
+        {
+            self.second_dirs.insert(*dir);
+        } else if let DiskOp::Create { dir, file, .. } | DiskOp::Open { dir, file, .. } = op
+            && is_second(dir)
+        {
+            self.second_files.insert(*file);
         }
     }
 }

@@ -80,10 +80,8 @@ fn fetch(topic: Uuid, fetch_offset: i64, bytes: i32) -> Bytes {
 /// Requests of the hot path.
 pub fn measure() -> Vec<Line> {
     let config = Config::single(1, &["/d"], &[]).expect("a good configuration");
-    let disk = Disk {
-        forgetful: true,
-        ..Disk::formatted(&config)
-    };
+    let mut disk = Disk::formatted(&config);
+    disk.forgetful = true;
     let mut driven = Driven::start(config, disk, ClockId::Monotonic);
     let topic = driven.create("t".to_owned(), 1);
     let mut lines = Vec::new();

@@ -30,10 +30,10 @@ use trialog_core::time::{Instant, Now};
 use trialog_core::work::Job;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::conn::planted;
-use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::driver::{self, Ended, Machine, Stop, World};
 use trialog_net::frame_memory;
 use trialog_net::listen::{self, Listen};
+use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 /// A planted bug is found by one of them.
 const SEEDS: u64 = 20;
@@ -417,7 +417,7 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
     let (listeners, _) = listen::bind(&[listen]).await.expect("the port is free");
     let (stop, stopped) = mpsc::channel(1);
     *operator.lock().expect("no panic") = Some(stop);
-    let disk = MemoryDisk::new(volume, &[(ROOT, 0)], seed, Duration::from_millis(8));
+    let disk = MemoryDisk::new(volume, seed, Duration::from_millis(8));
     let world = World {
         listeners,
         disk: Box::new(disk),
@@ -746,9 +746,8 @@ async fn torment(
 /// A machine that serves from now on, killed or not.
 fn server(runtime: &Runtime, shared: &Shared, operator: &Operator, seed: u64) -> NodeHandle {
     frame_memory::observed::take_held_most();
-    let volume = Volume::default();
-    let root = volume.root();
-    volume.put(root, Name::new("journal").expect("a name"), Vec::new());
+    let volume = Volume::new(ROOT);
+    volume.put("journal", &[]);
     let (shared, operator) = (Arc::clone(shared), Arc::clone(operator));
     let init = move || {
         serve(

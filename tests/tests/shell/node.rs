@@ -24,9 +24,9 @@ use trialog_core::wire::{
     request_frame,
 };
 use trialog_net::admission::ConnectionLimits;
-use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::driver::{self, World};
 use trialog_net::listen::{self, Listen};
+use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 const SERVER: &str = "10.0.0.1";
 const PORT: u16 = 9092;
@@ -36,14 +36,13 @@ const KILLS: u32 = 4;
 
 /// A formatted log directory.
 fn formatted(config: &Config) -> Volume {
-    let volume = Volume::default();
-    let root = volume.root();
+    let volume = Volume::new(DirId(0));
     let directory_ids = [Uuid([7; 16])];
     let format = Format::new(config, "shell", &directory_ids);
     let files = format.files().expect("it can be formatted");
     for file in files.into_iter().flatten() {
         assert_eq!(file.dir, None, "a static quorum has no files below");
-        volume.put(root, file.name, file.content.to_vec());
+        volume.put(file.name.as_str(), &file.content);
     }
     volume
 }
@@ -71,7 +70,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
     let (_operator, stop) = mpsc::channel(1);
     let world = World {
         listeners: sockets,
-        disk: Box::new(MemoryDisk::new(volume, &[(DirId(0), 0)], seed, slowest)),
+        disk: Box::new(MemoryDisk::new(volume, seed, slowest)),
         stop,
         connection_limits: ConnectionLimits {
             shared: 100,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use trialog_core::ids::DirId;
 use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Token};
 use trialog_net::disk::files::FileDisk;
-use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::disk::{Backend, Disk, DiskOptions};
 use trialog_sim::disk::conformance::{
     BoundedDevice, CASES, Device, FULL_DISK_CASES, POWER_CASES, PoweredDevice,
 };
 use trialog_tests::crashfs::{CrashFs, Plan};
+use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 const ROOT: DirId = DirId(0);
 /// The suite issues one operation at a time, so the ring must take single ones.
@@ -136,10 +136,9 @@ fn real_files_pass_the_suite_of_the_simulated_disk() {
 fn files_in_memory_pass_it_too() {
     for (name, case) in CASES {
         println!("{name}");
-        let volume = Volume::default();
-        let root = (ROOT, volume.root());
+        let volume = Volume::new(ROOT);
         let slowest = Duration::from_millis(2);
-        let disk = MemoryDisk::new(volume, &[root], 7, slowest);
+        let disk = MemoryDisk::new(volume, 7, slowest);
         case(&mut Driven::new(disk), ROOT);
     }
 }

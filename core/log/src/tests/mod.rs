@@ -7,7 +7,6 @@ mod compaction;
 mod damage;
 mod deletion;
 mod directories;
-mod disk;
 mod full;
 mod gaps;
 mod held;

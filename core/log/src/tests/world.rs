@@ -10,10 +10,10 @@ use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
 use trialog_base::time::{Instant, Now, WallMs};
 use trialog_base::work::{self, Job, JobResult, TimestampTarget, ValidBatch};
+use trialog_test_disk::{Disk, Draws};
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::ids::{DirId, LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 
-use super::disk::{Disk, Draws};
 use crate::{
     Append, AppendError, Appended, LogConfig, LogEvent, LogStore, LookupOutcome, NewLog, Origin,
     Read, ReadError, ReadOutcome, Records, StoreConfig, TimestampQuery,
@@ -201,7 +201,7 @@ impl World {
 
     fn replace_store(&mut self, crash: bool, power: bool) {
         assert!(crash || self.disk.is_idle());
-        self.disk.crash(&mut self.draws, power, ROOT);
+        self.disk.crash(&mut self.draws, power);
         self.jobs.clear();
         self.reported.clear();
         self.store = LogStore::new(self.config.clone(), &boot());

@@ -18,6 +18,7 @@ use trialog_base::io::{
 use trialog_base::mark::MarkId;
 use trialog_base::time::{Instant, Now, WallMs};
 use trialog_base::work;
+use trialog_test_disk::Disk;
 use trialog_wire::create_topics_request::CreatableTopic;
 use trialog_wire::delete_topics_request::DeleteTopicState;
 use trialog_wire::ids::{ConnId, DirId, ListenerId, Uuid};
@@ -28,7 +29,6 @@ use trialog_wire::{
 use trialog_wire::{VoteRequest, describe_quorum_request, vote_request};
 
 use super::clients::{fetch, fetched, produced};
-use super::disk::Disk;
 use super::world::batch;
 use crate::node::Node;
 
@@ -100,9 +100,8 @@ impl Cluster {
             ];
             properties.extend(more);
             let config = Config::single(id, &["/data"], &properties).expect("valid");
-            let mut disk = Disk::default();
-            disk.add_root(ROOT);
-            super::format(&mut disk, ROOT, &config);
+            let mut disk = Disk::write_through(ROOT);
+            super::format(&mut disk, &config);
             Member {
                 node: None,
                 config,
@@ -129,10 +128,9 @@ impl Cluster {
     /// Gives the machine a newly formatted disk.
     pub(super) fn wipe(&mut self, at: usize) {
         let member = &mut self.members[at];
-        member.disk = Disk::default();
-        member.disk.add_root(ROOT);
+        member.disk = Disk::write_through(ROOT);
         let directory = Uuid([100 + 10 * member.incarnation + at as u8; 16]);
-        super::format_as(&mut member.disk, ROOT, &member.config, directory);
+        super::format_as(&mut member.disk, &member.config, directory);
     }
 
     pub(super) fn start(&mut self, at: usize) {
@@ -162,7 +160,7 @@ impl Cluster {
     /// The machine loses power.
     pub(super) fn kill(&mut self, at: usize) {
         self.members[at].node = None;
-        self.members[at].disk.crash(&[ROOT]);
+        self.members[at].disk.close_all();
         let range = (at, ConnId(0))..=(at, ConnId(u64::MAX));
         let conns: Vec<(usize, ConnId)> = self.ends.range(range).map(|(end, _)| *end).collect();
         for (at, conn) in conns {

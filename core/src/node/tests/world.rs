@@ -14,11 +14,11 @@ use trialog_base::mark::MarkId;
 use trialog_base::time::{Instant, Now, WallMs};
 use trialog_base::work;
 use trialog_log::Sizes;
+use trialog_test_disk::Disk;
 use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::ids::{ConnId, DirId, ListenerId};
 use trialog_wire::{FetchRequest, FrameDecoder, Request, decode_response, request_frame};
 
-use super::disk::Disk;
 use crate::node::{Comparison, Node};
 
 const ROOT: DirId = DirId(1);
@@ -72,10 +72,9 @@ impl World {
 
     /// As [`World::with`], with custom sizes.
     pub fn sized(properties: &[(&str, &str)], sizes: Sizes) -> World {
-        let mut disk = Disk::default();
-        disk.add_root(ROOT);
+        let mut disk = Disk::write_through(ROOT);
         let config = Config::single(1, &["/data"], properties).unwrap();
-        super::format(&mut disk, ROOT, &config);
+        super::format(&mut disk, &config);
         let mut world = World {
             node: World::node(&config, 1).with_sizes(sizes),
             now: Now {
@@ -116,7 +115,7 @@ impl World {
 
     /// Kills the process, if it still runs, and starts another on the same disk.
     pub fn restart(&mut self) {
-        self.disk.crash(&[ROOT]);
+        self.disk.close_all();
         self.waiting.clear();
         self.clients.clear();
         self.marks.clear();
@@ -129,7 +128,7 @@ impl World {
 
     /// Flips one bit of a file in the log directory.
     pub fn corrupt(&mut self, path: &str, at: usize) {
-        self.disk.corrupt(ROOT, path, at);
+        self.disk.corrupt(path, |content| content[at] ^= 1);
     }
 
     /// Renames an entry of the log directory.
@@ -141,12 +140,12 @@ impl World {
 
     /// The names of the entries of the log directory.
     pub fn names(&mut self) -> Vec<String> {
-        self.disk.names(ROOT)
+        self.disk.names()
     }
 
     /// Formats the log directory once more.
     pub fn format(&mut self) {
-        super::format(&mut self.disk, ROOT, &self.config);
+        super::format(&mut self.disk, &self.config);
     }
 
     fn node(config: &Config, incarnation: u8) -> Node {

@@ -354,11 +354,13 @@ fn one_node_becomes_three_by_copies_of_its_metadata_log() {
     assert!((1..3).any(|at| cluster.members[at].events.iter().any(is_warning)));
 
     (0..3).for_each(|at| cluster.kill(at));
-    for at in 1..3 {
-        let mut from = cluster.members[0].disk.clone();
-        cluster.members[at]
-            .disk
-            .copy(&mut from, ROOT, "__cluster_metadata-0");
+    let mut files = cluster.members[0].disk.tree();
+    files.retain(|path, _| path.starts_with("__cluster_metadata-0/"));
+    for member in &mut cluster.members[1..3] {
+        member.disk.remove("", "__cluster_metadata-0");
+        for (path, content) in &files {
+            member.disk.put(path, content);
+        }
     }
     (0..3).for_each(|at| cluster.start(at));
     cluster.all_ready();
@@ -379,12 +381,12 @@ fn a_start_resumes_from_a_snapshot_beyond_the_end_of_the_log() {
     for name in ["a", "b", "c", "d"] {
         cluster.create(other, name, 3);
     }
-    let dir = "__cluster_metadata-0";
-    let snapshot = cluster.members[other]
-        .disk
-        .last_file(ROOT, dir, ".checkpoint");
+    let mut files = cluster.members[other].disk.tree().into_iter();
+    let snapshot = files.rfind(|(path, _)| {
+        path.starts_with("__cluster_metadata-0/") && path.ends_with(".checkpoint")
+    });
     let (path, content) = snapshot.expect("the log has grown enough");
-    cluster.members[behind].disk.put(ROOT, &path, content);
+    cluster.members[behind].disk.put(&path, &content);
     cluster.start(behind);
     cluster.all_ready();
     cluster.all_led();

@@ -53,14 +53,13 @@ impl Cluster {
 
     fn replace_disk(&mut self, at: usize, voters: InitialVoters) {
         let member = &mut self.members[at];
-        member.disk = Disk::default();
-        member.disk.add_root(ROOT);
+        member.disk = Disk::write_through(ROOT);
         let directories = [Uuid([100 + 10 * member.incarnation + at as u8; 16])];
         let format = Format {
             voters,
             ..Format::new(&member.config, "AAAAAAAAQACAAAAAAAAAAQ", &directories)
         };
-        super::super::write_format(&mut member.disk, ROOT, &format);
+        super::super::write_format(&mut member.disk, &format);
     }
 
     fn quorum(&self, at: usize) -> &Quorum {
