@@ -48,8 +48,8 @@ pub fn published(config: &Config, bound: &[ListenerBoot]) -> Vec<ListenerBoot> {
         if is_wildcard
             && (config.voters().is_empty() || !config.is_controller_listener(&listener.name))
         {
-            let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
-            listener.host = name.as_deref().map_or("localhost", str::trim).to_owned();
+            let system = rustix::system::uname();
+            listener.host = system.nodename().to_str().unwrap_or("localhost").to_owned();
         }
     }
     published

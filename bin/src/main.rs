@@ -35,6 +35,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use exit::Failure;
 use trialog_net::allocator::{self, Allocator};
+use trialog_net::platform;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -120,12 +121,45 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    allocator::disable_huge_pages();
+    let prepared = prepare_process();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(usage) => return exit::usage(usage),
     };
-    let ended = match cli.command {
+    let ended = prepared.and_then(|()| run(cli.command));
+    logging::flush();
+    match ended {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Failure { code, message }) => {
+            if !message.is_empty() {
+                logging::fatal(&message);
+            }
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn prepare_process() -> Result<(), Failure> {
+    // The release script passes this flag only to the last crate, so `net` cannot check it.
+    if cfg!(target_feature = "crt-static") {
+        platform::resolver::disable_modules();
+    }
+    let name = std::env::var_os("TRIALOG_PLATFORM").unwrap_or_default();
+    match name.to_str() {
+        Some("" | "native") => {}
+        Some("portable") => platform::select_portable(),
+        _ => {
+            return Err(Failure::usage(format_args!(
+                "TRIALOG_PLATFORM is {name:?}, but must be native or portable."
+            )));
+        }
+    }
+    allocator::disable_huge_pages();
+    Ok(())
+}
+
+fn run(command: Command) -> Result<(), Failure> {
+    match command {
         Command::Dev(args) => dev::run(args),
         Command::Format(args) => format::run(&args),
         Command::RandomUuid => exit::print(format::random_id()),
@@ -147,16 +181,6 @@ fn main() -> ExitCode {
         Command::Completions { shell } => print_completions(shell),
         Command::Chaos(args) => chaos::run(&args),
         Command::Sim(command) => sim::run(command),
-    };
-    logging::flush();
-    match ended {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure { code, message }) => {
-            if !message.is_empty() {
-                logging::fatal(&message);
-            }
-            ExitCode::from(code)
-        }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -22,7 +21,7 @@ use trialog_net::listen;
 use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 use trialog_net::tls::Tls;
-use trialog_net::{machine, metrics};
+use trialog_net::{machine, metrics, platform};
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
@@ -345,7 +344,7 @@ fn notify_systemd(message: &str) {
         return;
     };
     let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name),
+        Some(name) => platform::current().abstract_address(name),
         None => SocketAddr::from_pathname(&socket),
     };
     let sent = address

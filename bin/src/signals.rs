@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
-use trialog_net::machine;
+use trialog_net::platform;
 
 use crate::exit::Failure;
 
@@ -26,7 +26,7 @@ pub fn on_stop(handler: impl Fn() + Clone + Send + 'static) -> Result<(), Failur
 pub fn spawn_handler(handler: impl Fn() + Clone + Send + 'static) -> Result<(), Failure> {
     let first = Arc::new(OnceLock::new());
     let mut kinds = vec![SignalKind::terminate(), SignalKind::interrupt()];
-    if !machine::ignores_hangup() {
+    if !platform::ignores_hangup() {
         kinds.push(SignalKind::hangup());
     }
     for kind in kinds {

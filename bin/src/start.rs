@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use rustix::process::{Signal, set_parent_process_death_signal};
+use trialog_net::platform;
 
 use crate::exit::Failure;
 use crate::properties::{Override, Properties};
@@ -31,7 +31,9 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<(), Failure> {
     logging::init(args.options.log_format);
     if args.with_parent {
-        set_parent_process_death_signal(Some(Signal::KILL)).map_err(Failure::failed)?;
+        platform::current()
+            .die_with_parent()
+            .map_err(Failure::failed)?;
     }
     let file = args.config.as_deref();
     let mut properties = Properties::gather(file, &args.overrides)?;

@@ -22,7 +22,7 @@ pub struct Allocator;
 /// Keeps this process to small pages: the kernel clears an entire huge page when it is first touched, which stalls that step for milliseconds.
 /// A failure only loses this optimization.
 pub fn disable_huge_pages() {
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    crate::platform::current().disable_huge_pages();
 }
 
 fn is_large(layout: Layout) -> bool {

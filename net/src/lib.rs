@@ -23,8 +23,8 @@ pub mod machine;
 pub mod metrics;
 #[cfg_attr(madsim, path = "objects/absent.rs")]
 pub mod objects;
+pub mod platform;
 mod pool;
-mod priority;
 pub mod recorder;
 pub mod sasl;
 pub mod socket;

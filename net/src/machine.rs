@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::admission::{ACCEPTED_MAX, RESERVES};
+use crate::platform;
 
 /// The cores that the process may use, given its affinity and its cgroup's CPU quota.
 #[must_use]
@@ -13,7 +14,7 @@ pub fn cores() -> usize {
 /// The memory that the process may use: the machine's, or its cgroup's limit if that is lower.
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroups = platform::read_proc("self/cgroup").unwrap_or_default();
     let limit = cgroup_memory_limit(Path::new("/sys/fs/cgroup"), &cgroups);
     limit
         .into_iter()
@@ -49,7 +50,8 @@ fn cgroup_memory_limit(mount: &Path, cgroups: &str) -> Option<u64> {
 /// A field of `/proc/meminfo`.
 pub(crate) fn meminfo_kib(field: &str) -> Option<u64> {
     let mut buffer = [0; 2048];
-    let len = rustix::io::read(std::fs::File::open("/proc/meminfo").ok()?, &mut buffer).ok()?;
+    let file = std::fs::File::open(platform::current().procfs()?.join("meminfo")).ok()?;
+    let len = rustix::io::read(file, &mut buffer).ok()?;
     let mut lines = std::str::from_utf8(&buffer[..len]).ok()?.lines();
     let value = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
     value.strip_suffix("kB")?.trim().parse().ok()
@@ -58,7 +60,7 @@ pub(crate) fn meminfo_kib(field: &str) -> Option<u64> {
 /// The kernel's boot id: it changes when the machine, and with it the page cache, was lost. Zero if it is unknown.
 #[must_use]
 pub fn boot_id() -> [u8; 16] {
-    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let text = platform::read_proc("sys/kernel/random/boot_id").unwrap_or_default();
     parse_boot_id(&text).unwrap_or_default()
 }
 
@@ -73,6 +75,9 @@ fn parse_boot_id(text: &str) -> Option<[u8; 16]> {
 /// Descriptors that are neither in the cache nor counted as connections: standard streams, the runtime, a recording, and those that the
 /// disk's threads are using.
 const DESCRIPTORS_SPARE: usize = 32;
+
+/// The limit of open files to request if there is no hard limit: macOS may reject a higher one.
+const OPEN_MAX: u64 = 10_240;
 
 /// How a node divides its limit of open files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,25 +107,13 @@ pub fn descriptors(for_log_dirs: usize, listeners: usize) -> Descriptors {
 fn raise_open_files() -> usize {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    limit.current = limit
+        .maximum
+        .or(limit.current.map(|files| files.max(OPEN_MAX)));
     // Without the privilege the old limit stays, and is read again.
     let _ = setrlimit(Resource::Nofile, limit);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(files).unwrap_or(usize::MAX)
-}
-
-/// Whether this process was started to outlive its terminal, as by `nohup`. SIGHUP then does nothing.
-#[must_use]
-pub fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ignored_signals(&status) & 1 != 0
-}
-
-/// A bit for each signal that is ignored, SIGHUP's first.
-fn ignored_signals(status: &str) -> u64 {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(0)
 }
 
 #[cfg(test)]

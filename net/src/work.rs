@@ -17,8 +17,8 @@ use trialog_core::io::Token;
 use trialog_core::wire::batch::{BatchHeader, Compression};
 use trialog_core::work::{self, Job, JobResult};
 
+use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker};
-use crate::priority::Priority;
 
 /// The [`cost`] that is worth a hand-off.
 const HANDOFF_COST: usize = 256 * 1024;

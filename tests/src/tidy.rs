@@ -435,11 +435,19 @@ const RESTRICTED: &[Restricted] = &[
         files: &[
             "net/src/allocator.rs",
             "net/src/allocator/thread_cache.rs",
-            "net/src/disk/reclaim.rs",
-            "net/src/disk/ring.rs",
-            "net/src/priority.rs",
+            "net/src/platform/linux/mod.rs",
+            "net/src/platform/linux/priority.rs",
+            "net/src/platform/linux/uring.rs",
+            "net/src/platform/mod.rs",
+            "net/src/platform/resolver.rs",
         ],
-        reason: "unsafe code belongs to the allocator, the io_uring, file leases and thread priorities",
+        reason: "unsafe code belongs to the allocator and the calls of the platform",
+    },
+    Restricted {
+        word: "target_os",
+        within: is_product_source,
+        files: &["net/src/platform/mod.rs", "net/src/platform/resolver.rs"],
+        reason: "one module knows the operating system",
     },
     Restricted {
         word: "with_mutants",

@@ -15,6 +15,7 @@ use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 
 use trialog_chaos::Run;
+use trialog_net::platform;
 
 use crate::exit::{self, Failure};
 use crate::signals;
@@ -27,6 +28,11 @@ use sockets::Listeners;
 
 /// Runs the command. The exit code is 1 for a finding, else 2 if the run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
+    if args.instances > 1 && platform::current().procfs().is_none() {
+        return Err(Failure::usage(
+            "--instances needs Linux's /proc to find the instance of each connection. Run one instance.",
+        ));
+    }
     let started = Instant::now();
     let settings = settings::of(args)?;
     let seed = settings.seed;

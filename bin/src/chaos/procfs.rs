@@ -4,11 +4,12 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, test_kill_process_group};
+use trialog_net::platform;
 
 /// The directory and the group of each process that has not exited.
-fn processes() -> impl Iterator<Item = (PathBuf, Pid)> {
-    fs::read_dir("/proc/")
+fn processes(procfs: &Path) -> impl Iterator<Item = (PathBuf, Pid)> {
+    fs::read_dir(procfs)
         .into_iter()
         .flatten()
         .flatten()
@@ -25,7 +26,11 @@ fn processes() -> impl Iterator<Item = (PathBuf, Pid)> {
 }
 
 pub fn has_processes(group: Pid) -> bool {
-    processes().any(|(_, other)| other == group)
+    match platform::current().procfs() {
+        Some(procfs) => processes(procfs).any(|(_, other)| other == group),
+        // This may also count a process that has exited, until it is reaped.
+        None => test_kill_process_group(group).is_ok(),
+    }
 }
 
 /// The one of `groups` that has opened the accepted `stream`.
@@ -38,7 +43,7 @@ pub fn group_of_peer(stream: &TcpStream, groups: &[Pid]) -> Option<Pid> {
             .flatten();
         descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == socket))
     };
-    processes()
+    processes(platform::current().procfs()?)
         .find(|(process, group)| groups.contains(group) && has_socket(process))
         .map(|(_, group)| group)
 }
@@ -47,11 +52,11 @@ fn inode_of_peer(stream: &TcpStream) -> Option<String> {
     let [from, to] = [stream.peer_addr().ok()?, stream.local_addr().ok()?]
         .map(|address| format!(":{:04X}", address.port()));
     // A table that changes while it is read can omit a line, so each is read twice.
-    ["/proc/net/tcp", "/proc/net/tcp6"]
+    ["net/tcp", "net/tcp6"]
         .repeat(2)
         .into_iter()
         .find_map(|table| {
-            fs::read_to_string(table).ok()?.lines().find_map(|line| {
+            platform::read_proc(table)?.lines().find_map(|line| {
                 match Vec::from_iter(line.split_whitespace())[..] {
                     [_, local, remote, _, _, _, _, _, _, inode, ..]
                         if local.ends_with(&from) && remote.ends_with(&to) && inode != "0" =>

@@ -1,19 +1,18 @@
 //! How commands such as `trialog dev kill 2` reach the `trialog dev` that was started in the same directory.
 //!
-//! That process listens on an abstract Unix socket named after the directory, so the name ends with the process. It accepts only its
-//! own user and root. A connection carries one request and one response, each a line of JSON.
+//! That process listens on a Unix socket named after the directory. It accepts only its own user
+//! and root. A connection carries one request and one response, each a line of JSON.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
 use std::{io, thread};
 
 use clap::Subcommand;
-use rustix::net::sockopt::socket_peercred;
-use rustix::process::{Pid, Uid, geteuid};
+use rustix::process::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
+use trialog_net::platform;
 
 use crate::exit::Failure;
 
@@ -82,9 +81,7 @@ pub struct Peer {
 
 impl Peer {
     fn connect(slot: Option<u16>) -> Option<Peer> {
-        let stream = address(slot).and_then(|address| UnixStream::connect_addr(&address));
-        let stream = stream.ok().filter(is_ours)?;
-        let pid = socket_peercred(&stream).ok()?.pid;
+        let (stream, pid) = platform::current().connect_local(&socket_name(slot).ok()?)?;
         Some(Peer { stream, pid })
     }
 
@@ -127,12 +124,13 @@ pub fn listen_as_single_node(
 }
 
 fn bind(slot: Option<u16>) -> io::Result<UnixListener> {
-    UnixListener::bind_addr(&address(slot)?)
+    platform::current().bind_local(&socket_name(slot)?)
 }
 
 fn serve(listener: UnixListener, handler: impl Fn(Order, Responder) + Send + 'static) {
     thread::spawn(move || {
-        for mut stream in listener.incoming().flatten().filter(is_ours) {
+        let streams = listener.incoming().flatten();
+        for mut stream in streams.filter(|stream| platform::current().is_trusted(stream)) {
             // A silent client must not block the others.
             let in_time = stream.set_read_timeout(Some(Duration::from_secs(1)));
             if let Ok(order) = in_time.and_then(|()| receive(&mut stream)) {
@@ -148,16 +146,11 @@ pub fn order(order: Order) -> Option<io::Result<Outcome>> {
 }
 
 /// The socket of the cluster, or of the single node in `slot`. All paths to a directory give the same name.
-fn address(slot: Option<u16>) -> io::Result<SocketAddr> {
+fn socket_name(slot: Option<u16>) -> io::Result<String> {
     let here = std::fs::metadata(".")?;
     let (user, device, file) = (geteuid().as_raw(), here.dev(), here.ino());
     let suffix = slot.map(|slot| format!("-{slot}")).unwrap_or_default();
-    SocketAddr::from_abstract_name(format!("trialog-dev-{user}-{device}-{file}{suffix}"))
-}
-
-/// An abstract socket has no file permissions, so check the peer's credentials.
-fn is_ours(stream: &UnixStream) -> bool {
-    socket_peercred(stream).is_ok_and(|peer| [geteuid(), Uid::ROOT].contains(&peer.uid))
+    Ok(format!("trialog-dev-{user}-{device}-{file}{suffix}"))
 }
 
 fn send(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {

@@ -2,8 +2,8 @@
 
 use std::sync::mpsc::Sender;
 
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{PidfdFlags, Signal, getpid, kill_process, pidfd_open};
+use rustix::process::{Signal, getpid, kill_process};
+use trialog_net::platform;
 
 use super::control::{self, Order, Peer, Responder};
 use crate::exit::{self, Failure};
@@ -78,16 +78,14 @@ pub fn respond(
 }
 
 fn stop(mut peer: Peer) -> control::Outcome {
-    let process = pidfd_open(peer.pid, PidfdFlags::empty());
+    let wait_for_exit = platform::current().watch_exit(peer.pid);
     let outcome = peer.request(Order::Stop { node: None, all: false }).map_err(|_| {
         format!(
             "process {} closed the connection without a response. If it still runs, stop it with `kill`.",
             peer.pid.as_raw_nonzero()
         )
     })?;
-    // The locks on its directories and its control socket end with the process. Linux before 5.3 cannot wait for that.
-    if let Ok(process) = process {
-        let _ = poll(&mut [PollFd::new(&process, PollFlags::IN)], None);
-    }
+    // The locks on its directories and its control socket end with the process.
+    wait_for_exit();
     outcome
 }

@@ -1,6 +1,6 @@
 //! The CPU time of this machine and of this process, from `/proc`.
 
-use std::fs;
+use trialog_net::platform::read_proc;
 
 /// Linux's `USER_HZ`.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -15,10 +15,10 @@ pub struct CpuTime {
 impl CpuTime {
     /// `None` without `/proc`.
     pub fn read() -> Option<CpuTime> {
-        let process = fs::read_to_string("/proc/self/stat").ok()?;
+        let process = read_proc("self/stat")?;
         Some(CpuTime {
             // User, nice, system, irq and softirq.
-            machine: seconds(&fs::read_to_string("/proc/stat").ok()?, &[1, 2, 3, 6, 7])?,
+            machine: seconds(&read_proc("stat")?, &[1, 2, 3, 6, 7])?,
             // User and system.
             process: seconds(process.rsplit_once(')')?.1, &[11, 12])?,
         })

@@ -3,12 +3,12 @@
 //! It never retries: a run with a failover would not measure a steady state.
 
 use std::collections::VecDeque;
-use std::num::NonZeroU64;
 use std::time::Duration;
 
 use trialog_core::ids::ProducerId;
 use trialog_core::wire::ProduceRequest;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_net::platform;
 
 use super::args::Args;
 use super::payload::Payload;
@@ -90,8 +90,8 @@ impl Producer {
 
     /// Sends the batches of producer `index` of `count`, and returns once all are acknowledged.
     pub fn run(&mut self, phase: &Phase, index: u64, count: u64) -> Result<Tally, Error> {
-        // The default slack would add 50 µs to each latency. A failure costs only that.
-        let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+        // The default slack would add 50 µs to each latency.
+        platform::current().minimize_timer_slack();
         let (mut schedule, mut tally) = (self.schedule(phase, index, count), Tally::default());
         while !phase.is_stopped() {
             let now = phase.elapsed();

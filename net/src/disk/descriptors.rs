@@ -16,11 +16,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak};
 
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, Dev, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::Name;
 
 use crate::id_map::IdMap;
+use crate::platform;
 use crate::pool::lock;
 
 pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
@@ -52,7 +53,7 @@ pub(super) struct Handle {
     /// The descriptor of a file or directory that cannot be opened again.
     pinned: OnceLock<Arc<OwnedFd>>,
     /// The file system that it is on.
-    device: u64,
+    device: Dev,
     /// Counts the completed writes and truncations.
     version: AtomicU64,
     /// The greatest `version` at the start of a sync that has ended. The file is dirty while this is lower.
@@ -128,7 +129,7 @@ impl Handle {
     pub(super) fn root(
         index: usize,
         descriptor: OwnedFd,
-        device: u64,
+        device: Dev,
         cache_size: usize,
     ) -> Arc<Handle> {
         let descriptor = Arc::new(descriptor);
@@ -176,10 +177,8 @@ impl Handle {
             return Ok(Arc::clone(open));
         }
         let _paths = log_dir.paths.read();
-        let (path, flags) = (
-            self.path().ok_or(Errno::NOENT)?,
-            self.flags | OFlags::DIRECT,
-        );
+        let flags = self.flags | platform::current().direct_flag().ok_or(Errno::INVAL)?;
+        let path = self.path().ok_or(Errno::NOENT)?;
         let open = || rustix::fs::openat(&log_dir.descriptor, &path, flags, Mode::empty());
         let descriptor = Arc::new(retry_on_intr(open)?);
         let mut direct = lock(&log_dir.direct);
@@ -200,7 +199,7 @@ impl Handle {
         let parent = self.parent.as_ref().ok_or(Errno::NOENT)?.descriptor()?;
         // Each descriptor reports an error once, so the core's own syncs must not share this one.
         let dir = rustix::fs::openat(&parent, ".", DIRECTORY, Mode::empty())?;
-        retry_on_intr(|| rustix::fs::fsync(&dir)).inspect_err(|errno| {
+        retry_on_intr(|| platform::current().sync_all(&dir)).inspect_err(|errno| {
             (self.log_dir.sync_failed).fetch_or(*errno == Errno::IO, Ordering::SeqCst);
         })
     }
@@ -214,7 +213,7 @@ impl Handle {
         self.log_dir.index
     }
 
-    pub(super) fn device(&self) -> u64 {
+    pub(super) fn device(&self) -> Dev {
         self.device
     }
 
@@ -314,7 +313,7 @@ impl Handle {
         log_dir: Arc<LogDir>,
         parent: Option<Arc<Handle>>,
         flags: OFlags,
-        device: u64,
+        device: Dev,
     ) -> Arc<Handle> {
         Arc::new(Handle {
             key: log_dir.cache.next_key.fetch_add(1, Ordering::Relaxed),
@@ -366,7 +365,7 @@ impl Handle {
     /// Syncs the file through its cached `descriptor`.
     pub(super) fn sync_through(&self, descriptor: &OwnedFd) -> Result<(), Errno> {
         let (_lock, version) = (self.lock_for_sync(), self.version());
-        let result = retry_on_intr(|| rustix::fs::fdatasync(descriptor));
+        let result = retry_on_intr(|| platform::current().sync_data(descriptor));
         self.mark_synced(version, result.map_err(|_| Errno::IO))
     }
 

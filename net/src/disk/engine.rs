@@ -6,7 +6,8 @@ use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, retry_on_intr};
 
 use super::file_system::FileSystem;
-use super::ring::{self, Operation, Ring};
+use crate::platform;
+use crate::platform::ring::{self, Operation, Ring};
 
 /// The kernel interface for file I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +27,9 @@ impl Backend {
     /// # Errors
     /// If the kernel is too old, or a sysctl or seccomp filter forbids io_uring.
     pub fn uring() -> io::Result<Backend> {
-        Ring::new(1).map(|_| Backend::Uring { always: false })
+        platform::current()
+            .ring(1)
+            .map(|_| Backend::Uring { always: false })
     }
 
     /// ext4 hands every buffered write of a ring to a kernel worker, which costs more than the system calls that the ring saves.
@@ -52,7 +55,7 @@ pub(super) struct EngineConfig {
 
 pub(super) struct Engine {
     /// With its `batch_min`.
-    ring: Option<(Ring, usize)>,
+    ring: Option<(Box<dyn Ring>, usize)>,
     descriptors_max: usize,
 }
 
@@ -60,7 +63,8 @@ impl Engine {
     pub(super) fn new(config: EngineConfig) -> Engine {
         let ring = match config.backend {
             Backend::Threads => None,
-            Backend::Uring { always } => Ring::new(config.concurrency)
+            Backend::Uring { always } => platform::current()
+                .ring(config.concurrency)
                 .inspect_err(|error| tracing::warn!("Cannot create an io_uring: {error}. One disk thread uses plain system calls instead. Check `ulimit -l` and `ulimit -n`."))
                 .map(|ring| (ring, if always { 1 } else { config.batch_min }))
                 .ok(),
@@ -105,10 +109,10 @@ pub(super) fn system_call(operation: &mut Operation<'_>) -> Result<usize, Errno>
         Operation::Sync {
             file,
             data_only: true,
-        } => rustix::fs::fdatasync(*file).map(|()| 0),
+        } => platform::current().sync_data(file).map(|()| 0),
         Operation::Sync {
             file,
             data_only: false,
-        } => rustix::fs::fsync(*file).map(|()| 0),
+        } => platform::current().sync_all(file).map(|()| 0),
     })
 }

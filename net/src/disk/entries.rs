@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, FallocateFlags, Mode, Timespec, Timestamps};
+use rustix::fs::{AtFlags, Mode, Timespec, Timestamps};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, Entry, Name, Token};
@@ -14,6 +14,7 @@ use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::syncs::SyncTask;
 use super::{reclaim, symlinks};
+use crate::platform;
 use crate::pool::{Queue, Worker};
 
 const DIR_MODE: Mode = Mode::from_raw_mode(0o755);
@@ -162,8 +163,7 @@ fn perform(
             let _ = rustix::fs::futimens(handle.descriptor()?, &times);
         }
         Action::Allocate(len) => {
-            let result =
-                rustix::fs::fallocate(handle.descriptor()?, FallocateFlags::KEEP_SIZE, 0, len);
+            let result = platform::current().allocate(&*handle.descriptor()?, 0..len);
             // Other errors mean that the file system cannot preallocate, which is allowed.
             if let Err(errno @ (Errno::NOSPC | Errno::DQUOT)) = result {
                 return Err(errno);

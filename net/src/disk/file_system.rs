@@ -8,13 +8,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::fs::FsWord;
+use rustix::fs::Dev;
 use rustix::io::{Errno, retry_on_intr};
 
+use crate::platform::{self, FileSystemKind};
 use crate::pool::lock;
 
-const EXT4: FsWord = 0xEF53;
-const XFS: FsWord = 0x5846_5342;
 const KERNEL_MIN: (u32, u32) = (5, 17);
 /// With more dirty data on the machine, files are synced one by one for [`DIRTY_PAUSE`].
 const DIRTY_KIB_MAX: u64 = 128 << 10;
@@ -27,7 +26,7 @@ const NEVER: u64 = u64::MAX;
 pub(super) struct FileSystem {
     /// The directory's `.lock`, which stays locked while it is open. The mutex serializes `syncfs`, since only one caller sees an error.
     lock_file: Mutex<OwnedFd>,
-    device: u64,
+    device: Dev,
     is_ext4: bool,
     honors_dsync: bool,
     opened: Instant,
@@ -37,20 +36,21 @@ pub(super) struct FileSystem {
 
 impl FileSystem {
     pub(super) fn new(lock_file: OwnedFd) -> Result<FileSystem, Errno> {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let kind = rustix::fs::fstatfs(&lock_file).map(|stat| stat.f_type);
-        let safe = kernel_version(&release) >= Some(KERNEL_MIN) && matches!(kind, Ok(EXT4 | XFS));
+        let release = platform::read_proc("sys/kernel/osrelease").unwrap_or_default();
+        let kind = platform::current().file_system_kind(&lock_file);
+        let is_known = matches!(kind, Some(FileSystemKind::Ext4 | FileSystemKind::Xfs));
+        let safe = kernel_version(&release) >= Some(KERNEL_MIN) && is_known;
         Ok(FileSystem {
             device: rustix::fs::fstat(&lock_file)?.st_dev,
-            is_ext4: kind == Ok(EXT4),
-            honors_dsync: matches!(kind, Ok(EXT4 | XFS)),
+            is_ext4: kind == Some(FileSystemKind::Ext4),
+            honors_dsync: is_known,
             lock_file: Mutex::new(lock_file),
             opened: Instant::now(),
             usable_from_ms: AtomicU64::new(if safe { 0 } else { NEVER }),
         })
     }
 
-    pub(super) fn device(&self) -> u64 {
+    pub(super) fn device(&self) -> Dev {
         self.device
     }
 
@@ -83,9 +83,7 @@ impl FileSystem {
 
     fn sync_through(&self, file: &OwnedFd) -> bool {
         let started = Instant::now();
-        // Without a journal, ext4 writes some metadata after the cache flush of `syncfs`. The `fdatasync` flushes the device again.
-        let result =
-            retry_on_intr(|| rustix::fs::syncfs(file).and_then(|()| rustix::fs::fdatasync(file)));
+        let result = retry_on_intr(|| platform::current().sync_file_system(file));
         if let Err(error) = result {
             // The error may belong to another program's file. As after background writeback, each file's own sync still reports its errors.
             self.usable_from_ms.store(NEVER, Ordering::Relaxed);

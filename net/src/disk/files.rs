@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use rustix::fs::{FlockOperation, Mode, OFlags};
+use rustix::fs::{Dev, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use trialog_core::ids::{DirId, FileId};
@@ -233,7 +233,7 @@ impl Disk for FileDisk {
 
 /// Opens a log directory and takes Kafka's POSIX lock on its `.lock`, so that either broker keeps the other out. Also returns the
 /// directory's device number.
-fn open_and_lock(path: &Path) -> Result<(OwnedFd, u64, FileSystem), OpenError> {
+fn open_and_lock(path: &Path) -> Result<(OwnedFd, Dev, FileSystem), OpenError> {
     let failed = |errno: Errno| OpenError::Directory(path.into(), errno.into());
     let dir = rustix::fs::open(path, DIRECTORY, Mode::empty()).map_err(failed)?;
     let device = rustix::fs::fstat(&dir).map_err(failed)?.st_dev;

@@ -14,8 +14,8 @@ use super::reclaim::Reclaimer;
 use super::synced_writes::{self, SyncedWrite, SyncedWriter};
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
+use crate::platform::Priority;
 use crate::pool::{Pool, Worker};
-use crate::priority::Priority;
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.
 const RING_THREADS: usize = 3;

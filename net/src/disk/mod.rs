@@ -22,7 +22,6 @@ mod outcome;
 mod preallocation;
 mod reads;
 mod reclaim;
-mod ring;
 mod symlinks;
 mod synced_writes;
 mod syncs;

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use rustix::fs::FallocateFlags;
+use crate::platform;
 
 /// The allocation extends at most 1/`PARTS` of the file's size beyond its end.
 const PARTS: u64 = 32;
@@ -24,8 +24,7 @@ pub(super) fn allocate_ahead(file: &OwnedFd, write: Range<u64>) -> rustix::io::R
     let Some(end) = allocation_end(&write).filter(|_| has_space()) else {
         return Ok(());
     };
-    let len = end - write.start;
-    rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, write.start, len)
+    platform::current().allocate(file, write.start..end)
 }
 
 /// Where to allocate up to. Allocations end at multiples of a step that grows with the file; `None` if `write` stays within the last one.

@@ -10,7 +10,7 @@ use trialog_core::io::{DiskDone, Token};
 use super::descriptors::Handle;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
-use super::ring::Operation;
+use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
 /// Reads that complete together: each waits for the slowest.

@@ -3,7 +3,6 @@
 //! The kernel frees a removed file at its last close, all at once. With the `discard` mount option, a segment of 1 GiB then delays every
 //! sync on the device for about 100 ms. It also blocks the thread that closes it, which has to create the next segments.
 
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,6 +12,7 @@ use trialog_core::io::Name;
 
 use super::descriptors::{FILE, Handle};
 use super::foreground_syncs::ForegroundSyncs;
+use crate::platform;
 use crate::pool::{Queue, Worker};
 
 const STEP_BYTES: u64 = 1 << 20;
@@ -66,7 +66,7 @@ fn shrink(
     let file = handle.removed_descriptor().ok_or(Errno::NOENT)?;
     let stat = rustix::fs::fstat(file)?;
     // A backup may be reading the file.
-    if !is_only_opener(file) {
+    if !platform::current().is_only_opener(file) {
         return Ok(());
     }
     // Otherwise a power loss could bring back the name of a truncated file.
@@ -83,17 +83,4 @@ fn shrink(
         }
     }
     Ok(())
-}
-
-/// Linux grants a write lease only if the file has no other open descriptor. Returns false where leases are not available.
-fn is_only_opener(file: &OwnedFd) -> bool {
-    /// From `asm-generic/fcntl.h`.
-    const F_SETSIG: libc::c_int = 10;
-    // SAFETY: the descriptor is open, and these commands take an integer, not a pointer.
-    let fcntl =
-        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 };
-    // An open through `/proc` would break the lease with SIGIO, which ends the process. SIGURG is ignored.
-    fcntl(F_SETSIG, libc::SIGURG)
-        && fcntl(libc::F_SETLEASE, libc::F_WRLCK)
-        && fcntl(libc::F_SETLEASE, libc::F_UNLCK)
 }

@@ -6,7 +6,7 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use rustix::io::{Errno, IoSlice, ReadWriteFlags, retry_on_intr};
+use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::{DIRECT_ALIGNMENT, DiskDone, Parts};
 
 use super::descriptors::Handle;
@@ -14,6 +14,7 @@ use super::file_system::FileSystem;
 use super::foreground_syncs::ForegroundSync;
 use super::outcome::{Outcome, Outcomes};
 use super::writes::Write;
+use crate::platform;
 use crate::pool::{Queue, Worker};
 
 /// One for the journal's round, and the others for files that are being prepared.
@@ -95,11 +96,9 @@ fn write_direct(
 ) -> Result<(), Errno> {
     if !file_system.honors_dsync() || file.device() != file_system.device() {
         write_all(at, bytes, |at, rest| rustix::io::pwrite(direct, rest, at))?;
-        return file.mark_range_synced(retry_on_intr(|| rustix::fs::fdatasync(direct)));
+        return file.mark_range_synced(retry_on_intr(|| platform::current().sync_data(direct)));
     }
-    let write = |at, rest: &[u8]| {
-        rustix::io::pwritev2(direct, &[IoSlice::new(rest)], at, ReadWriteFlags::DSYNC)
-    };
+    let write = |at, rest: &[u8]| platform::current().write_synced(direct, rest, at);
     match write_all(at, bytes, write) {
         result @ (Ok(()) | Err(Errno::IO)) => file.mark_range_synced(result),
         // Such as a full disk, which puts no other data in doubt.

@@ -12,7 +12,7 @@ use super::engine::Engine;
 use super::file_system::FileSystem;
 use super::foreground_syncs::{ForegroundSync, ForegroundSyncs};
 use super::outcome::{Outcome, Outcomes};
-use super::ring::Operation;
+use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
 /// From this many files on, syncing the entire file system is cheaper.

@@ -11,7 +11,7 @@ use super::descriptors::Handle;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
 use super::preallocation::allocate_ahead;
-use super::ring::Operation;
+use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
 /// `IOV_MAX`.

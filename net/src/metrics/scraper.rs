@@ -14,6 +14,7 @@ use super::catalog::Snapshot;
 use super::counters::SharedCounters;
 use super::system::{self, LoadMeter};
 use crate::driver::Inspection;
+use crate::platform;
 
 /// An event loop that runs no inspection for this long counts as hung.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ impl Scraper {
         let mut load = Arc::clone(&self.load).lock_owned().await;
         let counters = self.counters.copy();
         let (mut scan, thread) = self
-            .inspect(|node| (Scan::start(node), rustix::thread::gettid()))
+            .inspect(|node| (Scan::start(node), platform::current().thread_id()))
             .await?;
         while !scan.is_done() {
             scan = self
@@ -82,8 +83,9 @@ impl Scraper {
         let config = Arc::clone(&self.config);
         // A hung disk blocks `statvfs`, and must not block the health checks.
         let encode = move || {
-            let idle_ratio =
-                system::thread_cpu_seconds(thread).map(|seconds| load.idle_ratio(seconds));
+            let idle_ratio = thread
+                .and_then(system::thread_cpu_seconds)
+                .map(|seconds| load.idle_ratio(seconds));
             let mut registry = Registry::default();
             registry.register_collector(Box::new(Snapshot {
                 config,

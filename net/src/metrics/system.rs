@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
+use crate::platform;
+
 /// `USER_HZ`, the unit of CPU times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 /// A shorter window has too few ticks for a useful ratio.
@@ -43,16 +45,16 @@ impl LoadMeter {
 
 /// User and system time of the process.
 pub fn process_cpu_seconds() -> Option<f64> {
-    cpu_seconds("/proc/self/stat")
+    cpu_seconds("self/stat")
 }
 
 /// User and system time of one thread.
 pub fn thread_cpu_seconds(thread: Pid) -> Option<f64> {
-    cpu_seconds(&format!("/proc/self/task/{}/stat", thread.as_raw_nonzero()))
+    cpu_seconds(&format!("self/task/{}/stat", thread.as_raw_nonzero()))
 }
 
 fn cpu_seconds(path: &str) -> Option<f64> {
-    let stat = fs::read_to_string(path).ok()?;
+    let stat = platform::read_proc(path)?;
     // Field 2 is the command in parentheses, and may contain spaces. Fields 14 and 15 are utime and stime.
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
     Some(
@@ -65,7 +67,7 @@ fn cpu_seconds(path: &str) -> Option<f64> {
 
 /// The number after `label` in `/proc/self/FILE`.
 pub fn process_field(file: &str, label: &str) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/self/{file}")).ok()?;
+    let text = platform::read_proc(&format!("self/{file}"))?;
     text.lines()
         .find_map(|line| line.strip_prefix(label))?
         .split_whitespace()
@@ -76,7 +78,8 @@ pub fn process_field(file: &str, label: &str) -> Option<u64> {
 
 /// The number of open file descriptors.
 pub fn open_descriptors() -> Option<usize> {
-    fs::read_dir("/proc/self/fd").ok().map(Iterator::count)
+    let directory = platform::current().procfs()?.join("self/fd");
+    fs::read_dir(directory).ok().map(Iterator::count)
 }
 
 /// The available and the total bytes of the file system that holds `path`.

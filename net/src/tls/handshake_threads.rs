@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 use trialog_tls::Failure;
 
 use super::stream::Established;
+use crate::platform::Priority;
 use crate::pool::{Pool, Queue, Worker, lock};
-use crate::priority::Priority;
 
 /// A message waits this long for the idle threads.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(10);

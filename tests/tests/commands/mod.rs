@@ -9,6 +9,7 @@ mod help;
 mod incidents;
 mod input;
 mod perf;
+mod portable;
 mod record;
 mod recover;
 mod recover_partitions;

@@ -6,41 +6,21 @@
 //! [`Ring::run`] borrows the buffers and descriptors, and never returns while an operation is in flight. They therefore outlive their
 //! operations, also on shutdown.
 
-use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, Probe, opcode, squeue};
 use rustix::io::Errno;
 
-/// The size of the submission queue. A larger batch is submitted in chunks.
-pub(super) const ENTRIES: usize = 128;
+use crate::platform::ring::{ENTRIES, Operation, Ring};
 
-/// One system call's worth of I/O.
-pub(super) enum Operation<'a> {
-    Write {
-        file: &'a OwnedFd,
-        at: u64,
-        slices: &'a [IoSlice<'a>],
-    },
-    /// Appends to `buffer`, up to its capacity.
-    Read {
-        file: &'a OwnedFd,
-        at: u64,
-        buffer: &'a mut Vec<u8>,
-    },
-    Sync {
-        file: &'a OwnedFd,
-        data_only: bool,
-    },
-}
+pub(super) struct Uring(IoUring);
 
-pub(super) struct Ring(IoUring);
-
-impl Ring {
+impl Uring {
     /// Creates a ring for the calling thread. At most `workers_max` of its operations block in the kernel at a time.
-    pub(super) fn new(workers_max: usize) -> io::Result<Ring> {
+    pub(super) fn new(workers_max: usize) -> io::Result<Uring> {
         let entries = ENTRIES as u32;
         // Since Linux 6.1, these flags wake the thread once per batch instead of once per completion.
         let deferred = IoUring::builder()
@@ -64,33 +44,7 @@ impl Ring {
             .register_iowq_max_workers(&mut [workers_max, 0])?;
         // A seccomp filter may allow the setup and forbid the use.
         ring.submit()?;
-        Ok(Ring(ring))
-    }
-
-    /// Runs `operations` concurrently. Returns the bytes that each transferred, which may be fewer than requested.
-    pub(super) fn run(&mut self, operations: &mut [Operation<'_>]) -> Vec<Result<usize, Errno>> {
-        let mut results = vec![Err(Errno::IO); operations.len()];
-        for (operations, results) in operations
-            .chunks_mut(ENTRIES)
-            .zip(results.chunks_mut(ENTRIES))
-        {
-            let entries = operations
-                .iter_mut()
-                .zip(0..)
-                .map(|(operation, index)| entry(operation).user_data(index));
-            let entries: Vec<_> = entries.collect();
-            // SAFETY: the entries point into `operations`, which stays borrowed until `wait` has seen every completion.
-            unsafe { self.0.submission().push_multiple(&entries) }
-                .expect("the queue is empty between chunks");
-            self.wait(results);
-            for (operation, result) in operations.iter_mut().zip(results) {
-                if let (Operation::Read { buffer, .. }, Ok(read)) = (operation, *result) {
-                    // SAFETY: the kernel has initialized the first `read` bytes of the spare capacity.
-                    unsafe { buffer.set_len(buffer.len() + read) };
-                }
-            }
-        }
-        results
+        Ok(Uring(ring))
     }
 
     /// Submits the queue and collects one completion for each element of `results`.
@@ -119,6 +73,33 @@ impl Ring {
                 pending -= 1;
             }
         }
+    }
+}
+
+impl Ring for Uring {
+    fn run(&mut self, operations: &mut [Operation<'_>]) -> Vec<Result<usize, Errno>> {
+        let mut results = vec![Err(Errno::IO); operations.len()];
+        for (operations, results) in operations
+            .chunks_mut(ENTRIES)
+            .zip(results.chunks_mut(ENTRIES))
+        {
+            let entries = operations
+                .iter_mut()
+                .zip(0..)
+                .map(|(operation, index)| entry(operation).user_data(index));
+            let entries: Vec<_> = entries.collect();
+            // SAFETY: the entries point into `operations`, which stays borrowed until `wait` has seen every completion.
+            unsafe { self.0.submission().push_multiple(&entries) }
+                .expect("the queue is empty between chunks");
+            self.wait(results);
+            for (operation, result) in operations.iter_mut().zip(results) {
+                if let (Operation::Read { buffer, .. }, Ok(read)) = (operation, *result) {
+                    // SAFETY: the kernel has initialized the first `read` bytes of the spare capacity.
+                    unsafe { buffer.set_len(buffer.len() + read) };
+                }
+            }
+        }
+        results
     }
 }
 

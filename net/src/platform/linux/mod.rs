@@ -1,0 +1,139 @@
+//! Linux's implementation, which has every optional feature.
+
+mod priority;
+mod uring;
+
+use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::path::Path;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FallocateFlags, FsWord, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+use rustix::net::sockopt::socket_peercred;
+use rustix::process::{Pid, PidfdFlags, Signal, Uid, geteuid, pidfd_open};
+
+use super::{FileSystemKind, Platform, Priority, Ring};
+
+const EXT4: FsWord = 0xEF53;
+const XFS: FsWord = 0x5846_5342;
+/// From `asm-generic/fcntl.h`.
+const F_SETSIG: libc::c_int = 10;
+
+pub(super) struct Linux;
+
+impl Platform for Linux {
+    fn sync_data(&self, file: &OwnedFd) -> Result<(), Errno> {
+        rustix::fs::fdatasync(file)
+    }
+
+    fn sync_all(&self, file: &OwnedFd) -> Result<(), Errno> {
+        rustix::fs::fsync(file)
+    }
+
+    fn die_with_parent(&self) -> io::Result<()> {
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into)
+    }
+
+    fn watch_exit(&self, process: Pid) -> Box<dyn FnOnce()> {
+        // This needs Linux 5.3.
+        let process = pidfd_open(process, PidfdFlags::empty());
+        Box::new(move || {
+            if let Ok(process) = process {
+                let _ = poll(&mut [PollFd::new(&process, PollFlags::IN)], None);
+            }
+        })
+    }
+
+    fn bind_local(&self, name: &str) -> io::Result<UnixListener> {
+        UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)
+    }
+
+    fn connect_local(&self, name: &str) -> Option<(UnixStream, Pid)> {
+        let stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()?;
+        let pid = socket_peercred(&stream).ok()?.pid;
+        self.is_trusted(&stream).then_some((stream, pid))
+    }
+
+    /// An abstract socket has no file permissions, so this checks the peer's credentials.
+    fn is_trusted(&self, stream: &UnixStream) -> bool {
+        socket_peercred(stream).is_ok_and(|peer| [geteuid(), Uid::ROOT].contains(&peer.uid))
+    }
+
+    fn abstract_address(&self, name: &[u8]) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(name)
+    }
+
+    fn ring(&self, workers_max: usize) -> io::Result<Box<dyn Ring>> {
+        Ok(Box::new(uring::Uring::new(workers_max)?))
+    }
+
+    fn file_system_kind(&self, file: &OwnedFd) -> Option<FileSystemKind> {
+        match rustix::fs::fstatfs(file).ok()?.f_type {
+            EXT4 => Some(FileSystemKind::Ext4),
+            XFS => Some(FileSystemKind::Xfs),
+            _ => None,
+        }
+    }
+
+    fn sync_file_system(&self, file: &OwnedFd) -> Result<(), Errno> {
+        rustix::fs::syncfs(file)?;
+        // Without a journal, ext4 writes some metadata after the cache flush of `syncfs`. This
+        // flushes the device again.
+        rustix::fs::fdatasync(file)
+    }
+
+    fn direct_flag(&self) -> Option<OFlags> {
+        Some(OFlags::DIRECT)
+    }
+
+    fn write_synced(&self, file: &OwnedFd, bytes: &[u8], at: u64) -> Result<usize, Errno> {
+        rustix::io::pwritev2(file, &[IoSlice::new(bytes)], at, ReadWriteFlags::DSYNC)
+    }
+
+    fn allocate(&self, file: &OwnedFd, range: Range<u64>) -> Result<(), Errno> {
+        let len = range.end - range.start;
+        rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, range.start, len)
+    }
+
+    /// Linux grants a write lease only if the file has no other open descriptor.
+    fn is_only_opener(&self, file: &OwnedFd) -> bool {
+        // SAFETY: the descriptor is open, and these commands take an integer, not a pointer.
+        let fcntl = |command, value: libc::c_int| unsafe {
+            libc::fcntl(file.as_raw_fd(), command, value) == 0
+        };
+        // An open through `/proc` would break the lease with SIGIO, which ends the process. SIGURG
+        // is ignored.
+        fcntl(F_SETSIG, libc::SIGURG)
+            && fcntl(libc::F_SETLEASE, libc::F_WRLCK)
+            && fcntl(libc::F_SETLEASE, libc::F_UNLCK)
+    }
+
+    fn procfs(&self) -> Option<&'static Path> {
+        Some(Path::new("/proc"))
+    }
+
+    fn thread_id(&self) -> Option<Pid> {
+        Some(rustix::thread::gettid())
+    }
+
+    fn set_thread_priority(&self, priority: Priority) {
+        match priority {
+            Priority::Normal => {}
+            Priority::Low => priority::lower(libc::SCHED_OTHER),
+            Priority::Idle => priority::lower(libc::SCHED_IDLE),
+        }
+    }
+
+    fn minimize_timer_slack(&self) {
+        let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+    }
+
+    fn disable_huge_pages(&self) {
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
