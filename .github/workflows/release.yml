@@ -82,9 +82,35 @@ jobs:
           path: target/dist/
           if-no-files-found: error
 
+  # The published arm64 files are the native ones, because only those include the Kafka image.
+  cross:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the tools
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
+          sudo apt-get update
+          sudo apt-get install -y gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
+      - run: bin/deploy/release --arch arm64 tarball
+      - uses: actions/download-artifact@v4
+        with:
+          name: amd64
+          path: target/amd64
+      - name: Compare simulations between the architectures
+        run: |
+          tar -xf target/amd64/*.tar.gz -C target/amd64 --strip-components 1
+          bin/deploy/compare-seeds target/amd64/trialog qemu-aarch64 target/aarch64-unknown-linux-gnu/release/trialog
+
   publish:
     if: github.event_name == 'push'
-    needs: [test, build]
+    needs: [test, build, cross]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

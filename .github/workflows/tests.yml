@@ -37,3 +37,15 @@ jobs:
         with:
           name: test-logs-${{ github.run_attempt }}
           path: target/test-logs
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo check --locked -p trialog

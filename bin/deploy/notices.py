@@ -1,7 +1,9 @@
 """Prints the licences and notices of the third-party code in a release file.
 
 The texts come from the sources of the locked crates, from the Rust toolchain, and from the Debian
-packages that the arguments name.
+packages.
+
+usage: notices.py RUST_TARGET [PACKAGE...]
 """
 
 import html
@@ -21,8 +23,9 @@ Notice = tuple[str, str]
 
 
 def main() -> None:
-    notices = [*crates(), standard_library()]
-    for package in sys.argv[1:]:
+    target, *packages = sys.argv[1:]
+    notices = [*crates(target), standard_library()]
+    for package in packages:
         notices += debian_package(package)
     subjects: dict[str, list[str]] = {}
     for subject, text in notices:
@@ -32,12 +35,12 @@ def main() -> None:
         print("", "=" * 100, *names, "-" * 100, text, sep="\n")
 
 
-def crates() -> Iterator[Notice]:
+def crates(target: str) -> Iterator[Notice]:
     """Includes nested licence files, which cover bundled code such as that of zstd."""
-    tree = run(*"cargo tree --locked -p trialog -e normal --prefix none --color never".split())
+    command = "cargo tree --locked -p trialog -e normal --prefix none --color never --target"
+    tree = run(*command.split(), target)
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    host = run("rustc", "--print", "host-tuple")
-    metadata = run("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", host)
+    metadata = run(*"cargo metadata --locked --format-version=1 --filter-platform".split(), target)
     for crate in json.loads(metadata)["packages"]:
         if crate["source"] is None or (crate["name"], "v" + crate["version"]) not in linked:
             continue

@@ -59,6 +59,11 @@ class Engine:
         assert result.returncode == code, result.stdout + result.stderr
         return result.stdout if code == 0 else result.stderr
 
+    def shell(self, script, *arguments):
+        """Runs a script of the host in that network. Its files go to the engine's directory."""
+        script = f'cd "$0"; export TMPDIR="$0"\n{script}'
+        return self.run("sh", "-ec", script, self.directory, *arguments)
+
     def create(self, environment=None):
         root = self.directory / str(len(self.containers))
         # Hard links save copying the binary. The files that containers edit are all in etc.
@@ -83,9 +88,10 @@ class Container:
         self.root = root
         self.process = None
         self._engine = engine
-        self._enter = ["env", "-i", *variables]
-        self._enter += [shutil.which("chroot"), f"--userspec={config['User']}", root]
-        self._enter += ["sh", "-c", 'cd "$0" && exec "$@"', config["WorkingDir"]]
+        self.chroot = ["env", "-i", *variables]
+        self.chroot += [shutil.which("chroot"), f"--userspec={config['User']}", str(root)]
+        directory = config.get("WorkingDir") or "/"
+        self._enter = [*self.chroot, "sh", "-c", 'cd "$0" && exec "$@"', directory]
 
     def start(self, *command):
         config = self._engine.image.config

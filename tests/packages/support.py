@@ -1,11 +1,18 @@
-"""What the tests of the wheel and of the image share."""
+"""What the tests of a release's files share."""
 
+import os
 import re
 import time
 from pathlib import Path
 
 REPOSITORY = Path(__file__).parents[2]
 TIMEOUT = 100
+
+
+def release_file(pattern):
+    files = list(Path(os.environ["RELEASE_DIR"]).glob(pattern))
+    assert len(files) == 1, f"the release must have exactly one {pattern}, but has {files}"
+    return files[0]
 
 
 def until(condition):

@@ -1,29 +1,14 @@
 """The Kafka image under the commands of Testcontainers modules and of Compose files."""
 
-import os
 import shlex
 from pathlib import Path
 
 import pytest
 import yaml
-from engine import Engine, Image
 from support import TIMEOUT, example
 
 MODULES = yaml.safe_load(Path(__file__).with_name("modules.yaml").read_text())
 TOPICS = "kafka-topics --bootstrap-server localhost:9092"
-
-
-@pytest.fixture(scope="module")
-def image(tmp_path_factory):
-    [archive] = Path(os.environ["RELEASE_DIR"]).glob("*.kafka.tar")
-    return Image(archive, tmp_path_factory.mktemp("image"))
-
-
-@pytest.fixture
-def engine(image, tmp_path):
-    engine = Engine(image, tmp_path)
-    yield engine
-    engine.close()
 
 
 def round_trip(engine, port):
@@ -45,11 +30,6 @@ def test_the_commands_of_a_testcontainers_module(engine, module):
     round_trip(engine, module["port"])
     for failure in ["Permission denied", "not found", "No such file", "ERROR"]:
         assert failure not in container.log()
-
-
-def test_it_runs_the_quick_start_without_variables(engine):
-    container = engine.create().start().await_log()
-    assert "Lag: 990\n" in container.shell(example("README.md", "trialog topic create"))
 
 
 def test_health_checks_follow_the_node(engine, image):

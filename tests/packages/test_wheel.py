@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from support import TIMEOUT, example, until
-from trialog import Cluster, TrialogError, binary_path
+from trialog import Cluster, TrialogError
 
 
 def address(server):
@@ -27,13 +27,6 @@ def test_the_example_of_the_manual(tmp_path):
     (tmp_path / "test_example.py").write_text(example("docs/test-suites.md", "import pytest"))
     command = [sys.executable, "-m", "pytest", "--strict-markers", "-Werror"]
     assert subprocess.run(command, cwd=tmp_path, timeout=TIMEOUT).returncode == 0
-
-
-def test_the_quick_start(trialog, monkeypatch):
-    monkeypatch.setenv("PATH", str(binary_path().parent), prepend=":")
-    monkeypatch.setenv("TRIALOG_BOOTSTRAP_SERVER", trialog.bootstrap_servers)
-    script = example("README.md", "trialog topic create")
-    assert b"Lag: 990\n" in subprocess.check_output(["sh", "-ec", script], timeout=TIMEOUT)
 
 
 def test_a_node_keeps_its_records_and_its_port_through_faults(trialog):

@@ -12,7 +12,8 @@ ENV KAFKA_LOG_DIR=/var/lib/kafka/data
 ENV TRIALOG_BIND_ALL=true
 ENV TRIALOG_METRICS=0.0.0.0:9404
 EXPOSE 9092
-HEALTHCHECK --interval=1s --start-period=5m \
+# No start period: a Compose file's own check would inherit it, and Docker checks only every 5 s during it.
+HEALTHCHECK --interval=1s --retries=60 \
     CMD ["/trialog", "health"]
 # No ENTRYPOINT: the modules of Java and Python would keep it in front of their command.
 CMD ["/etc/kafka/docker/run"]
