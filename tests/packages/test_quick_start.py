@@ -33,7 +33,7 @@ def test_the_tarball(engine):
 
 def test_the_package(engine):
     install = """
-        export PATH=/usr/bin:/usr/sbin:/bin:/sbin
+        PATH=/usr/bin/:$PATH
         dpkg --install trialog.deb
         runuser -u trialog -- trialog format --standalone -c /etc/trialog/server.properties
         start=$(dpkg --listfiles trialog | grep systemd/.*service | xargs sed -n s/^ExecStart=//p)
