@@ -160,6 +160,7 @@ trialog_base::mutants! {
     TrustOutdatedStartOffsets = 543,
     KeepEntryOverMovedLog = 544,
     RejectRemoteMetadataOnFullDisk = 530,
+    TrustFirstSegmentAsStart = 553,
 }
 
 trialog_base::marks! {

@@ -49,4 +49,7 @@ bank! {
     BindFirstStoreAlone: on 3 [Tiered],
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
+    /// A broker with tiered storage confirms a log start that only the first segment's name records.
+    TrustFirstSegmentAsStart: on 3 [Unsynced]
+        missed "a deletion must follow the enabling of tiering before any checkpoint does; the scenario tiered_toggled_start covers it",
 }

@@ -41,6 +41,7 @@ pub enum Task {
     DecodeCheckpoints(usize),
     ReplayFrontier(usize),
     BuildCheckpoints(usize),
+    CheckpointStart(LogId),
     WriteIndexIntervals(usize),
     Retention,
     ExpireProducers(LogId),

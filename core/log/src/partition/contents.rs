@@ -287,8 +287,16 @@ impl Contents {
         self.tier.map_or(self.offsets.start, |tier| tier.start)
     }
 
+    /// The log start offset that no restart takes back.
+    ///
+    /// With tiered storage, the first segment does not prove it even for a local log: the topic may
+    /// be tiered by the next restart, and the log then starts at its checkpoint.
     pub fn durable_log_start(&self) -> Offset {
-        self.offsets.log_start(self.tier).offset()
+        if self.config.may_be_tiered && self.tier.is_none() {
+            self.offsets.checkpointed_start
+        } else {
+            self.offsets.log_start(self.tier).offset()
+        }
     }
 
     pub fn checkpointable_log_start(&self) -> Offset {

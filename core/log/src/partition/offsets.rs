@@ -44,6 +44,8 @@ pub struct DurableOffsets {
     /// No power loss brings back a record below this offset: it is checkpointed, or no segment has
     /// such a record.
     pub durable_start: Offset,
+    /// The checkpoint on disk has at least this start. It is at most `durable_start`.
+    pub checkpointed_start: Offset,
     /// Records below are in synced segments.
     pub synced: Offset,
     /// Records below survive power loss: they are synced, or in the journal.
@@ -130,11 +132,12 @@ impl Offsets {
     /// The log's directory is synced, and its first segment has this base.
     pub(super) fn on_directory_synced(&mut self, first_base: Offset) {
         self.on_disk.first_base = first_base;
-        self.on_start_checkpointed(first_base);
+        self.on_disk.durable_start = self.durable_start.max(first_base);
     }
 
     pub(super) fn on_start_checkpointed(&mut self, start: Offset) {
         self.on_disk.durable_start = self.durable_start.max(start);
+        self.on_disk.checkpointed_start = self.checkpointed_start.max(start);
     }
 
     /// Recovery has found this end, and evidence that the records below `synced` were synced.
@@ -153,6 +156,7 @@ impl Offsets {
     pub(super) fn limit_start(&mut self, limit: Offset) {
         self.start = self.start.min(limit);
         self.on_disk.durable_start = self.durable_start.min(self.start);
+        self.on_disk.checkpointed_start = self.checkpointed_start.min(self.start);
         self.on_disk.first_base = self.first_base.min(self.start);
     }
 }

@@ -187,6 +187,7 @@ impl LogStore {
             Task::DecodeCheckpoints(dir) => dirs[dir].decode_checkpoints(cx, io),
             Task::ReplayFrontier(dir) => dirs[dir].replay_frontier(cx, io),
             Task::BuildCheckpoints(dir) => dirs[dir].build_checkpoints(cx, io, logs),
+            Task::CheckpointStart(id) => _ = self.with_log(cx, id, Log::checkpoint_start),
             Task::WriteIndexIntervals(dir) => dirs[dir].index_intervals.write(cx, io, dir),
             Task::Retention => self.retention.resume(cx, io, logs),
             Task::ExpireProducers(from) => super::producer_check::resume(cx, io, logs, from),

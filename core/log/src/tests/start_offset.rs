@@ -1,5 +1,6 @@
 //! The log start offset: once it is reported, it survives a crash at any step.
 
+use trialog_base::config::tiering::Tiering;
 use trialog_base::mutant::Mutants;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -11,7 +12,10 @@ use crate::{LogConfig, LogEvent};
 
 /// A world whose log `t` has 40 records in several segments, all of them durable.
 fn world_of_segments(seed: u64, mutants: Mutants) -> (World, LogId) {
-    let mut world = World::new(seed, small());
+    fill_segments(World::new(seed, small()), mutants)
+}
+
+fn fill_segments(mut world: World, mutants: Mutants) -> (World, LogId) {
     world.mutants = mutants;
     world.start();
     let id = world.create("t", small_log());
@@ -312,4 +316,93 @@ fn a_log_without_its_only_segment_is_offline() {
     let view = world.store.view(world.find("t")).expect("there");
     let cause = view.offline.expect("it is offline");
     assert!(cause.contains("has no segment"), "{cause}");
+}
+
+/// A tiered log starts at its checkpoint, whatever its first segment is.
+#[test]
+fn a_reported_start_survives_a_restart_as_a_tiered_log() {
+    let scenarios: [fn(Mutants); 3] = [
+        |mutants| restarts_as_tiered(mutants, expire_segments),
+        |mutants| restarts_as_tiered(mutants, truncate_fully),
+        |mutants| restarts_as_tiered(mutants, toggle_tiering),
+    ];
+    for scenario in scenarios {
+        scenario(Mutants::NONE);
+        assert!(fails_with(Mutant::TrustFirstSegmentAsStart, scenario));
+    }
+}
+
+fn restarts_as_tiered(mutants: Mutants, move_start: fn(&mut World, LogId)) {
+    for seed in 0..5 {
+        let mut config = small();
+        config.default_config.may_be_tiered = true;
+        let (mut world, id) = fill_segments(World::new(seed, config), mutants);
+        world.store.configure(id, local_log());
+        move_start(&mut world, id);
+        while reported_start(&world, id) == Offset(0) {
+            assert!(world.step(), "never reported");
+        }
+        let reported = reported_start(&world, id);
+        let id = world.restart(true);
+        world.store.configure(id, tiered_log());
+        let start = world.store.view(id).expect("there").log_start;
+        assert!(start >= reported, "reported {reported}, starts at {start}");
+    }
+}
+
+fn expire_segments(world: &mut World, id: LogId) {
+    let config = LogConfig {
+        retention_bytes: 1,
+        ..local_log()
+    };
+    world.store.configure(id, config);
+    check_retention(world, id);
+}
+
+fn truncate_fully(world: &mut World, id: LogId) {
+    world.call(|store, cx| store.truncate_fully(cx, id, Offset(50)));
+}
+
+/// Moves the first segment to the object store, and drops it by turning tiering off and on.
+fn toggle_tiering(world: &mut World, id: LogId) {
+    let end = world.contents(id).segments[1].base;
+    world.store.configure(id, tiered_log());
+    world.store.note_copied(id, end);
+    check_retention(world, id);
+    world.settle();
+    world.call(|store, cx| store.note_found(cx, id, end));
+    world.settle();
+    assert!(world.store.is_remote(id, Offset(0)));
+    world.store.configure(id, local_log());
+    world.store.configure(id, tiered_log());
+}
+
+fn check_retention(world: &mut World, id: LogId) {
+    world.call(|store, cx| {
+        let log = store.logs.get_mut(id).expect("there");
+        log.check_retention(cx, &mut store.io);
+        store.dispatch_signals(cx);
+    });
+}
+
+fn local_log() -> LogConfig {
+    LogConfig {
+        may_be_tiered: true,
+        retention_ms: -1,
+        ..small_log()
+    }
+}
+
+fn tiered_log() -> LogConfig {
+    let tiering = Tiering {
+        local_retention_ms: -1,
+        local_retention_bytes: 1,
+        copy_lag_ms: 0,
+        copy_lag_bytes: 0,
+        is_copy_disabled: false,
+    };
+    LogConfig {
+        tiering: Some(tiering),
+        ..local_log()
+    }
 }

@@ -130,14 +130,15 @@ impl Log {
     pub fn configure(&mut self, io: &mut Io, config: LogConfig) {
         let data = &mut self.data;
         if data.config.tiering.is_some() && config.tiering.is_none() {
-            io.notify(LogEvent::StartMoved(data.id(), data.offsets.durable_start));
+            io.notify(LogEvent::StartMoved(data.id(), data.durable_log_start()));
         }
-        let new = Tier::new(data.offsets.start, data.offsets.durable_start);
+        let new = Tier::new(data.offsets.start, data.offsets.checkpointed_start);
         data.tier = config.tiering.map(|_| data.tier.unwrap_or(new));
         data.config = config;
         if self.cleanup == Cleanup::Unconfigured {
             self.cleanup = Cleanup::BelowStart;
         }
+        self.schedule_start_checkpoint(io);
     }
 
     pub(in crate::partition) fn set_topic_id(&mut self, topic_id: Uuid) {

@@ -94,6 +94,7 @@ impl Log {
             self.finish_truncation(cx, io);
         }
         self.snapshot_after_recovery(cx, io);
+        self.schedule_start_checkpoint(io);
     }
 
     /// Drops the recovery, if there is one, and lets another log take its turn.
@@ -293,6 +294,7 @@ impl Log {
                 .after(cx, delay_ms, Timer::Unlink(self.data.id(), base));
         }
         self.data.confirm_first_segment();
+        self.schedule_start_checkpoint(io);
         self.on_start_durable(cx, io);
         self.end_change(cx, io);
     }
@@ -301,7 +303,7 @@ impl Log {
         let durable_start = DurableLog::of(&self.data).start();
         let start = cx.mutants.instead(
             Mutant::TellStartBeforeCheckpoint,
-            durable_start.offset(),
+            self.data.durable_log_start(),
             || self.data.log_start(),
         );
         io.notify(LogEvent::StartMoved(self.data.id(), start));

@@ -305,6 +305,7 @@ impl Log {
         let DurableOffsets {
             first_base,
             durable_start,
+            checkpointed_start,
             synced,
             durable,
         } = **offsets;
@@ -319,6 +320,7 @@ impl Log {
         } = *offsets;
         require!(
             first_base <= durable_start,
+            checkpointed_start <= durable_start,
             durable_start <= start,
             start <= end
         );

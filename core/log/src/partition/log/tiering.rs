@@ -6,9 +6,10 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
 
 use super::state::{Log, State};
-use crate::disk::{Io, Signal};
+use crate::disk::{Io, Signal, Task};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::transaction_index::AbortedTransactions;
+use crate::instrumentation::Mutant;
 use crate::partition::rolling;
 use crate::partition::tier::{ClosedSegment, OldestCopy, RestorePoint};
 
@@ -95,6 +96,32 @@ impl Log {
             rolling::roll_in_memory(cx, io, &mut self.data);
             self.request_roll(cx, io);
         }
+    }
+
+    /// The log start may have moved without a checkpoint: segments are gone, or tiering is off.
+    pub(super) fn schedule_start_checkpoint(&self, io: &mut Io) {
+        if self.needs_start_checkpoint() {
+            io.schedule.resume(Task::CheckpointStart(self.data.id()));
+        }
+    }
+
+    pub fn checkpoint_start(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if !self.needs_start_checkpoint() || io.stopping {
+            return;
+        }
+        let kind = CheckpointKind::StartOffsets;
+        if cx.mutants.has(Mutant::TrustFirstSegmentAsStart) {
+            let start = self.data.checkpointable_log_start();
+            self.data.checkpointed.set(kind, Some(start));
+            return self.on_checkpointed(cx, io, kind);
+        }
+        io.signal(Signal::WriteCheckpoint(self.dir(), kind, self.data.id()));
+    }
+
+    fn needs_start_checkpoint(&self) -> bool {
+        self.data.config.may_be_tiered
+            && self.is_serving()
+            && self.data.durable_log_start() < self.data.checkpointable_log_start()
     }
 
     pub fn prepare_restore(&mut self, point: RestorePoint) {
