@@ -182,6 +182,11 @@ impl<H: Host> Env<H> {
         self.schedule(at, Event::Timer(self.actors.index::<A>()));
     }
 
+    /// Whether `event` is a timer of `A`.
+    pub fn is_timer_of<A: Actor<H>>(&self, event: &Event) -> bool {
+        matches!(event, Event::Timer(actor) if *actor == self.actors.index::<A>())
+    }
+
     /// Another actor.
     pub fn actor<A: Actor<H>>(&self) -> &A {
         let actor: &dyn Any = self.actors.slots[self.actors.index::<A>()]

@@ -23,6 +23,7 @@ use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
+use crate::world::actors::tiering::Tiering;
 use crate::world::host::{Env, Simulation};
 
 /// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
@@ -271,7 +272,8 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&
         let Some((at, event)) = env.queue.pop() else {
             return;
         };
-        if event.process().is_none() {
+        // The clients and faults have ended, but the object store still responds.
+        if event.process().is_none() && !env.is_timer_of::<Tiering>(&event) {
             continue;
         }
         env.handle(at, event);
