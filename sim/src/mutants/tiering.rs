@@ -42,7 +42,8 @@ bank! {
     /// A shortened object counts as a copy.
     IgnoreObjectSizes: on 1 [Tiered],
     /// A follower does not upload a segment whose copy is lost.
-    RepairOnLeaderOnly: on 3 [Retained, Progress],
+    RepairOnLeaderOnly: on 3 [Retained, Progress]
+        missed "a copy must be lost between the leader's deletion and a follower's; `--faults objects-lost` and the scenario tiered_follower_repair find it",
     /// A follower that is behind its leader's local log drops its records without looking for their copies.
     RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.

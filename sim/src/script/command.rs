@@ -89,6 +89,7 @@ enum Command {
     Heal,
     Settle,
     BackUp(MachineId),
+    LoseObjects(String),
     DestroyDisks(MachineId, Fault),
     /// Deletes a file of the metadata log on these machines.
     RemoveFile(String, Vec<MachineId>),
@@ -209,6 +210,7 @@ impl Statement {
             Command::Pause(machine, ms) => runner.pause(machine, ms),
             Command::Isolate(machine, from) => runner.isolate(machine, from),
             Command::BackUp(machine) => runner.back_up(machine),
+            Command::LoseObjects(topic) => runner.lose_objects(&topic),
             Command::DestroyDisks(machine, fault) => runner.destroy_disks(machine, fault),
             Command::RemoveFile(name, machines) => runner.remove_file(&name, &named(machines)),
             Command::Survivors => runner.survivors(),
@@ -256,6 +258,7 @@ impl Command {
             | Command::Heal
             | Command::Settle
             | Command::BackUp(_)
+            | Command::LoseObjects(_)
             | Command::Damage(..)
             | Command::DestroyDisks(..)
             | Command::RemoveFile(..)
@@ -538,6 +541,7 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
             group: (*group).to_owned(),
             tp: partition(tp)?,
         }),
+        ["lose", "objects", topic] => Some(Command::LoseObjects((*topic).to_owned())),
         ["restore", node] => destroy(node, Fault::DisksRestored),
         ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
         [

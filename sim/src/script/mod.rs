@@ -79,6 +79,7 @@ In a cluster only:
   restore NODE | roll back NODE       on a node that is down, bring the backup back as a file copy; as a block-level
                                       snapshot
   wipe NODE                           replace its disk with a freshly formatted one
+  lose objects TOPIC                  remove its segments from the object store
   remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down
   survivors                           after the only controller has lost its disk: each broker's metadata log, and how
                                       often it exited

@@ -8,6 +8,7 @@ use trialog_sim_model::image::METADATA_LOG;
 
 use super::Runner;
 use crate::world::actors::inject::{Disasters, LostMetadata, damage};
+use crate::world::actors::tiering::Tiering;
 
 impl Runner {
     /// The paths of a log's directories, one a line. Of a tag such as `.corrupt-…-stray`, only the words are shown.
@@ -86,6 +87,11 @@ impl Runner {
         self.env
             .with(|disasters: &mut Disasters, env| disasters.back_up(env, machine));
         "backed up".to_owned()
+    }
+
+    pub(crate) fn lose_objects(&mut self, topic: &str) -> String {
+        let lose = |tiering: &mut Tiering, _: &mut _| tiering.lose_objects(topic);
+        format!("{} objects lost", self.env.with(lose))
     }
 
     pub(crate) fn destroy_disks(&mut self, machine: MachineId, fault: Fault) -> String {

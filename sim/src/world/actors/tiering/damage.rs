@@ -17,6 +17,8 @@ use crate::world::host::Env;
 const NEW_OBJECTS: usize = 30;
 /// No CRC covers these first bytes of a batch: its offset, length, leader epoch and format.
 const UNPROTECTED_BYTES: usize = 17;
+/// The length of a topic id in Base64.
+const TOPIC_ID_BYTES: usize = 22;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Damage {
@@ -59,6 +61,16 @@ impl Tiering {
             self.damage_object(env, &key, &mut fault);
         }
         self.abort_uploads(env, fault.kind);
+    }
+
+    /// Removes the objects of a topic for a scenario, and returns their number.
+    pub fn lose_objects(&mut self, topic: &str) -> usize {
+        // The first part of a key is `TOPIC-TOPICID`.
+        let (prefix, count) = (format!("{topic}-"), self.store.objects.len());
+        self.store.objects.retain(|key, _| {
+            key.strip_prefix(&prefix).and_then(|tail| tail.find('/')) != Some(TOPIC_ID_BYTES)
+        });
+        count - self.store.objects.len()
     }
 
     /// Restores from a backup what no replica has to upload again, once its fault is over.
