@@ -470,7 +470,7 @@ const RESTRICTED: &[Restricted] = &[
             "core/base/src/config/table.rs",
             "core/controller/src/quotas.rs",
             "core/quota/src/bucket.rs",
-            "sim/client/src/quota_admin.rs",
+            "sim/client/src/admin/quotas.rs",
         ],
         reason: "no float in state",
     },

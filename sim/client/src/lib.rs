@@ -19,8 +19,6 @@ pub mod pipeline;
 pub mod probe;
 pub mod producer;
 pub mod queue;
-pub mod quota_admin;
-pub mod replication_admin;
 pub mod session;
 pub mod streams;
 pub mod voters;

@@ -148,6 +148,12 @@ impl<T> Session<T> {
         self.phase == Phase::Up
     }
 
+    /// Whether it is up, and has no request in flight.
+    #[must_use]
+    pub fn is_free(&self) -> bool {
+        self.is_up() && self.in_flight.is_empty()
+    }
+
     /// The number of requests in flight.
     #[must_use]
     pub fn in_flight(&self) -> usize {

@@ -6,7 +6,9 @@ use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::{Checker, GroupRules};
-use trialog_sim_client::admin::{self, Admin, NewTopic};
+use trialog_sim_client::admin::quotas::{self, FETCH, PRODUCE, Quotas, REQUEST};
+use trialog_sim_client::admin::replication::{self, Replication};
+use trialog_sim_client::admin::{self, Admin, NewTopic, Topics};
 use trialog_sim_client::consumer::{self, Consumer};
 use trialog_sim_client::group::assignor::Strategy;
 use trialog_sim_client::group::fuzzer::{self, GroupFuzzer};
@@ -18,8 +20,6 @@ use trialog_sim_client::pipeline::writer::Writer;
 use trialog_sim_client::pipeline::{Pipeline, Role};
 use trialog_sim_client::producer::{self, Producer};
 use trialog_sim_client::queue::{Queue, QueueClient};
-use trialog_sim_client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
-use trialog_sim_client::replication_admin::{self, ReplicationAdmin};
 use trialog_sim_client::streams::{Application, Instance};
 use trialog_sim_client::{Client, Profile};
 
@@ -48,9 +48,9 @@ pub struct Clients {
     /// Clients that send malformed frames.
     pub malformed: Vec<Malformed>,
     /// Clients that set quotas for the others.
-    pub quota_admins: Vec<quota_admin::Settings>,
+    pub quota_admins: Vec<quotas::Settings>,
     /// Clients that set replication throttles and cordon log directories.
-    pub replication_admins: Vec<replication_admin::Settings>,
+    pub replication_admins: Vec<replication::Settings>,
     /// The mean time between API probes; 0 for none.
     pub probe_interval: Nanos,
     /// The clients slow down while the run has more events than this in a simulated second; 0 for no limit.
@@ -202,7 +202,10 @@ impl Clients {
     ) -> Vec<(ClientId, Box<dyn Client>)> {
         trialog_sim_client::names::declare_names(topics.iter().map(|topic| topic.id), checker);
         let throttles = !self.replication_admins.is_empty();
-        let admin = Admin::new(self.admin.clone(), topics.to_vec(), throttles);
+        let admin = Admin::new(
+            self.admin.connection,
+            Topics::new(self.admin.clone(), topics.to_vec(), throttles),
+        );
         let mut clients: Vec<(ClientId, Box<dyn Client>)> = vec![(ADMIN, Box::new(admin))];
         // A producer's number in the checker is its client id, until it restarts.
         for id in 0..CLIENT_IDS {
@@ -279,11 +282,14 @@ impl Clients {
         }
         for settings in &self.quota_admins {
             checker.expect_quotas();
-            let admin = QuotaAdmin::new(settings, self.quota_targets());
+            let admin = Admin::new(
+                settings.connection,
+                Quotas::new(settings, self.quota_targets()),
+            );
             clients.push((settings.id, Box::new(admin)));
         }
         for settings in &self.replication_admins {
-            let admin = ReplicationAdmin::new(settings);
+            let admin = Admin::new(settings.connection, Replication::new(settings));
             clients.push((settings.id, Box::new(admin)));
         }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
@@ -293,7 +299,7 @@ impl Clients {
     }
 
     /// The quotas that each client may get.
-    fn quota_targets(&self) -> Vec<(ClientId, quota_admin::Kind)> {
+    fn quota_targets(&self) -> Vec<(ClientId, quotas::Kind)> {
         let producers = self
             .producers
             .iter()

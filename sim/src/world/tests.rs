@@ -15,7 +15,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::{self, Machine};
 use trialog_sim_client::Client;
-use trialog_sim_client::admin::Admin;
+use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_client::caller::{Call, Placement};
 use trialog_sim_client::producer::Producer;
 use trialog_sim_env::{Event, Queue, SPIN_LIMIT, Stage};
@@ -396,7 +396,10 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
     let plan = crate::Options::default().plan(1);
-    let admin = Admin::new(plan.clients.admin, plan.topics, false);
+    let admin = Admin::new(
+        plan.clients.admin.connection,
+        Topics::new(plan.clients.admin, plan.topics, false),
+    );
     world.env.host.clients.slot_mut(1).client = Box::new(admin);
     clients::restart(&mut world.env, 1, true);
     let back = world.env.now;

@@ -9,7 +9,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::text::{self, Nanos};
 use trialog_sim_client::admin::{self, NewTopic, TaskKind};
-use trialog_sim_client::{consumer, producer, quota_admin, replication_admin};
+use trialog_sim_client::{consumer, producer};
 use trialog_sim_env::plan::MetadataVersion;
 use trialog_sim_env::plan::document::Field;
 
@@ -191,7 +191,7 @@ pub(in crate::plan) fn clients(
         quota_admins: each(&quota_admins, |item| {
             let id = ids.of(item, 75);
             let mut draws = cx.draws("client", id);
-            let drawn = quota_admin::Settings {
+            let drawn = admin::quotas::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[200, 500, 1500]) * MILLISECOND),
                 connection: connection(&mut draws, AGE_MAX),
@@ -201,7 +201,7 @@ pub(in crate::plan) fn clients(
         replication_admins: each(&replication_admins, |item| {
             let id = ids.of(item, 78);
             let mut draws = cx.draws("client", id);
-            let drawn = replication_admin::Settings {
+            let drawn = admin::replication::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[700, 2000, 5000]) * MILLISECOND),
                 cordons: !draws.one_in(4) && cluster.metadata_version == MetadataVersion::Latest,

@@ -16,8 +16,9 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_client::admin::Admin;
+use trialog_sim_client::admin::replication::Replication;
 use trialog_sim_client::probe::{Probe, Targets};
-use trialog_sim_client::replication_admin::ReplicationAdmin;
 use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Phase;
 
@@ -257,7 +258,7 @@ fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
     state.throttled_time += CHECK_INTERVAL;
     if state.throttled_time == THROTTLED_TIME_MAX {
         let clients = env.host.clients.iter();
-        let admins = clients.filter(|(_, client)| client.is::<ReplicationAdmin>());
+        let admins = clients.filter(|(_, client)| client.is::<Admin<Replication>>());
         for admin in Vec::from_iter(admins.map(|(id, _)| id)) {
             env.host.clients[admin].wind_down(env.now);
             clients::wake(env, admin, 0);

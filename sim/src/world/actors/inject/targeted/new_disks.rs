@@ -8,7 +8,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{machine_of, node_id};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_client::admin::Admin;
+use trialog_sim_client::admin::{Admin, Topics};
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Signal, newest};
 use trialog_sim_trace::Injection;
@@ -70,7 +70,7 @@ impl Targeted for NewDisks {
         {
             env.emit_fault(machine, || Injection::DisksReplaced);
             for (topic, index) in lose_partitions(env, fault) {
-                if let Some(admin) = env.host.clients[ADMIN].downcast_mut::<Admin>() {
+                if let Some(admin) = env.host.clients[ADMIN].downcast_mut::<Admin<Topics>>() {
                     admin.elect_uncleanly(env.now, topic, index);
                 }
                 clients::wake(env, ADMIN, 0);

@@ -1,18 +1,19 @@
 //! Changes the replication throttle rates and cordons log directories while faults are injected, and removes both afterwards.
 //!
-//! The admin lists the throttled replicas, and moves them.
+//! The topics workload lists the throttled replicas, and moves them.
 
 use serde::{Deserialize, Serialize};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::incremental_alter_configs_request::AlterConfigsResource;
 use trialog_core::wire::{ErrorCode, IncrementalAlterConfigsRequest};
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::net::{ClientId, ToClient};
+use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
 
-use crate::session::{Session, SessionEvent};
-use crate::{Client, Cx, Profile};
+use super::{Sender, Workload};
+use crate::session::Session;
+use crate::{Cx, Profile};
 
 const RATE_PROPERTIES: [&str; 2] = [
     "leader.replication.throttled.rate",
@@ -41,47 +42,33 @@ pub struct Settings {
 /// A property and its new value; `None` removes it.
 type Change = (&'static str, Option<String>);
 
-/// The state machine. The tag of a request is the broker whose cordon it removes.
+/// The workload that manages throttle rates and cordons. After the faults it keeps removing them,
+/// because a change that timed out may take effect late.
 #[derive(Clone, Debug)]
-pub struct ReplicationAdmin {
-    session: Session<Option<i32>>,
+pub struct Replication {
     settings: Settings,
-    next_at: u64,
     /// The broker that it is connecting to for its next request.
     visiting: Option<i32>,
     /// A broker that may be cordoned. A cordon is brief, because it can block the creation of topics.
     cordoned: Option<i32>,
     /// Counts its changes. Added to each rate, so that no rate returns between two states that a checker sees.
     changes: u64,
-    /// It only removes properties. It keeps doing so, because a change that timed out may take effect late.
-    is_stopped: bool,
 }
 
-impl ReplicationAdmin {
-    /// An admin that starts at once.
+impl Replication {
+    /// A workload that has changed nothing yet.
     #[must_use]
-    pub fn new(settings: &Settings) -> ReplicationAdmin {
-        ReplicationAdmin {
-            session: Session::new(settings.connection),
+    pub fn new(settings: &Settings) -> Replication {
+        Replication {
             settings: settings.clone(),
-            next_at: 0,
             visiting: None,
             cordoned: None,
             changes: 0,
-            is_stopped: false,
         }
-    }
-
-    fn can_send(&self) -> bool {
-        self.session.is_up() && self.session.in_flight() == 0
     }
 
     /// The changes of the cluster's defaults, and of one broker's own rates.
     fn draw_rates(&mut self, cx: &mut Cx<'_>) -> (Vec<Change>, Vec<Change>) {
-        if self.is_stopped {
-            let removals = || RATE_PROPERTIES.map(|name| (name, None)).to_vec();
-            return (removals(), removals());
-        }
         self.changes += 1;
         let name = RATE_PROPERTIES[cx.below(2, 6) as usize];
         let mut rate = |choices: u64, serial: u64| {
@@ -92,67 +79,38 @@ impl ReplicationAdmin {
         let broker_rate = rate(18, 2 * self.changes + 1);
         (vec![(name, default)], vec![(name, broker_rate)])
     }
-
-    fn on_response(
-        &mut self,
-        cx: &mut Cx<'_>,
-        uncordoned: Option<i32>,
-        version: i16,
-        frame: bytes::Bytes,
-    ) -> Option<()> {
-        type Request = IncrementalAlterConfigsRequest;
-        let response = Session::<Option<i32>>::decode::<Request>(cx, version, frame)?;
-        let mut results = response.responses.iter();
-        let Some(failed) = results.find(|result| result.error_code != ErrorCode::NONE) else {
-            self.cordoned.take_if(|broker| uncordoned == Some(*broker));
-            return Some(());
-        };
-        if !failed.error_code.is_retriable() {
-            let (error, reason) = (failed.error_code, &failed.error_message);
-            let message =
-                format!("a valid change of throttles or cordons returned {error}: {reason:?}");
-            cx.checker.violate(Invariant::Protocol, message);
-        }
-        Some(())
-    }
 }
 
-impl Client for ReplicationAdmin {
-    fn name(&self) -> String {
-        "the replication admin".to_owned()
-    }
+impl Workload for Replication {
+    const NAME: &'static str = "the replication admin";
+    /// The broker whose cordon the request removes.
+    type Tag = Option<i32>;
 
-    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            if let SessionEvent::Response {
-                tag,
-                version,
-                frame,
-            } = session_event
-            {
-                self.on_response(cx, tag, version, frame);
-            }
-        }
-        if !self.can_send() || cx.now < self.next_at {
-            return;
-        }
+    fn send_next(&mut self, cx: &mut Cx<'_>, sender: &mut Sender<Self::Tag>) {
         // Only a broker itself accepts changes of its own properties.
         let Some(broker) = self.visiting.take() else {
             let any = 1 + cx.below(cx.nodes as u64, 1) as i32;
             let cordoned = self.cordoned.filter(|_| cx.below(4, 2) > 0);
             let broker = *self.visiting.insert(cordoned.unwrap_or(any));
-            self.session.connect_to(cx, broker);
+            sender.session.connect_to(cx, broker);
             return;
         };
-        let is_there = self.session.node() == Some(broker);
-        let interval = match self.is_stopped {
+        let is_there = sender.session.node() == Some(broker);
+        let interval = match sender.is_winding_down {
             true => CLEANUP_INTERVAL,
             false => self.settings.interval.0,
         };
-        self.next_at = cx.now + interval / 2 + cx.below(interval + 1, 3);
-        let (default, mut overrides) = self.draw_rates(cx);
+        sender.pause_around(cx, interval, 3);
+        let (default, mut overrides) = if sender.is_winding_down {
+            let removals = RATE_PROPERTIES.map(|name| (name, None));
+            (removals.to_vec(), removals.to_vec())
+        } else {
+            self.draw_rates(cx)
+        };
         let mut uncordoned = None;
-        if is_there && self.cordoned == Some(broker) || self.is_stopped && self.settings.cordons {
+        if is_there && self.cordoned == Some(broker)
+            || sender.is_winding_down && self.settings.cordons
+        {
             overrides.push((CORDONED, None));
             uncordoned = Some(broker).filter(|_| is_there);
         } else if is_there
@@ -172,23 +130,31 @@ impl Client for ReplicationAdmin {
         let request = message!(IncrementalAlterConfigsRequest {
             resources: resources.collect()
         });
-        self.session.request(cx, &request, uncordoned);
+        sender.session.request(cx, &request, uncordoned);
     }
 
-    fn next_wake(&self) -> u64 {
-        match self.can_send() {
-            true => self.next_at,
-            false => self.session.next_wake(),
-        }
-    }
-
-    fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    fn wind_down(&mut self, now: u64) {
-        if !std::mem::replace(&mut self.is_stopped, true) {
-            self.next_at = now;
+    fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        _sender: &mut Sender<Self::Tag>,
+        uncordoned: Option<i32>,
+        version: i16,
+        frame: bytes::Bytes,
+    ) {
+        type Request = IncrementalAlterConfigsRequest;
+        let Some(response) = Session::<Option<i32>>::decode::<Request>(cx, version, frame) else {
+            return;
+        };
+        let mut results = response.responses.iter();
+        let Some(failed) = results.find(|result| result.error_code != ErrorCode::NONE) else {
+            self.cordoned.take_if(|broker| uncordoned == Some(*broker));
+            return;
+        };
+        if !failed.error_code.is_retriable() {
+            let (error, reason) = (failed.error_code, &failed.error_message);
+            let message =
+                format!("a valid change of throttles or cordons returned {error}: {reason:?}");
+            cx.checker.violate(Invariant::Protocol, message);
         }
     }
 }

@@ -11,14 +11,16 @@ use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_number;
 
-use super::{Admin, NewTopic, SentTask, Task};
+use super::{NewTopic, SentTask, Task, Topics};
 use crate::Cx;
+use crate::admin::Sender;
 use crate::session::Session;
 
-impl Admin {
-    pub(super) fn on_response(
+impl Topics {
+    pub(super) fn check_response(
         &mut self,
         cx: &mut Cx<'_>,
+        sender: &mut Sender<SentTask>,
         sent: &SentTask,
         version: i16,
         frame: Bytes,
@@ -33,7 +35,7 @@ impl Admin {
                         self.created(cx, new)
                     }
                     Some(ErrorCode::NONE) => self.created(cx, new),
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -47,7 +49,7 @@ impl Admin {
                 });
                 match error {
                     Some(ErrorCode::NONE | ErrorCode::ELECTION_NOT_NEEDED) => self.done(cx),
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -78,7 +80,7 @@ impl Admin {
                         self.shrinks_offsets = true;
                         self.done(cx);
                     }
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -92,6 +94,7 @@ impl Admin {
                 match error {
                     Some(ErrorCode::NONE) => self.moved(
                         cx,
+                        sender,
                         TopicPartition {
                             topic: *topic,
                             index: *index,
@@ -102,7 +105,7 @@ impl Admin {
                         ErrorCode::INVALID_REPLICA_ASSIGNMENT
                         | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     ) => self.done(cx),
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -116,7 +119,7 @@ impl Admin {
                         self.grown(cx, *topic, *count);
                     }
                     Some(ErrorCode::NONE) => self.grown(cx, *topic, *count),
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -127,10 +130,10 @@ impl Admin {
                     response.and_then(|response| Some(response.responses.first()?.error_code));
                 match error {
                     Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) if self.may_be_done(cx) => {
-                        self.deleted(cx, *topic);
+                        self.deleted(cx, sender, *topic);
                     }
-                    Some(ErrorCode::NONE) => self.deleted(cx, *topic),
-                    Some(error) => self.on_error(cx, &sent.task, error),
+                    Some(ErrorCode::NONE) => self.deleted(cx, sender, *topic),
+                    Some(error) => self.on_error(cx, sender, &sent.task, error),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -165,11 +168,11 @@ impl Admin {
                     // A deposed leader does not know what its successor has committed, as in Kafka.
                     Some(result)
                         if result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                            && !cx.checker.leads(*tp, self.session.node()) =>
+                            && !cx.checker.leads(*tp, sender.session.node()) =>
                     {
-                        self.on_error(cx, &sent.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                        self.on_error(cx, sender, &sent.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     }
-                    Some(result) => self.on_error(cx, &sent.task, result.error_code),
+                    Some(result) => self.on_error(cx, sender, &sent.task, result.error_code),
                     None => self.on_missing_result(cx, &sent.task),
                 }
             }
@@ -198,7 +201,7 @@ impl Admin {
                     cx.checker.listed("the admin", &listed, &sent.expected);
                     self.tasks.pop_front();
                     self.attempts = 0;
-                    self.has_final_listing |= self.stopped;
+                    self.has_final_listing |= sender.is_winding_down;
                 }
             }
         }
@@ -220,7 +223,7 @@ impl Admin {
     }
 
     /// Repeats the last DeleteRecords right after a reassignment, while the new replicas are live but outside the ISR.
-    fn moved(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
+    fn moved(&mut self, cx: &mut Cx<'_>, sender: &mut Sender<SentTask>, tp: TopicPartition) {
         self.done(cx);
         if self.trims.contains(&tp) {
             let offset = cx
@@ -229,21 +232,21 @@ impl Admin {
                 .kept_from(tp)
                 .min(cx.checker.partitions.committed_end(tp));
             self.tasks.push_front(Task::DeleteRecords(tp, offset));
-            self.next = cx.now;
+            sender.next_at = cx.now;
         }
     }
 
-    fn deleted(&mut self, cx: &mut Cx<'_>, topic: TopicNo) {
+    fn deleted(&mut self, cx: &mut Cx<'_>, sender: &mut Sender<SentTask>, topic: TopicNo) {
         cx.checker.topics.deleted(topic);
         self.partitions.remove(&topic);
         self.done(cx);
         // Sometimes recreate a deleted topic immediately.
-        if !self.stopped
+        if !sender.is_winding_down
             && cx.below(2, 9) == 0
             && let Some(again) = self.recreation(cx)
         {
             self.tasks.push_back(Task::Create(again));
-            self.next = cx.now;
+            sender.next_at = cx.now;
         }
     }
 
@@ -260,7 +263,13 @@ impl Admin {
         );
     }
 
-    fn on_error(&mut self, cx: &mut Cx<'_>, task: &Task, error: ErrorCode) {
+    fn on_error(
+        &mut self,
+        cx: &mut Cx<'_>,
+        sender: &mut Sender<SentTask>,
+        task: &Task,
+        error: ErrorCode,
+    ) {
         // The leader may have changed.
         if let Task::DeleteRecords(tp, _) = task {
             self.leaders.forget(*tp);
@@ -271,7 +280,7 @@ impl Admin {
         // While the first brokers start, all may be fenced. Later one may be cordoned.
         let starts = cx.nodes > 1 && error == ErrorCode::INVALID_REPLICATION_FACTOR;
         if starts || (error.is_retriable() && is_known) {
-            self.next = cx.now + 100 * MILLISECOND;
+            sender.next_at = cx.now + 100 * MILLISECOND;
             return;
         }
         cx.checker

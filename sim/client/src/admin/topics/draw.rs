@@ -7,13 +7,13 @@ use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::limits;
 use trialog_sim_model::topics::TopicState;
 
-use super::{Admin, EXTRA_TOPICS, NewTopic, THROTTLED_REPLICAS, Task, TaskKind};
+use super::{EXTRA_TOPICS, NewTopic, THROTTLED_REPLICAS, Task, TaskKind, Topics};
 use crate::Cx;
 
 /// No topic of a run has this number.
 const UNUSED_TOPIC: TopicNo = 999;
 
-impl Admin {
+impl Topics {
     pub(super) fn choose(&mut self, cx: &mut Cx<'_>) -> Task {
         if std::mem::take(&mut self.shrinks_offsets) {
             return Task::ShrinkOffsets;

@@ -8,12 +8,13 @@ use trialog_core::wire::{
     alter_client_quotas_request as alter,
 };
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::net::{ClientId, ToClient};
+use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_base::{Invariant, message};
 
-use crate::session::{Session, SessionEvent};
-use crate::{Client, Cx, Profile};
+use super::{Sender, Workload};
+use crate::session::Session;
+use crate::{Cx, Profile};
 
 /// A quota's key, and the values to draw from.
 pub type Kind = (&'static str, &'static [f64]);
@@ -37,38 +38,31 @@ pub struct Settings {
     pub connection: Profile,
 }
 
+/// The request in flight.
 #[derive(Clone, Copy, Debug)]
-enum Tag {
+pub enum Tag {
+    /// AlterClientQuotas.
     Alter,
+    /// DescribeClientQuotas.
     Describe,
 }
 
-/// The state machine.
+/// The workload that manages quotas. After the faults it keeps looking for quotas to remove,
+/// because a change that timed out may take effect late.
 #[derive(Clone, Debug)]
-pub struct QuotaAdmin {
-    session: Session<Tag>,
+pub struct Quotas {
     interval: u64,
     targets: Vec<(ClientId, Kind)>,
-    next_at: u64,
-    /// It only removes quotas. It keeps looking for them, because a change that timed out may take effect late.
-    is_stopped: bool,
 }
 
-impl QuotaAdmin {
+impl Quotas {
     /// `targets` lists the quotas that it may set.
     #[must_use]
-    pub fn new(settings: &Settings, targets: Vec<(ClientId, Kind)>) -> QuotaAdmin {
-        QuotaAdmin {
-            session: Session::new(settings.connection),
+    pub fn new(settings: &Settings, targets: Vec<(ClientId, Kind)>) -> Quotas {
+        Quotas {
             interval: settings.interval.0,
             targets,
-            next_at: 0,
-            is_stopped: false,
         }
-    }
-
-    fn can_send(&self) -> bool {
-        self.session.is_up() && self.session.in_flight() == 0
     }
 
     fn draw_change(&self, cx: &mut Cx<'_>) -> alter::EntryData {
@@ -92,67 +86,26 @@ impl QuotaAdmin {
         })];
         message!(alter_client_quotas_request::EntryData { entity, ops })
     }
-
-    fn on_response(
-        &mut self,
-        cx: &mut Cx<'_>,
-        tag: Tag,
-        version: i16,
-        frame: bytes::Bytes,
-    ) -> Option<()> {
-        let error = match tag {
-            Tag::Alter => {
-                let response =
-                    Session::<Tag>::decode::<AlterClientQuotasRequest>(cx, version, frame)?;
-                let mut codes = response.entries.iter().map(|entry| entry.error_code);
-                codes.find(|code| *code != ErrorCode::NONE)
-            }
-            Tag::Describe => {
-                let response =
-                    Session::<Tag>::decode::<DescribeClientQuotasRequest>(cx, version, frame)?;
-                let entries = Vec::from_iter(response.entries.into_iter().flatten().map(removal));
-                if self.is_stopped && !entries.is_empty() && self.can_send() {
-                    self.session.request(
-                        cx,
-                        &message!(AlterClientQuotasRequest { entries }),
-                        Tag::Alter,
-                    );
-                }
-                Some(response.error_code).filter(|code| *code != ErrorCode::NONE)
-            }
-        }?;
-        let message = format!("a valid request to {tag:?} quotas returned {error}");
-        cx.checker.violate(Invariant::Protocol, message);
-        Some(())
-    }
 }
 
-impl Client for QuotaAdmin {
-    fn name(&self) -> String {
-        "the quota admin".to_owned()
-    }
+impl Workload for Quotas {
+    const NAME: &'static str = "the quota admin";
+    type Tag = Tag;
 
-    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            if let SessionEvent::Response {
-                tag,
-                version,
-                frame,
-            } = session_event
-            {
-                self.on_response(cx, tag, version, frame);
-            }
-        }
-        if !self.can_send() || cx.now < self.next_at {
-            return;
-        }
-        self.next_at = cx.now + self.interval / 2 + cx.below(self.interval + 1, 1);
-        if self.is_stopped || self.targets.is_empty() || cx.below(5, 2) == 0 {
-            self.session
+    fn send_next(&mut self, cx: &mut Cx<'_>, sender: &mut Sender<Self::Tag>) {
+        let interval = if sender.is_winding_down {
+            SECOND
+        } else {
+            self.interval
+        };
+        sender.pause_around(cx, interval, 1);
+        if sender.is_winding_down || self.targets.is_empty() || cx.below(5, 2) == 0 {
+            sender
+                .session
                 .request(cx, &DescribeClientQuotasRequest::default(), Tag::Describe);
         } else {
             let entries = vec![self.draw_change(cx)];
-            self.session.request(
+            sender.session.request(
                 cx,
                 &message!(AlterClientQuotasRequest { entries }),
                 Tag::Alter,
@@ -160,19 +113,45 @@ impl Client for QuotaAdmin {
         }
     }
 
-    fn next_wake(&self) -> u64 {
-        match self.can_send() {
-            true => self.next_at,
-            false => self.session.next_wake(),
+    fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        sender: &mut Sender<Self::Tag>,
+        tag: Tag,
+        version: i16,
+        frame: bytes::Bytes,
+    ) {
+        let error = match tag {
+            Tag::Alter => {
+                let Some(response) =
+                    Session::<Tag>::decode::<AlterClientQuotasRequest>(cx, version, frame)
+                else {
+                    return;
+                };
+                let mut codes = response.entries.iter().map(|entry| entry.error_code);
+                codes.find(|code| *code != ErrorCode::NONE)
+            }
+            Tag::Describe => {
+                let Some(response) =
+                    Session::<Tag>::decode::<DescribeClientQuotasRequest>(cx, version, frame)
+                else {
+                    return;
+                };
+                let entries = Vec::from_iter(response.entries.into_iter().flatten().map(removal));
+                if sender.is_winding_down && !entries.is_empty() && sender.session.is_free() {
+                    sender.session.request(
+                        cx,
+                        &message!(AlterClientQuotasRequest { entries }),
+                        Tag::Alter,
+                    );
+                }
+                Some(response.error_code).filter(|code| *code != ErrorCode::NONE)
+            }
+        };
+        if let Some(error) = error {
+            let message = format!("a valid request to {tag:?} quotas returned {error}");
+            cx.checker.violate(Invariant::Protocol, message);
         }
-    }
-
-    fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-    }
-
-    fn wind_down(&mut self, now: u64) {
-        (self.is_stopped, self.interval, self.next_at) = (true, SECOND, now);
     }
 }
 

@@ -1,7 +1,7 @@
-//! The admin client: creates the plan's topics, then creates, grows, lists and deletes topics, and deletes records.
+//! Creates the plan's topics, then creates, grows, lists and deletes topics, and deletes records.
 //!
-//! Owns a queue of tasks, and sends one request at a time. It reports results to the checker. After a lost response the checker treats the
-//! outcome as unknown, and the admin retries.
+//! Owns a queue of tasks, and reports their results to the checker. After a lost response the
+//! checker treats the outcome as unknown, and the task is sent again.
 
 mod draw;
 mod requests;
@@ -10,16 +10,15 @@ mod settings;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use trialog_core::wire::Str;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition, next_of_name};
-use trialog_sim_base::net::ToClient;
-use trialog_sim_check::Checker;
 use trialog_sim_model::admin::FORWARDED;
 
+use super::{Admin, Sender, Workload};
+use crate::Cx;
 use crate::leaders::Leaders;
-use crate::session::{Session, SessionEvent};
-use crate::{Client, Cx};
 pub use settings::{NewTopic, Settings, TaskKind};
 
 /// One admin operation.
@@ -66,15 +65,16 @@ impl Task {
     }
 }
 
+/// A task in flight, with the topics that the checker expected when it was sent.
 #[derive(Clone, Debug)]
-struct SentTask {
+pub struct SentTask {
     task: Task,
     expected: Vec<(TopicNo, bool, i32)>,
 }
 
-/// An admin.
+/// The workload that manages topics.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub struct Topics {
     settings: Settings,
     /// The topics of the plan, which it creates first.
     topics: Vec<NewTopic>,
@@ -84,7 +84,6 @@ pub struct Admin {
     shrinks_offsets: bool,
     /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
     throttles: bool,
-    session: Session<SentTask>,
     tasks: VecDeque<Task>,
     /// How often the first task was sent. An earlier attempt may already have taken effect.
     attempts: u32,
@@ -93,16 +92,13 @@ pub struct Admin {
     partitions: BTreeMap<TopicNo, i32>,
     leaders: Leaders,
     created: u32,
-    busy: bool,
-    next: u64,
-    stopped: bool,
     has_final_listing: bool,
 }
 
-impl Admin {
-    /// An admin that starts at once.
+impl Topics {
+    /// Begins with the creation of `topics`. `throttles`: another admin sets throttle rates.
     #[must_use]
-    pub fn new(settings: Settings, mut topics: Vec<NewTopic>, throttles: bool) -> Admin {
+    pub fn new(settings: Settings, mut topics: Vec<NewTopic>, throttles: bool) -> Topics {
         // Every third topic stays unthrottled.
         for topic in topics
             .iter_mut()
@@ -114,7 +110,7 @@ impl Admin {
         let is_trimmed = |topic: &&NewTopic| {
             settings.does(TaskKind::DeleteRecords) && settings.trimmed_topics.contains(&topic.id)
         };
-        Admin {
+        Topics {
             tasks: topics.iter().cloned().map(Task::Create).collect(),
             trims: topics
                 .iter()
@@ -123,7 +119,6 @@ impl Admin {
                 .collect(),
             shrinks_offsets: settings.does(TaskKind::RollOffsets),
             throttles,
-            session: Session::new(settings.connection),
             settings,
             topics,
             attempts: 0,
@@ -131,26 +126,8 @@ impl Admin {
             partitions: BTreeMap::new(),
             leaders: Leaders::default(),
             created: 0,
-            busy: false,
-            next: 0,
-            stopped: false,
             has_final_listing: false,
         }
-    }
-
-    /// Recovers a partition whose last electable replica is lost, as an operator would.
-    pub fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
-        self.tasks.push_back(Task::Elect(topic, index));
-        self.next = self.next.min(now);
-    }
-
-    /// The response to the request in flight is lost. In a cluster, the broker may keep forwarding the request to the controller.
-    fn on_lost(&mut self, cx: &Cx<'_>) {
-        let deletes = matches!(self.tasks.front(), Some(Task::Delete(_)));
-        if cx.nodes > 1 && self.busy && deletes {
-            self.late_delete_until = cx.now + FORWARDED;
-        }
-        self.busy = false;
     }
 
     /// A deleted topic to create again under the same name, possibly with other properties.
@@ -178,8 +155,21 @@ impl Admin {
             configs,
         })
     }
+}
 
-    fn send_next(&mut self, cx: &mut Cx<'_>) {
+impl Admin<Topics> {
+    /// Recovers a partition whose last electable replica is lost, as an operator would.
+    pub fn elect_uncleanly(&mut self, now: u64, topic: Str, index: i32) {
+        self.workload.tasks.push_back(Task::Elect(topic, index));
+        self.sender.next_at = self.sender.next_at.min(now);
+    }
+}
+
+impl Workload for Topics {
+    const NAME: &'static str = "the admin";
+    type Tag = SentTask;
+
+    fn send_next(&mut self, cx: &mut Cx<'_>, sender: &mut Sender<SentTask>) {
         // An old metadata.version cannot record a corrupt replica as offline, so a deletion waits for it, perhaps beyond this client's
         // timeout. Kafka's `Partition.lowWatermarkIfLeader` waits for every replica on a live broker.
         if self.attempts > 0
@@ -188,7 +178,7 @@ impl Admin {
             self.tasks.pop_front();
             self.attempts = 0;
         }
-        if self.tasks.is_empty() && !self.stopped {
+        if self.tasks.is_empty() && !sender.is_winding_down {
             let task = self.choose(cx);
             let is_enabled = task.kind().is_none_or(|kind| self.settings.does(kind));
             self.tasks
@@ -198,11 +188,11 @@ impl Admin {
             return;
         };
         if let Task::DeleteRecords(tp, _) = task
-            && !self.leaders.is_at(cx, &self.session, tp)
+            && !self.leaders.is_at(cx, &sender.session, tp)
         {
             match self.leaders.of(tp) {
                 Some(leader) => {
-                    self.session.connect_to(cx, leader);
+                    sender.session.connect_to(cx, leader);
                     return;
                 }
                 None => {
@@ -216,58 +206,39 @@ impl Admin {
             }
         }
         let spread = cx.below(self.settings.interval, 1);
-        self.next = match matches!(task, Task::Create(_)) {
+        sender.next_at = match matches!(task, Task::Create(_)) {
             true => cx.now + MILLISECOND,
             false => cx.now + cx.paced(self.settings.interval / 2 + spread),
         };
         self.attempts += 1;
-        self.send(cx, task);
-    }
-}
-
-impl Client for Admin {
-    fn name(&self) -> String {
-        "the admin".to_owned()
+        self.send(cx, sender, task);
     }
 
-    fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for session_event in self.session.on_event(cx, event) {
-            match session_event {
-                SessionEvent::Up => {}
-                SessionEvent::Response {
-                    tag,
-                    version,
-                    frame,
-                } => {
-                    self.busy = false;
-                    self.on_response(cx, &tag, version, frame);
-                }
-                SessionEvent::Lost(_) => self.on_lost(cx),
-            }
-        }
-        if self.session.is_up() && !self.busy && self.next <= cx.now {
-            self.send_next(cx);
+    fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        sender: &mut Sender<SentTask>,
+        sent: SentTask,
+        version: i16,
+        frame: Bytes,
+    ) {
+        self.check_response(cx, sender, &sent, version, frame);
+    }
+
+    /// In a cluster, the broker may keep forwarding the request to the controller.
+    fn on_lost(&mut self, cx: &Cx<'_>) {
+        let deletes = matches!(self.tasks.front(), Some(Task::Delete(_)));
+        if cx.nodes > 1 && deletes {
+            self.late_delete_until = cx.now + FORWARDED;
         }
     }
 
-    fn next_wake(&self) -> u64 {
-        let wake = self.session.next_wake();
-        match self.session.is_up() && !self.busy && !(self.stopped && self.tasks.is_empty()) {
-            true => wake.min(self.next),
-            false => wake,
-        }
-    }
-
-    fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.session.restart(cx);
-        self.on_lost(cx);
+    fn on_restart(&mut self, cx: &Cx<'_>, sender: &mut Sender<SentTask>) {
         // The last request may still be in transit, and would affect any topic that has the name when it arrives.
-        self.next = self.next.max(cx.now + SECOND);
+        sender.next_at = sender.next_at.max(cx.now + SECOND);
     }
 
-    fn wind_down(&mut self, now: u64) {
-        self.stopped = true;
-        self.next = now;
+    fn wind_down(&mut self) {
         // Groups must discover new partitions even when nothing else triggers a rebalance.
         let lasting = self.topics.iter().map(|new| new.id);
         let is_growing = |topic: TopicNo| {
@@ -286,15 +257,11 @@ impl Client for Admin {
         self.tasks.push_back(Task::List);
     }
 
-    fn is_done(&self, _checker: &Checker) -> bool {
-        self.stopped && self.tasks.is_empty() && self.has_final_listing
+    fn has_requests(&self) -> bool {
+        !self.tasks.is_empty()
     }
 
-    fn describe_wait(&self) -> String {
-        format!(
-            "connected: {}, still to do: {:?}",
-            self.session.is_up(),
-            self.tasks
-        )
+    fn outstanding(&self) -> Option<String> {
+        (self.has_requests() || !self.has_final_listing).then(|| format!("{:?}", self.tasks))
     }
 }

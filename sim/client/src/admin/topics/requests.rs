@@ -20,24 +20,25 @@ use trialog_core::wire::{
 use trialog_sim_base::names::topic_name;
 use trialog_sim_model::topics::TopicRules;
 
-use super::{Admin, SentTask, Task};
+use super::{SentTask, Task, Topics};
 use crate::Cx;
+use crate::admin::Sender;
 
 /// The resource type of a topic in the config APIs.
 const TOPIC_RESOURCE: i8 = 2;
 /// An election type of ElectLeaders.
 const UNCLEAN_ELECTION: i8 = 1;
 
-impl Admin {
-    pub(super) fn send(&mut self, cx: &mut Cx<'_>, task: Task) {
+impl Topics {
+    pub(super) fn send(&self, cx: &mut Cx<'_>, sender: &mut Sender<SentTask>, task: Task) {
         let sent = SentTask {
             task: task.clone(),
             expected: cx.checker.topics.expected(),
         };
-        self.busy = match task {
+        match task {
             Task::Configure(topic, name, value) => {
                 let body = alteration(topic_name(topic), name, value);
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::ShrinkOffsets => {
                 let small = |topic: &str| {
@@ -46,7 +47,7 @@ impl Admin {
                 let mut body = small(OFFSETS_TOPIC);
                 // Only the first result counts, because most runs have no transaction log.
                 body.resources.extend(small(TRANSACTIONS_TOPIC).resources);
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::Move(name, topic, index, replicas) => {
                 let name = match name.is_empty() {
@@ -67,7 +68,7 @@ impl Admin {
                     }],
                     ..Default::default()
                 };
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::Elect(topic, index) => {
                 let body = ElectLeadersRequest {
@@ -82,7 +83,7 @@ impl Admin {
                 };
                 // Version 0 has no election type.
                 let version = ApiKey::ElectLeaders.latest_stable_version();
-                self.session.request_in(cx, version, &body, sent)
+                sender.session.request_in(cx, version, &body, sent)
             }
             Task::Create(new) | Task::Wrong(new) => {
                 cx.checker.topics.declare_name(new.id, &topic_name(new.id));
@@ -114,7 +115,7 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::Grow(topic, count) => {
                 cx.checker.topics.growing(topic, count);
@@ -128,11 +129,11 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::Delete(topic) => {
                 cx.checker.topics.deleting(topic);
-                let by_state = self
+                let by_state = sender
                     .session
                     .version(ApiKey::DeleteTopics)
                     .is_some_and(|version| version >= 6);
@@ -147,7 +148,7 @@ impl Admin {
                     }),
                     false => body.topic_names.push(topic_name(topic).into()),
                 }
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::DeleteRecords(tp, offset) => {
                 cx.checker.partitions.may_delete(tp, offset);
@@ -164,18 +165,18 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
             Task::List => {
                 let body = MetadataRequest {
                     topics: None,
-                    allow_auto_topic_creation: self
+                    allow_auto_topic_creation: sender
                         .session
                         .version(ApiKey::Metadata)
                         .is_some_and(|version| version < 4),
                     ..Default::default()
                 };
-                self.session.request(cx, &body, sent)
+                sender.session.request(cx, &body, sent)
             }
         };
     }
