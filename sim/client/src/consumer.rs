@@ -11,13 +11,10 @@ use serde::{Deserialize, Serialize};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use trialog_core::wire::{
-    ApiKey, FetchRequest, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest,
-};
+use trialog_core::wire::{ApiKey, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{Bounds, TopicNo, TopicPartition, name_of};
@@ -26,7 +23,7 @@ use trialog_sim_base::net::ToClient;
 use trialog_sim_check::Checker;
 use trialog_sim_model::lookup::Target;
 
-use crate::leaders::Leaders;
+use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};
 
@@ -261,22 +258,7 @@ impl Consumer {
 
     fn request_metadata(&mut self, cx: &mut Cx<'_>) {
         let topics: BTreeSet<TopicNo> = self.positions.keys().map(|tp| tp.topic).collect();
-        let body = MetadataRequest {
-            topics: Some(
-                topics
-                    .into_iter()
-                    .map(|topic| MetadataRequestTopic {
-                        name: Some(topic_name(topic).into()),
-                        ..Default::default()
-                    })
-                    .collect(),
-            ),
-            allow_auto_topic_creation: self
-                .session
-                .version(ApiKey::Metadata)
-                .is_some_and(|v| v < 4),
-            ..Default::default()
-        };
+        let body = lookup::metadata_of(&self.session, topics);
         self.next_metadata_at = None;
         self.busy = self.session.request(cx, &body, Tag::Metadata);
     }

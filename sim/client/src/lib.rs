@@ -12,7 +12,7 @@ pub mod consumer;
 pub mod generator;
 pub mod group;
 pub mod guest;
-pub mod leaders;
+mod lookup;
 pub mod misbehaving;
 pub mod names;
 pub mod pipeline;

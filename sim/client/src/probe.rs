@@ -315,7 +315,7 @@ impl Client for Probe {
     }
 
     fn next_wake(&self) -> u64 {
-        match self.session.is_up() && self.session.in_flight() == 0 {
+        match self.session.is_free() {
             _ if self.targets.is_empty() => u64::MAX,
             true => self.next_round_at,
             false => self.session.next_wake(),

@@ -12,10 +12,9 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::batch::Compression;
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{
-    ApiKey, ErrorCode, InitProducerIdRequest, MetadataRequest, ProduceRequest, ProduceResponse,
+    ApiKey, ErrorCode, InitProducerIdRequest, ProduceRequest, ProduceResponse,
 };
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -26,7 +25,7 @@ use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
 use trialog_sim_check::Checker;
 use trialog_sim_model::topics::TopicState;
 
-use crate::leaders::Leaders;
+use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};
 
@@ -375,22 +374,7 @@ impl Producer {
         if self.next_metadata_at.is_some_and(|at| at <= cx.now) {
             let topics: std::collections::BTreeSet<TopicNo> =
                 self.partitions.keys().map(|tp| tp.topic).collect();
-            let body = MetadataRequest {
-                topics: Some(
-                    topics
-                        .into_iter()
-                        .map(|topic| MetadataRequestTopic {
-                            name: Some(topic_name(topic).into()),
-                            ..Default::default()
-                        })
-                        .collect(),
-                ),
-                allow_auto_topic_creation: self
-                    .session
-                    .version(ApiKey::Metadata)
-                    .is_some_and(|v| v < 4),
-                ..Default::default()
-            };
+            let body = lookup::metadata_of(&self.session, topics);
             self.next_metadata_at = None;
             self.is_looking_up = self.session.request(cx, &body, Tag::Metadata);
         } else if self.settings.idempotent && self.id.is_none() && self.next_init_at <= cx.now {

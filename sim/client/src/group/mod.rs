@@ -8,7 +8,7 @@ mod classic;
 mod consume;
 mod consumer_protocol;
 pub mod fuzzer;
-mod lookup;
+mod metadata;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use trialog_sim_base::names::group_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, CommitNo, Member};
 
-use crate::leaders::Leaders;
+use crate::lookup::Leaders;
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx, Line};
 

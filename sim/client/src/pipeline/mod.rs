@@ -4,10 +4,10 @@
 //! All copiers of a pipeline share one transactional id, so each is a zombie to the others.
 
 pub mod fuzzer;
-mod link;
 pub mod reader;
 mod records;
 mod requests;
+mod routing;
 pub mod writer;
 
 use serde::{Deserialize, Serialize};

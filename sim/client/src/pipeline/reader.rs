@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, Stream};
 
-use super::link::{Link, Outcome, Target};
+use super::routing::{Link, Target};
 use super::{Member, Pipeline, records};
 use crate::{Client, Cx};
 
@@ -27,7 +27,7 @@ impl Reader {
     pub fn new(pipeline: &Pipeline, settings: Member) -> Reader {
         let streams = pipeline.streams(false).chain(pipeline.streams(true));
         Reader {
-            link: Link::new(settings.connection),
+            link: Link::new(settings.connection, pipeline),
             positions: streams.map(|stream| (stream, 0)).collect(),
             current: pipeline.stream(false, 0),
             is_winding_down: false,
@@ -41,7 +41,7 @@ impl Reader {
         let next = streams.find(|stream| **stream > self.current);
         self.current = next.copied().unwrap_or(self.pipeline.stream(false, 0));
         let pause = cx.below(2 * self.settings.interval.0, 2);
-        self.link.pause(cx.now, cx.paced(pause));
+        self.link.pause_at_least(cx.now, cx.paced(pause));
         if !self.is_winding_down && cx.below(8, 3) == 0 {
             let back = cx.below(30, 4) as i64;
             let position = self.positions.entry(self.current).or_default();
@@ -57,11 +57,11 @@ impl Client for Reader {
     }
 
     fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for outcome in self.link.on_event(cx, &self.pipeline, event) {
+        for reply in self.link.on_event(cx, event) {
             let (stream, from) = (self.current, self.positions[&self.current]);
-            let fetched = match outcome {
-                Outcome::Response(_, frame) => records::fetched(cx, stream, from, frame),
-                Outcome::Lost => None,
+            let fetched = match reply.response {
+                Some((_, frame)) => records::fetched(cx, stream, from, frame),
+                None => None,
             };
             let next = fetched.map(|fetched| fetched.next);
             self.positions.insert(stream, next.unwrap_or(from));
@@ -75,14 +75,14 @@ impl Client for Reader {
             }
         }
         let target = Target::Leader(self.current);
-        if self.link.is_idle(cx.now) && self.link.reach(cx, &self.pipeline, target) {
+        if self.link.is_idle(cx.now) && self.link.reach(cx, target) {
             let (max_bytes, max_wait_ms) = match self.is_winding_down {
                 true => (1 << 20, 0),
                 false => [(1, 0), (400, 500), (1 << 20, 500)][cx.below(3, 1) as usize],
             };
             let from = self.positions[&self.current];
             let request = records::fetch(self.current, from, max_bytes, max_wait_ms);
-            self.link.send(cx, records::FETCH_VERSION, &request);
+            self.link.send_in(cx, records::FETCH_VERSION, &request);
         }
     }
 

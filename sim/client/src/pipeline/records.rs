@@ -12,7 +12,7 @@ use trialog_core::wire::{ErrorCode, FetchRequest};
 use trialog_sim_base::{Invariant, message, records};
 use trialog_sim_check::{Stream, TxnRecord};
 
-use super::link::{decode, is_retriable};
+use super::routing::{decode, is_retriable};
 use crate::Cx;
 
 /// The last version of Fetch that names topics.

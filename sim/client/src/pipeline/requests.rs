@@ -8,7 +8,7 @@ use trialog_core::wire::{
 use trialog_sim_base::message;
 use trialog_sim_check::{Stream, TxnNo, TxnRecord};
 
-use super::link::{Link, Target, decode};
+use super::routing::{Link, Target, decode};
 use super::{Pipeline, records};
 use crate::Cx;
 
@@ -48,13 +48,13 @@ impl Step {
         match self {
             Step::FetchInput(stream) | Step::Produce(stream, _) => Target::Leader(*stream),
             Step::PlainCommit | Step::FetchOffsets | Step::CommitOffset(..) => {
-                Target::Coordinator(0, pipeline.group())
+                Target::GroupCoordinator(pipeline.group())
             }
             Step::Init
             | Step::AddPartition(_)
             | Step::AddOffsets
             | Step::Describe
-            | Step::End { .. } => Target::Coordinator(1, transactional_id.to_owned()),
+            | Step::End { .. } => Target::TransactionCoordinator(transactional_id.to_owned()),
         }
     }
 
@@ -77,7 +77,7 @@ impl Sender<'_> {
         let versions = if self.bumps_epoch { new } else { old };
         let version = versions[cx.below(versions.len() as u64, 9) as usize];
         match &mut self.held_back {
-            None => self.link.send(cx, version, request),
+            None => self.link.send_in(cx, version, request),
             Some(frame) => {
                 let client_id = Some(format!("client-{}", cx.me).into());
                 let parts = request_frame(version, 0, client_id, request);
@@ -129,7 +129,7 @@ impl Sender<'_> {
             }
             Step::FetchInput(stream) => {
                 let request = records::fetch(*stream, number, 1500, 200);
-                self.link.send(cx, records::FETCH_VERSION, &request);
+                self.link.send_in(cx, records::FETCH_VERSION, &request);
             }
             Step::AddPartition(stream) => {
                 let topic = message!(add_partitions_to_txn_request::AddPartitionsToTxnTopic {

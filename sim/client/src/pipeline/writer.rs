@@ -21,8 +21,8 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, Consumed, Stream, TxnNo, TxnRecord};
 
-use super::link::{Link, Outcome, decode, is_retriable};
 use super::requests::{Sender, Step, error_of};
+use super::routing::{Link, decode, is_retriable};
 use super::{Member, Pipeline, Role, records};
 use crate::{Client, Cx, Line, NetAction};
 
@@ -96,7 +96,7 @@ impl Writer {
                 false => format!("pipeline-{}-copier", pipeline.id),
             },
             can_expire,
-            link: Link::new(settings.connection),
+            link: Link::new(settings.connection, pipeline),
             late: None,
             phase: Phase::Running,
             process: Process::default(),
@@ -187,7 +187,7 @@ impl Writer {
             return;
         };
         let target = step.target(&self.pipeline, &self.transactional_id);
-        if !self.link.reach(cx, &self.pipeline, target) {
+        if !self.link.reach(cx, target) {
             return;
         }
         if let (Step::End { commit }, Some((number, _))) = (&step, &self.process.transaction) {
@@ -326,7 +326,7 @@ impl Writer {
             if step.is_transactional() && !self.process.steps.is_empty() && self.misbehaves(cx, 8) {
                 let timeout = u64::from(self.settings.transaction_timeout_ms.unsigned_abs());
                 let stall = cx.below(3 * timeout * MILLISECOND, 13);
-                self.link.pause(cx.now, stall);
+                self.link.pause_at_least(cx.now, stall);
             }
             return true;
         }
@@ -368,7 +368,7 @@ impl Writer {
         self.process = Process::default();
         if self.settings.role == Role::Copier && self.phase == Phase::Running {
             let pause = cx.below(10 * SECOND, 14);
-            self.link.pause(cx.now, pause);
+            self.link.pause_at_least(cx.now, pause);
         }
     }
 
@@ -509,7 +509,7 @@ impl Writer {
 
     fn pause(&mut self, cx: &mut Cx<'_>) {
         let pause = cx.below(4 * self.settings.interval.0, 16);
-        self.link.pause(cx.now, cx.paced(pause));
+        self.link.pause_at_least(cx.now, cx.paced(pause));
     }
 
     fn stop(&mut self, cx: &mut Cx<'_>) {
@@ -531,10 +531,10 @@ impl Client for Writer {
         if self.phase == Phase::Stopped {
             return;
         }
-        for outcome in self.link.on_event(cx, &self.pipeline, event) {
-            let continues = match outcome {
-                Outcome::Response(version, frame) => self.on_response(cx, version, frame),
-                Outcome::Lost => self.on_lost(cx),
+        for reply in self.link.on_event(cx, event) {
+            let continues = match reply.response {
+                Some((version, frame)) => self.on_response(cx, version, frame),
+                None => self.on_lost(cx),
             };
             if !continues {
                 break;

@@ -8,11 +8,12 @@ use trialog_core::wire::{
 };
 
 use super::Common;
-use super::link::{Link, Reply, Target, ok};
 use super::owner::{creation, describe_offsets, set_properties};
 use super::resetter::reset;
+use super::routing::{Link, Target, ok};
 use super::worker::{REJECT, acknowledge_one, fetch_one};
 use crate::Cx;
+use crate::lookup::Reply;
 
 /// Bounds the state that it leaves behind.
 const GROUPS_MAX: u32 = 4;

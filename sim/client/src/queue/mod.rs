@@ -2,9 +2,9 @@
 //! exercise offset resets and the share coordinator.
 
 mod idle_group;
-mod link;
 mod owner;
 mod resetter;
+mod routing;
 mod state_fuzzer;
 mod worker;
 
@@ -14,8 +14,9 @@ use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::{Checker, ShareRules, Stream};
 
+use crate::lookup::Reply;
 use crate::{Client, Cx, Line, Profile};
-use link::{Link, Reply};
+use routing::Link;
 
 /// The topic `queue-<id>`, its share group `workers-<id>`, and the dead-letter topic `dlq.queue-<id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,7 +228,7 @@ impl Client for QueueClient {
     fn on_event(&mut self, cx: &mut Cx<'_>, mut event: Option<ToClient>) {
         for index in 0..self.links.len() {
             let event = event.take_if(|_| index == cx.line as usize);
-            if let Some(reply) = self.links[index].on_event(cx, event) {
+            for reply in self.links[index].on_event(cx, event) {
                 self.on_reply(cx, index, &reply);
             }
         }
@@ -261,7 +262,7 @@ impl Client for QueueClient {
     }
 
     fn restart(&mut self, cx: &mut Cx<'_>) {
-        self.links.iter_mut().for_each(|link| link.restart(cx));
+        self.links.iter_mut().for_each(|link| link.reconnect(cx));
         match &mut self.behaviour {
             Behaviour::Worker(worker) => worker.restart(),
             Behaviour::Resetter(_, idle) if idle.is_active() => idle.on_failure(),

@@ -11,9 +11,10 @@ use trialog_core::wire::{
 use trialog_sim_base::{Invariant, message};
 use trialog_sim_check::LogContents;
 
-use super::link::{Link, Partition, Reply, Target, ok};
+use super::routing::{Link, Target, ok};
 use super::{Common, Queue};
 use crate::Cx;
+use crate::lookup::{Partition, Reply};
 
 const GROUP_RESOURCE: i8 = 32;
 /// The last version of Produce and of Fetch that names topics.

@@ -12,10 +12,11 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::{Invariant, message};
 
 use super::Common;
-use super::link::{Link, Reply, Target, ok};
 use super::owner::describe_offsets;
+use super::routing::{Link, Target, ok};
 use super::worker::{ACCEPT, acknowledge_one, fetch_one};
 use crate::Cx;
+use crate::lookup::Reply;
 
 /// Bounds the state that it leaves behind.
 const GROUPS_MAX: u32 = 12;

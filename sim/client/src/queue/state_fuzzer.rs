@@ -12,8 +12,9 @@ use trialog_core::wire::{self, ErrorCode, Str};
 use trialog_sim_base::Invariant;
 
 use super::Common;
-use super::link::{Link, Partition, Reply, Target};
+use super::routing::{Link, Target};
 use crate::Cx;
+use crate::lookup::{Partition, Reply};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct StateFuzzer {

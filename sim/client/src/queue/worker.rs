@@ -13,8 +13,9 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::{Invariant, message};
 
 use super::Common;
-use super::link::{Link, Partition, Reply, Target, ok};
+use super::routing::{Link, Target, ok};
 use crate::Cx;
+use crate::lookup::{Partition, Reply};
 
 pub(super) const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -175,13 +176,13 @@ impl Worker {
     fn misbehave(&mut self, cx: &mut Cx<'_>, common: &Common, links: &mut [Link]) -> bool {
         let other = 1 - self.fetching;
         if self.session_epoch > 0 && std::mem::take(&mut self.has_old_connection) {
-            links[other].restart(cx);
+            links[other].reconnect(cx);
             links[self.fetching].pause(cx.now, IDLE_PAUSE);
         } else if is_rare(cx, common, 2, 1) {
             let stall = cx.below(6 * SECOND, 2);
             links.iter_mut().for_each(|link| link.pause(cx.now, stall));
         } else if is_rare(cx, common, 3, 3) {
-            links.iter_mut().for_each(|link| link.restart(cx));
+            links.iter_mut().for_each(|link| link.reconnect(cx));
             self.restart();
         } else if is_rare(cx, common, 2, 4) && links[other].is_free() {
             (self.fetching, self.session_epoch, self.has_old_connection) = (other, 0, true);

@@ -15,6 +15,7 @@ use trialog_sim_check::Checker;
 
 use super::thread::Thread;
 use super::{Application, Settings, one_in, operator};
+use crate::lookup::{Coordinator, coordinator_node};
 use crate::session::{Session, SessionEvent};
 use crate::{Client, Cx};
 
@@ -71,10 +72,6 @@ impl Instance {
             is_winding_down: false,
             is_done: false,
         }
-    }
-
-    fn can_send(&self) -> bool {
-        self.session.is_up() && self.session.in_flight() == 0
     }
 
     fn next_thread(&self) -> usize {
@@ -164,8 +161,7 @@ impl Instance {
         match tag {
             Tag::FindCoordinator => {
                 let found = Session::<Tag>::decode::<FindCoordinatorRequest>(cx, version, frame)?;
-                self.coordinator =
-                    Some((found.error_code == ErrorCode::NONE).then_some(found.node_id)?);
+                self.coordinator = Some(coordinator_node(&found).ok()?);
             }
             Tag::Heartbeat(index) => {
                 let response =
@@ -232,15 +228,13 @@ impl Client for Instance {
                 }
             }
         }
-        if !self.can_send() || cx.now < self.next_wake() {
+        if !self.session.is_free() || cx.now < self.next_wake() {
             return;
         }
         let coordinator = self.coordinator;
         match coordinator {
             None => {
-                let request = message!(FindCoordinatorRequest {
-                    key: self.application.group()
-                });
+                let request = Coordinator::Group(self.application.group()).request(3);
                 self.session
                     .request_in(cx, 3, &request, Tag::FindCoordinator);
             }
@@ -251,7 +245,7 @@ impl Client for Instance {
     }
 
     fn next_wake(&self) -> u64 {
-        match self.can_send() {
+        match self.session.is_free() {
             true => self.threads[self.next_thread()].next_at.max(self.resume_at),
             false => self.session.next_wake(),
         }

@@ -18,7 +18,7 @@ use trialog_sim_model::admin::FORWARDED;
 
 use super::{Admin, Sender, Workload};
 use crate::Cx;
-use crate::leaders::Leaders;
+use crate::lookup::Leaders;
 pub use settings::{NewTopic, Settings, TaskKind};
 
 /// One admin operation.

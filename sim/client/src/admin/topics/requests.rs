@@ -15,14 +15,13 @@ use trialog_core::wire::incremental_alter_configs_request::{
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
-    MetadataRequest,
 };
 use trialog_sim_base::names::topic_name;
 use trialog_sim_model::topics::TopicRules;
 
 use super::{SentTask, Task, Topics};
-use crate::Cx;
 use crate::admin::Sender;
+use crate::{Cx, lookup};
 
 /// The resource type of a topic in the config APIs.
 const TOPIC_RESOURCE: i8 = 2;
@@ -168,14 +167,7 @@ impl Topics {
                 sender.session.request(cx, &body, sent)
             }
             Task::List => {
-                let body = MetadataRequest {
-                    topics: None,
-                    allow_auto_topic_creation: sender
-                        .session
-                        .version(ApiKey::Metadata)
-                        .is_some_and(|version| version < 4),
-                    ..Default::default()
-                };
+                let body = lookup::metadata_of_all(&sender.session);
                 sender.session.request(cx, &body, sent)
             }
         };

@@ -23,6 +23,7 @@ use trialog_sim_base::ids::{GroupNo, TopicNo};
 use trialog_sim_base::names::{group_name, topic_number};
 use trialog_sim_base::net::ToClient;
 
+use crate::lookup::{Coordinator, coordinator_node};
 use crate::session::{Profile, Session, SessionEvent};
 use crate::{Client, Cx};
 use membership::Membership;
@@ -146,7 +147,7 @@ impl GroupFuzzer {
     }
 
     fn is_idle(&self) -> bool {
-        self.session.is_up() && self.session.in_flight() == 0
+        self.session.is_free()
     }
 
     /// `factor` makes one kind of misbehaviour rarer than the others.
@@ -181,11 +182,7 @@ impl GroupFuzzer {
         }
         let Some(coordinator) = self.coordinator else {
             let version = pick_version(cx, ApiKey::FindCoordinator, 0);
-            let mut request = FindCoordinatorRequest::default();
-            match version {
-                ..4 => request.key = group_name(GROUP).into(),
-                _ => request.coordinator_keys.push(group_name(GROUP).into()),
-            }
+            let request = Coordinator::Group(group_name(GROUP).into()).request(version);
             return self.send(cx, version, &request);
         };
         if cx.nodes > 1 && self.session.connect_to(cx, coordinator) {
@@ -234,14 +231,9 @@ impl GroupFuzzer {
             }
             ApiKey::FindCoordinator => {
                 let response = decode::<FindCoordinatorRequest>(cx, version, frame)?;
-                let first = response.coordinators.first();
-                let (error, node) = first
-                    .map_or((response.error_code, response.node_id), |first| {
-                        (first.error_code, first.node_id)
-                    });
-                self.coordinator = (error == ErrorCode::NONE).then_some(node);
+                self.coordinator = coordinator_node(&response).ok();
                 let text = response.error_message.as_deref();
-                if error == ErrorCode::NONE && (1..4).contains(&version) && text != Some("NONE") {
+                if self.coordinator.is_some() && (1..4).contains(&version) && text != Some("NONE") {
                     cx.checker.violate(Invariant::Protocol, format!("FindCoordinator v{version} succeeded with the message {text:?}, not NONE"));
                 }
                 None

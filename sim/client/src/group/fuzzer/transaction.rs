@@ -14,10 +14,9 @@ use trialog_core::wire::{
 
 use super::{GroupFuzzer, decode, one_in, pick};
 use crate::Cx;
+use crate::lookup::Coordinator;
 
 const TIMEOUT_MS: i32 = 3000;
-/// The key type of FindCoordinator for a transactional id.
-const TRANSACTION_KEY: i8 = 1;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transaction {
@@ -89,11 +88,7 @@ impl GroupFuzzer {
         self.transaction.is_waiting = true;
         match (coordinator, self.transaction.producer) {
             (None, _) => {
-                let request = FindCoordinatorRequest {
-                    key: transactional_id,
-                    key_type: TRANSACTION_KEY,
-                    ..Default::default()
-                };
+                let request = Coordinator::Transaction(transactional_id).request(3);
                 self.send(cx, 3, &request);
             }
             (_, None) => {

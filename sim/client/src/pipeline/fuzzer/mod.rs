@@ -12,7 +12,7 @@ use trialog_core::wire::ErrorCode;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, Stream};
 
-use super::link::{Link, Outcome, Target, is_retriable};
+use super::routing::{Link, Target, is_retriable};
 use super::{Member, Pipeline};
 use crate::{Client, Cx};
 
@@ -141,9 +141,10 @@ impl Fuzzer {
         };
         topics.declare(can_expire, checker);
         Fuzzer {
+            link: Link::new(settings.connection, &topics),
             topics,
             can_expire,
-            link: Link::new(settings.connection),
+
             ids: Default::default(),
             call: None,
             requests_left: REQUESTS_MAX,
@@ -174,7 +175,7 @@ impl Fuzzer {
             | Action::AddOffsets(_)
             | Action::End { .. }
             | Action::Describe
-            | Action::List => Target::Coordinator(1, self.transactional_id(call.id)),
+            | Action::List => Target::TransactionCoordinator(self.transactional_id(call.id)),
             Action::Produce { stream, .. }
             | Action::Fetch(stream)
             | Action::ListOffsets(stream)
@@ -182,8 +183,8 @@ impl Fuzzer {
             Action::StaleMarker(..) => Target::Leader(self.topics.stream(false, 0)),
             Action::CommitOffset(protocol, _)
             | Action::Join(protocol)
-            | Action::FetchOffsets(protocol) => Target::Coordinator(0, self.group(protocol)),
-            Action::Sync => Target::Coordinator(0, self.group(Protocol::Classic)),
+            | Action::FetchOffsets(protocol) => Target::GroupCoordinator(self.group(protocol)),
+            Action::Sync => Target::GroupCoordinator(self.group(Protocol::Classic)),
         }
     }
 
@@ -295,15 +296,15 @@ impl Client for Fuzzer {
         if self.is_stopped {
             return;
         }
-        for outcome in self.link.on_event(cx, &self.topics, event) {
-            if let (Some(call), Outcome::Response(version, frame)) = (self.call.take(), outcome) {
+        for reply in self.link.on_event(cx, event) {
+            if let (Some(call), Some((version, frame))) = (self.call.take(), reply.response) {
                 let error = self.on_response(cx, call, version, frame);
                 let is_busy = matches!(error, Some(ErrorCode::CONCURRENT_TRANSACTIONS));
                 if error.is_none_or(is_retriable) && !is_busy {
                     self.link.retry(cx);
                 } else if self.call.is_none() && one_in(cx, 4) {
                     let pause = cx.below(2 * self.settings.interval.0, 3);
-                    self.link.pause(cx.now, pause);
+                    self.link.pause_at_least(cx.now, pause);
                 }
             }
         }
@@ -314,7 +315,7 @@ impl Client for Fuzzer {
             let call = self.call.unwrap_or_else(|| self.draw_call(cx));
             self.call = Some(call);
             let target = self.target(call);
-            if self.link.reach(cx, &self.topics, target) {
+            if self.link.reach(cx, target) {
                 self.requests_left -= 1;
                 self.send(cx, call);
             }

@@ -12,7 +12,7 @@ use crate::pipeline::records;
 impl Fuzzer {
     fn send_in<R: Request>(&mut self, cx: &mut Cx<'_>, versions: &[i16], request: &R) {
         let version = pick(cx, versions);
-        self.link.send(cx, version, request);
+        self.link.send_in(cx, version, request);
     }
 
     pub(super) fn send(&mut self, cx: &mut Cx<'_>, call: Call) {

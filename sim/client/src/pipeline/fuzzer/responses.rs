@@ -12,8 +12,8 @@ use trialog_sim_check::Stream;
 
 use super::{Action, Call, Committer, Fuzzer, Identity, Producer, Protocol, draw_commit, one_in};
 use crate::Cx;
-use crate::pipeline::link::decode;
 use crate::pipeline::records;
+use crate::pipeline::routing::decode;
 
 impl Identity {
     fn set_producer(&mut self, producer: Option<Producer>) {

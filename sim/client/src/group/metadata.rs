@@ -1,27 +1,17 @@
-//! A member's Metadata and FindCoordinator requests.
+//! How a member reacts to the metadata of its topics, and to a new coordinator.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::{ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest};
-use trialog_sim_base::names::{topic_name, topic_number};
+use trialog_sim_base::names::topic_number;
 
 use super::{Cx, GroupConsumer, MILLISECOND, Phase, RequestKind, SentRequest, Session};
+use crate::lookup::{self, Coordinator};
 
 impl GroupConsumer {
     pub(super) fn request_metadata(&mut self, cx: &mut Cx<'_>) -> bool {
-        let topics = self.settings.topics.iter();
-        let topics = topics.map(|topic| MetadataRequestTopic {
-            name: Some(topic_name(*topic).into()),
-            ..Default::default()
-        });
-        let version = self.session.version(ApiKey::Metadata);
-        let body = MetadataRequest {
-            topics: Some(topics.collect()),
-            allow_auto_topic_creation: version.is_some_and(|version| version < 4),
-            ..Default::default()
-        };
+        let body = lookup::metadata_of(&self.session, self.settings.topics.iter().copied());
         self.next_metadata_at = cx.now + self.settings.metadata_age;
         self.request(cx, &body, RequestKind::Metadata)
     }
@@ -50,25 +40,18 @@ impl GroupConsumer {
 
     pub(super) fn find_coordinator(&mut self, cx: &mut Cx<'_>) -> bool {
         let version = self.session.version(ApiKey::FindCoordinator);
-        let mut body = FindCoordinatorRequest::default();
-        match version.is_some_and(|version| version >= 4) {
-            true => body.coordinator_keys.push(self.group_id()),
-            false => body.key = self.group_id(),
-        }
+        let body = Coordinator::Group(self.group_id()).request(version.unwrap_or(0));
         self.request(cx, &body, RequestKind::Coordinator)
     }
 
     pub(super) fn on_coordinator(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
         let response = Session::<SentRequest>::decode::<FindCoordinatorRequest>(cx, version, frame);
         let Some(response) = response else { return };
-        let (error, node) = match response.coordinators.first() {
-            Some(first) if version >= 4 => (first.error_code, first.node_id),
-            Some(_) | None => (response.error_code, response.node_id),
-        };
-        self.coordinator = node;
-        self.has_coordinator = error == ErrorCode::NONE;
+        let node = lookup::coordinator_node(&response);
+        self.coordinator = node.unwrap_or(-1);
+        self.has_coordinator = node.is_ok();
         self.has_loaded = false;
-        if !self.has_coordinator {
+        if let Err(error) = node {
             self.on_error(cx, error);
         }
     }
