@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::collect::set_of;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::DISASTERS;
@@ -162,7 +163,7 @@ impl Search<'_> {
             size = size.min(self.best.plan.faults.len()).div_ceil(2).max(1);
             self.apply(|plan, round| {
                 let chunks = plan.faults.rchunks(size).map(|chunk| {
-                    let ids: BTreeSet<u64> = chunk.iter().map(|fault| fault.id).collect();
+                    let ids: BTreeSet<u64> = set_of(chunk.iter().map(|fault| fault.id));
                     remove_faults(move |fault| ids.contains(&fault.id), round)
                 });
                 chunks.collect()
@@ -324,7 +325,7 @@ fn suffixes(plan: &Plan, round: usize) -> Vec<Edit> {
 
 /// Removes all kinds of fault but one, or one kind.
 fn fault_kinds(plan: &Plan, round: usize) -> Vec<Edit> {
-    let kinds: BTreeSet<_> = plan.faults.iter().map(|fault| fault.kind).collect();
+    let kinds = set_of(plan.faults.iter().map(|fault| fault.kind));
     let others = kinds.iter().map(|&kind| {
         remove_faults(
             move |fault| fault.kind != kind && fault.time().is_some(),
@@ -430,11 +431,11 @@ fn settings(plan: &Plan, _round: usize) -> Vec<Edit> {
         );
     }
     // Properties with a common prefix may depend on each other, so they go together.
-    let prefixes: BTreeSet<String> = plan
-        .properties
-        .keys()
-        .filter_map(|name| Some(name.split_inclusive('.').next()?.to_owned()))
-        .collect();
+    let prefixes: BTreeSet<String> = set_of(
+        plan.properties
+            .keys()
+            .filter_map(|name| Some(name.split_inclusive('.').next()?.to_owned())),
+    );
     edits.extend(prefixes.into_iter().map(|prefix| {
         edit(move |plan| plan.properties.retain(|name, _| !name.starts_with(&prefix)))
     }));

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::collect::set_of;
+
 use crate::choice::Draws;
 use crate::serde_as_text;
 use crate::text::{Nanos, lookup};
@@ -282,22 +284,21 @@ impl Fault {
     /// # Errors
     /// The name is neither. The message lists the valid ones.
     pub fn select(name: &str) -> Result<BTreeSet<Fault>, String> {
-        let family: BTreeSet<Fault> = Fault::ALL
-            .into_iter()
-            .filter(|kind| kind.spec().family.name() == name)
-            .collect();
+        let family: BTreeSet<Fault> = set_of(
+            Fault::ALL
+                .into_iter()
+                .filter(|kind| kind.spec().family.name() == name),
+        );
         if !family.is_empty() {
             return Ok(family);
         }
-        name.parse()
-            .map(|kind| BTreeSet::from([kind]))
-            .map_err(|why| {
-                let families = BTreeSet::from(Fault::ALL.map(|kind| kind.spec().family.name()));
-                format!(
-                    "{why}; or a family: {}",
-                    Vec::from_iter(families).join(", ")
-                )
-            })
+        name.parse().map(|kind| set_of([kind])).map_err(|why| {
+            let families = set_of(Fault::ALL.map(|kind| kind.spec().family.name()));
+            format!(
+                "{why}; or a family: {}",
+                Vec::from_iter(families).join(", ")
+            )
+        })
     }
 
     /// Does it need tiered storage?

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
+use trialog_core::collect::map_of;
 use trialog_core::config::{BrokerKey, Config, ConfigErrors, Roles};
 use trialog_core::coordinator::Trace;
 use trialog_core::format::{Format, InitialController, InitialVoters};
@@ -286,10 +287,8 @@ impl Identity<'_> {
             ("advertised.listeners", advertised),
             ("log.dirs", dirs.join(",")),
         ];
-        let mut all: BTreeMap<String, String> = base
-            .map(|(name, value)| (name.to_owned(), value))
-            .into_iter()
-            .collect();
+        let mut all: BTreeMap<String, String> =
+            map_of(base.map(|(name, value)| (name.to_owned(), value)));
         if self.dynamic_quorum.is_some_and(|quorum| quorum.auto_join)
             && self.controllers.contains(&self.index)
         {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::ids::LogId;
 use trialog_core::log::LogView;
 use trialog_core::metadata::Image;
@@ -45,10 +46,11 @@ impl Cleaning {
     /// A replica has completed a pass that ends at `cleaned`. Returns the offsets of all tombstones.
     fn note_pass(&mut self, tp: TopicPartition, cleaned: i64, model: &Model) -> BTreeSet<i64> {
         let history = model.compacted.get(&tp).into_iter();
-        let tombstones: BTreeSet<i64> = history
-            .flat_map(|history| &history.records)
-            .filter_map(|(offset, id)| records::is_tombstone(*id).then_some(*offset))
-            .collect();
+        let tombstones: BTreeSet<i64> = set_of(
+            history
+                .flat_map(|history| &history.records)
+                .filter_map(|(offset, id)| records::is_tombstone(*id).then_some(*offset)),
+        );
         for offset in tombstones.range(..cleaned) {
             self.cleaned_at.entry(*offset).or_insert(model.now);
         }

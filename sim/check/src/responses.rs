@@ -16,6 +16,7 @@ mod timeline;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::ids::{ConnId, Offset, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
@@ -430,7 +431,7 @@ impl Responses {
         let changing = waiting
             .flat_map(InFlight::changes)
             .map(admin::Change::topic);
-        let changing: BTreeSet<&str> = changing.collect();
+        let changing: BTreeSet<&str> = set_of(changing);
         if let Some(difference) = model.topics.admin.difference(node_view.image, &changing) {
             return model.violate(Invariant::Replay, difference);
         }

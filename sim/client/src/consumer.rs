@@ -8,6 +8,7 @@ mod responses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use trialog_core::collect::{map_of, set_of};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -257,7 +258,7 @@ impl Consumer {
     }
 
     fn request_metadata(&mut self, cx: &mut Cx<'_>) {
-        let topics: BTreeSet<TopicNo> = self.positions.keys().map(|tp| tp.topic).collect();
+        let topics: BTreeSet<TopicNo> = set_of(self.positions.keys().map(|tp| tp.topic));
         let body = lookup::metadata_of(&self.session, topics);
         self.next_metadata_at = None;
         self.busy = self.session.request(cx, &body, Tag::Metadata);
@@ -384,15 +385,15 @@ impl Consumer {
             );
             return;
         };
-        let fetchable: BTreeMap<TopicPartition, (i64, i32)> = self
-            .positions
-            .iter()
-            .filter(|(tp, position)| self.is_served(cx, **tp) && !position.done)
-            .filter_map(|(tp, position)| match position.offset {
-                FetchOffset::At(at) => Some((*tp, (at, self.leaders.epoch_of(cx, *tp)))),
-                FetchOffset::Unknown => None,
-            })
-            .collect();
+        let fetchable: BTreeMap<TopicPartition, (i64, i32)> = map_of(
+            self.positions
+                .iter()
+                .filter(|(tp, position)| self.is_served(cx, **tp) && !position.done)
+                .filter_map(|(tp, position)| match position.offset {
+                    FetchOffset::At(at) => Some((*tp, (at, self.leaders.epoch_of(cx, *tp)))),
+                    FetchOffset::Unknown => None,
+                }),
+        );
         if fetchable.is_empty() {
             self.next_metadata_at = Some(cx.now + 200 * MILLISECOND);
             self.not_before = cx.now + 200 * MILLISECOND;

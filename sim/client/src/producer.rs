@@ -10,6 +10,7 @@ mod responses;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use trialog_core::collect::map_of;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
@@ -514,7 +515,7 @@ impl Producer {
             )),
             ..Default::default()
         };
-        let body = self.produce(BTreeMap::from([(tp.topic, vec![data])]));
+        let body = self.produce(map_of([(tp.topic, vec![data])]));
         self.session.request(cx, &body, Tag::Late(tp));
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::node::api_table;
 use trialog_core::wire::{self, ApiKey, ErrorCode, Request, decode_response};
 
@@ -35,7 +36,7 @@ impl Coverage {
     /// The error codes that the node uses and no response carried, by name.
     #[must_use]
     pub fn unexercised_errors(&self) -> Vec<&'static str> {
-        let returned: BTreeSet<_> = self.errors.iter().filter_map(|code| code.name()).collect();
+        let returned = set_of(self.errors.iter().filter_map(|code| code.name()));
         NODE_ERRORS
             .lines()
             .filter(|name| !returned.contains(name))

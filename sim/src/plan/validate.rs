@@ -4,6 +4,7 @@ mod queues;
 
 use std::collections::BTreeSet;
 
+use trialog_core::collect::set_of;
 use trialog_core::config::{Config, broker_key, log};
 use trialog_core::wire::batch::Compression;
 use trialog_sim_base::clock::MILLISECOND;
@@ -406,11 +407,8 @@ fn partitions(
         !partitions.is_empty(),
         "expected at least one partition",
     )?;
-    let known: BTreeSet<TopicPartition> = plan
-        .topics
-        .iter()
-        .flat_map(NewTopic::all_partitions)
-        .collect();
+    let known: BTreeSet<TopicPartition> =
+        set_of(plan.topics.iter().flat_map(NewTopic::all_partitions));
     partitions
         .iter()
         .find(|tp| !known.contains(tp))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::collect::map_of;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::disk::Disk;
 
@@ -62,7 +63,7 @@ fn read(disk: &Disk, dir: &str) -> Option<BTreeMap<String, Kind>> {
     let content = |name: &str| disk.content(root, &[dir], name).unwrap_or_default();
     let (start, end) = ends(names.iter().map(|name| (name.as_str(), content(name))));
     let (_, synced) = ends(durable.iter().map(|(name, content)| (*name, *content)));
-    let mut files = BTreeMap::from([(String::new(), Kind::Disk { start, end, synced })]);
+    let mut files = map_of([(String::new(), Kind::Disk { start, end, synced })]);
     for name in names.iter().filter(|name| !name.ends_with(".log")) {
         let synced_bytes = durable
             .get(name.as_str())
@@ -81,9 +82,10 @@ fn read(disk: &Disk, dir: &str) -> Option<BTreeMap<String, Kind>> {
 
 /// The first and the end offset of the segments in these files.
 fn ends<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> (i64, i64) {
-    let segments: BTreeMap<i64, &[u8]> = files
-        .filter_map(|(name, content)| Some((name.strip_suffix(".log")?.parse().ok()?, content)))
-        .collect();
+    let segments: BTreeMap<i64, &[u8]> =
+        map_of(files.filter_map(|(name, content)| {
+            Some((name.strip_suffix(".log")?.parse().ok()?, content))
+        }));
     let start = segments.keys().next().copied().unwrap_or(0);
     let last = segments.iter().next_back();
     let end = last.map_or(0, |(base, content)| end(*base, content));

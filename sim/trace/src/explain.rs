@@ -10,6 +10,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::collect::set_of;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::text::printable;
 use trialog_sim_base::{Invariant, Violation};
@@ -57,7 +58,7 @@ impl Trace {
                 events: &events[..end],
                 focus: &focus,
                 from: 0,
-                selected: BTreeSet::from([end]),
+                selected: set_of([end]),
             };
             let acknowledgement = selection.select(violation);
             let selected = selection.selected;
@@ -411,7 +412,7 @@ impl Selection<'_> {
     /// Selects the last state and request of each replica, or the last requests of each group member.
     fn participants(&mut self, violation: &Violation) {
         let focus = self.focus;
-        let nodes: BTreeSet<i32> = self.events.iter().filter_map(|event| event.node).collect();
+        let nodes: BTreeSet<i32> = set_of(self.events.iter().filter_map(|event| event.node));
         for node in nodes.into_iter().filter(|_| focus.group.is_none()) {
             let is_here = |event: &Event| event.node == Some(node) && focus.includes(event);
             self.last(1, &|event| {
@@ -464,11 +465,11 @@ impl Selection<'_> {
     /// Selects the faults near the acknowledgement, before each metadata change, and before the violation.
     fn faults(&mut self, acknowledgement: Option<usize>) {
         let events = self.events;
-        let clients: BTreeSet<&String> = self
-            .selected
-            .iter()
-            .filter_map(|index| events.get(*index)?.client.as_ref())
-            .collect();
+        let clients: BTreeSet<&String> = set_of(
+            self.selected
+                .iter()
+                .filter_map(|index| events.get(*index)?.client.as_ref()),
+        );
         let is_fault = |event: &Event| {
             matches!(event.kind, Kind::Fault(_))
                 && event.rank() == Rank::Change

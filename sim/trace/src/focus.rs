@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use trialog_core::collect::set_of;
 use trialog_sim_base::names::{group_name, topic_name};
 use trialog_sim_base::{Subject, Violation};
 
@@ -114,7 +115,7 @@ impl Focus {
 
 /// The first word of `text` that is one of `names`.
 fn first_named<'a>(text: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
-    let names: BTreeSet<&str> = names.filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> = set_of(names.filter(|name| !name.is_empty()));
     let mut words = text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
     words.find(|word| names.contains(word)).map(str::to_owned)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::collect::map_of;
 use trialog_core::coordinator::{Cause, TraceEvent};
 use trialog_core::group::{self, Response};
 use trialog_core::ids::PartitionIndex;
@@ -90,10 +91,11 @@ impl Groups {
             Cause::Action => "action",
         };
         let groups = self.known.entry(partition).or_default();
-        let described: BTreeMap<&Str, Group> = state
-            .iter()
-            .filter_map(|response| describe(response, cause, names))
-            .collect();
+        let described: BTreeMap<&Str, Group> = map_of(
+            state
+                .iter()
+                .filter_map(|response| describe(response, cause, names)),
+        );
         let is_gone = |name: &Str, _: &mut Known| {
             only.is_none_or(|only| only == name) && !described.contains_key(name)
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::collect::map_of;
 use trialog_core::config::{BrokerKey, broker_key};
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group;
@@ -213,8 +214,7 @@ impl Tracer {
         let id = node.config().node_id();
         if !std::mem::replace(&mut self.has_settings, true) {
             let config = node.config();
-            let mut properties =
-                BTreeMap::from(SETTINGS.map(|key| (key.name, config.get(key).into())));
+            let mut properties = map_of(SETTINGS.map(|key| (key.name, config.get(key).into())));
             properties.insert(
                 UNCLEAN_ELECTION,
                 config.unclean_leader_election_enable().into(),

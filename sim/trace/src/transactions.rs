@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
+use trialog_core::collect::set_of;
 use trialog_core::io::DiskOp;
 use trialog_core::log::format::names::{LOG, parse_log_name};
 use trialog_core::metadata::TRANSACTIONS_TOPIC;
@@ -206,7 +207,7 @@ impl Transactions {
         let pending = self.requests.extract_if(.., |(receiver, requested, ..)| {
             *receiver == node && requested == id
         });
-        let apis: BTreeSet<&'static str> = pending.map(|(_, _, api, _)| api).collect();
+        let apis: BTreeSet<&'static str> = set_of(pending.map(|(_, _, api, _)| api));
         let is_late = decision.age_ms >= i64::from(decision.timeout_ms);
         match decision.step {
             Step::PrepareCommit => Some("EndTxn"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_base::collect::map_of;
 use trialog_base::event::RebalanceReason;
 use trialog_machine::Waiter;
 use trialog_wire::sync_group_request::SyncGroupRequestAssignment;
@@ -143,9 +144,8 @@ impl GroupContext<'_, '_> {
     /// Stores the leader's assignment, and responds to the pending SyncGroup requests.
     fn assign(&mut self, assignments: &[SyncGroupRequestAssignment]) {
         let given = assignments.iter();
-        let given: BTreeMap<&Str, &Bytes> = given
-            .map(|given| (&given.member_id, &given.assignment))
-            .collect();
+        let given: BTreeMap<&Str, &Bytes> =
+            map_of(given.map(|given| (&given.member_id, &given.assignment)));
         for (id, member) in &mut self.group.members {
             let assigned = given.get(id).map(|assignment| &assignment[..]);
             let new = Bytes::copy_from_slice(assigned.unwrap_or_default());

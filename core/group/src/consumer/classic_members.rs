@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use trialog_base::collect::set_of;
 use trialog_base::event::RebalanceReason;
 use trialog_metadata::Image;
 use trialog_wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
@@ -75,7 +76,7 @@ impl Groups {
         };
         let found = members.iter().map(|member| group.leaving_member_id(member));
         let found: Vec<Result<Str, ErrorCode>> = found.collect();
-        let leavers: BTreeSet<Str> = found.iter().flatten().cloned().collect();
+        let leavers: BTreeSet<Str> = set_of(found.iter().flatten().cloned());
         let leavers: Vec<Str> = leavers.into_iter().collect();
         self.fence_members(ctx, name, &leavers, RebalanceReason::MemberLeft);
         let results = found.into_iter();

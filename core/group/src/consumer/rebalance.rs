@@ -1,7 +1,6 @@
 //! The steps that both protocols share: update the member's subscription, bump the group epoch, and reconcile the member.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_base::event::{Event, GroupEvent, RebalanceReason};
 use trialog_wire::Str;
 
@@ -154,7 +153,7 @@ impl ConsumerContext<'_, '_> {
         let none = Target::new();
         let target = group.targets.get(id).unwrap_or(&none);
         let partitions = target.iter().chain(before.assigned.keys());
-        let mut subscribed = BTreeSet::from_iter(partitions.map(|(topic, _)| *topic));
+        let mut subscribed = set_of(partitions.map(|(topic, _)| *topic));
         subscribed.retain(|topic| {
             let topic = self.ctx.image.topics.by_id(*topic);
             topic.is_some_and(|topic| group.is_member_subscribed(member, &topic.name))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::collect::set_of;
 use trialog_metadata::{Image, Topic};
 use trialog_wire::Str;
 
@@ -96,7 +97,7 @@ fn topic_hash(topic: &Topic, image: &Image) -> u64 {
     for (number, partition) in &topic.partitions {
         hash.add(&number.to_be_bytes());
         let rack = |broker| image.brokers.get(broker)?.rack.as_deref();
-        let racks: BTreeSet<&str> = partition.replicas.iter().filter_map(rack).collect();
+        let racks: BTreeSet<&str> = set_of(partition.replicas.iter().filter_map(rack));
         for rack in racks {
             hash.add(&(rack.len() as u64).to_be_bytes());
             hash.add(rack.as_bytes());

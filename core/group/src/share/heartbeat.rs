@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::collect::set_of;
 use trialog_base::event::{GroupEvent, RebalanceReason};
 use trialog_metadata::Image;
 use trialog_wire::batch::crc32c;
@@ -317,7 +318,7 @@ fn updated(
     let (rack_id, topics) = before
         .map(|before| (before.rack_id, before.subscribed_topic_names))
         .unwrap_or_default();
-    let sorted = |names: &Vec<Str>| BTreeSet::from_iter(names).into_iter().cloned().collect();
+    let sorted = |names: &Vec<Str>| set_of(names).into_iter().cloned().collect();
     ShareGroupMemberMetadataValue {
         rack_id: request.rack_id.clone().or(rack_id),
         client_id: request_ctx.client_id.clone(),

@@ -1,7 +1,6 @@
 //! Validation of StreamsGroupHeartbeat. Every check runs before the first record is written.
 
-use std::collections::BTreeSet;
-
+use trialog_base::collect::set_of;
 use trialog_wire::{ErrorCode, GroupRecordValue, Str, StreamsGroupHeartbeatRequest};
 
 use super::{StreamsGroup, Task, Topology, records};
@@ -93,7 +92,7 @@ fn check_task_offsets(request: &StreamsGroupHeartbeatRequest) -> Result<(), Reje
             .iter()
             .map(|task| (&task.subtopology_id, task.partition));
         require(
-            BTreeSet::from_iter(tasks).len() == offsets.len(),
+            set_of(tasks).len() == offsets.len(),
             "The member reports two offsets for one task.",
         )?;
     }

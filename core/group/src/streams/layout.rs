@@ -3,8 +3,9 @@
 //! A repartition topic takes the largest upstream count, then copartitioning applies, and then changelogs follow the task count. An existing
 //! topic is never grown, because its keys would move away from their state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use trialog_base::collect::{map_of, set_of};
 use trialog_base::mutant::Mutants;
 use trialog_metadata::Image;
 use trialog_wire::Str;
@@ -63,7 +64,7 @@ impl Layout {
         image: &Image,
         mutants: &mut Mutants,
     ) -> Result<(), Status> {
-        let missing = BTreeSet::from_iter(
+        let missing = set_of(
             topology
                 .source_topics()
                 .filter(|topic| partition_count(image, topic).is_none()),
@@ -99,7 +100,7 @@ impl Layout {
         mutants: &mut Mutants,
     ) -> Result<(), Status> {
         // Kafka also applies a fixed count from outside the group.
-        let fixed_counts = BTreeSet::from_iter(topology.fixed_counts().into_values());
+        let fixed_counts = set_of(topology.fixed_counts().into_values());
         let only_fixed = fixed_counts.first().filter(|_| fixed_counts.len() == 1);
         for subtopology in topology.subtopologies() {
             for group in &subtopology.copartition_groups {
@@ -112,9 +113,7 @@ impl Layout {
                     .partition(|topic| topic.partitions == DERIVED);
                 let mut given = selected(&subtopology.source_topics, &group.source_topics);
                 given.extend(fixed.iter().map(|topic| &topic.name));
-                let counts = BTreeMap::from_iter(
-                    given.iter().map(|topic| (self.count(image, topic), topic)),
-                );
+                let counts = map_of(given.iter().map(|topic| (self.count(image, topic), topic)));
                 if counts.len() > 1 {
                     let topics = summary(
                         counts

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::collect::set_of;
 use trialog_wire::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
@@ -112,7 +113,7 @@ impl Topology {
     ) -> BTreeMap<Str, i32> {
         let mut counts = self.fixed_counts();
         // Kafka repeats a pass over all subtopologies. A later pass here visits only those with a newly known input.
-        let mut visits = BTreeSet::from_iter((0..self.order.len()).map(|position| (0, position)));
+        let mut visits = set_of((0..self.order.len()).map(|position| (0, position)));
         let mut is_done = vec![false; self.order.len()];
         while let Some((pass, position)) = visits.pop_first() {
             if is_done[position] {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::collect::set_of;
 use trialog_sim_base::faults::{Fault, Scope};
 use trialog_sim_hosted as hosted;
 
@@ -80,9 +81,7 @@ impl Kind {
     /// The name is neither. The message lists the valid ones.
     pub fn select(name: &str) -> Result<BTreeSet<Kind>, String> {
         let name = name.trim();
-        let kinds = BTreeSet::from_iter(
-            Kind::all().filter(|kind| kind.name() == name || kind.family() == name),
-        );
+        let kinds = set_of(Kind::all().filter(|kind| kind.name() == name || kind.family() == name));
         if !kinds.is_empty() {
             return Ok(kinds);
         }
@@ -92,8 +91,7 @@ impl Kind {
             "unknown fault"
         };
         let names = Vec::from_iter(Kind::all().map(Kind::name)).join(", ");
-        let families =
-            Vec::from_iter(BTreeSet::from_iter(Kind::all().map(Kind::family))).join(", ");
+        let families = Vec::from_iter(set_of(Kind::all().map(Kind::family))).join(", ");
         Err(format!(
             "{problem} {name:?}; expected one of {names}; or a family: {families}"
         ))

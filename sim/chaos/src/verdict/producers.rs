@@ -1,7 +1,8 @@
 //! Compares the sends of producers with the logs: lost, duplicated, reordered and abandoned records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use trialog_core::collect::set_of;
 use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::wire::ErrorCode;
 
@@ -207,7 +208,7 @@ fn check_order<'a>(history: &'a History, tallies: &Tallies<'a>, findings: &mut F
             sends.digest(send).key,
         )
     };
-    let retried = BTreeSet::from_iter(sends.retries.keys().copied().map(stream));
+    let retried = set_of(sends.retries.keys().copied().map(stream));
     let stored = sends
         .iter()
         .filter(|send| retried.contains(&stream(*send)))

@@ -1,6 +1,8 @@
 //! Checks the user's rule, and derives the cause of each missing or repeated result from the wire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use trialog_core::collect::set_of;
 
 use super::finding::{Findings, Occasion};
 use super::{Backlog, Cause, Ending, Evidence};
@@ -121,7 +123,7 @@ pub fn check<'a>(
             .get(&input.partition)
             .into_iter()
             .flat_map(|reads| reads.groups.values());
-        let commits = BTreeSet::from_iter(groups.flat_map(|group| &group.commit_kinds));
+        let commits = set_of(groups.flat_map(|group| &group.commit_kinds));
         let cause = match is_transactional(input) {
             None => Cause::ExternalEffect,
             Some(false) if !trail.is_redelivered => Cause::OutputWrittenTwice,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trialog_core::acl::Acl;
+use trialog_core::collect::set_of;
 use trialog_core::wire::ApiKey;
 
 use super::response::succeeded;
@@ -80,7 +81,7 @@ fn compare<'a>(
     actual: BTreeSet<Fields<'a>>,
 ) -> Result<(), String> {
     let selected = case.image.acls.iter().filter(|acl| selects(filter, acl));
-    let expected: BTreeSet<Fields> = selected.map(fields).collect();
+    let expected: BTreeSet<Fields> = set_of(selected.map(fields));
     match expected.symmetric_difference(&actual).next() {
         Some(acl) if expected.contains(acl) => Err(format!(
             "left out the ACL {acl:?}, which the filter selects"

@@ -1,7 +1,6 @@
 //! Requests that describe the cluster, compared with the broker's metadata and logs.
 
-use std::collections::BTreeSet;
-
+use trialog_core::collect::set_of;
 use trialog_core::ids::{LogId, PartitionIndex};
 use trialog_core::log::LogView;
 use trialog_core::metadata::{Image, Partition, Resource, Topic};
@@ -43,12 +42,13 @@ fn offline_replicas(image: &Image, state: &Partition) -> Vec<i32> {
 fn metadata(target: &mut Target<'_>) -> Option<Probe> {
     let image = target.node.image();
     let topic = target.pick(image.topics.iter())?;
-    let brokers: BTreeSet<_> = image
-        .brokers
-        .values()
-        .filter(|broker| !broker.fenced)
-        .map(|broker| (broker.broker_id, broker.rack.clone()))
-        .collect();
+    let brokers = set_of(
+        image
+            .brokers
+            .values()
+            .filter(|broker| !broker.fenced)
+            .map(|broker| (broker.broker_id, broker.rack.clone())),
+    );
     let partitions: Vec<_> = topic
         .partitions
         .values()
@@ -164,9 +164,8 @@ fn cluster(target: &mut Target<'_>) -> Option<Probe> {
         .brokers
         .values()
         .filter(|broker| include_fenced_brokers || !broker.fenced);
-    let expected: BTreeSet<_> = brokers
-        .map(|broker| (broker.broker_id, broker.fenced, broker.rack.clone()))
-        .collect();
+    let expected =
+        set_of(brokers.map(|broker| (broker.broker_id, broker.fenced, broker.rack.clone())));
     Some(Probe::returning(
         &message!(DescribeClusterRequest {
             include_fenced_brokers
@@ -206,13 +205,14 @@ fn configs(target: &mut Target<'_>) -> Option<Probe> {
 }
 
 fn config_resources(target: &mut Target<'_>) -> Option<Probe> {
-    let expected: BTreeSet<_> = target
-        .node
-        .image()
-        .topics
-        .iter()
-        .map(|topic| topic.name.clone())
-        .collect();
+    let expected = set_of(
+        target
+            .node
+            .image()
+            .topics
+            .iter()
+            .map(|topic| topic.name.clone()),
+    );
     Some(Probe::returning(
         &message!(ListConfigResourcesRequest {
             resource_types: vec![Resource::TOPIC]
@@ -280,12 +280,13 @@ fn unknown_log_dir(target: &mut Target<'_>) -> Option<Probe> {
 
 fn producers(target: &mut Target<'_>) -> Option<Probe> {
     let (id, log) = open_log(target)?;
-    let expected: BTreeSet<_> = target
-        .node
-        .store()
-        .producers(id)
-        .map(|producer| (producer.id.0, producer.last_sequence))
-        .collect();
+    let expected = set_of(
+        target
+            .node
+            .store()
+            .producers(id)
+            .map(|producer| (producer.id.0, producer.last_sequence)),
+    );
     let topics = vec![message!(describe_producers_request::TopicRequest {
         name: log.topic.to_owned().into(),
         partition_indexes: vec![log.partition.0]

@@ -1,8 +1,9 @@
 //! The classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup. KIP-62, KIP-345, KIP-394, KIP-429.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
 use trialog_core::wire::leave_group_request::MemberIdentity;
 use trialog_core::wire::sync_group_request::SyncGroupRequestAssignment;
@@ -199,7 +200,7 @@ impl GroupConsumer {
         self.has_loaded = true;
         self.phase = Phase::Stable;
         self.next_heartbeat = cx.now + self.settings.heartbeat_interval;
-        let lost: BTreeSet<_> = self.owned.keys().copied().collect();
+        let lost = set_of(self.owned.keys().copied());
         let lost: Vec<_> = lost.difference(&assignment).copied().collect();
         for tp in &lost {
             self.owned.remove(tp);

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::collect::set_of;
 use trialog_core::wire::{
     ApiKey, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, Str,
 };
@@ -216,7 +217,7 @@ impl Worker {
 
     /// Acknowledges, fetches, or does both.
     fn exchange(&mut self, cx: &mut Cx<'_>, common: &Common, link: &mut Link, visited: Partition) {
-        let here = BTreeSet::from_iter(
+        let here = set_of(
             self.assignment
                 .iter()
                 .copied()

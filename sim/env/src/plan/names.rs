@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use trialog_core::collect::set_of;
 use trialog_sim_base::ids::TopicNo;
 use trialog_sim_base::names::{topic_name, topic_number};
 
@@ -83,9 +84,8 @@ fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
 /// The named topics with their ids. A topic without an id has the first free one.
 fn take_topics(plan: &mut Value) -> Result<Vec<(String, TopicNo)>, PlanError> {
     let written_id = |topic: &Value| TopicNo::try_from(topic.get("id")?.as_u64()?).ok();
-    let used: BTreeSet<TopicNo> = items(plan.get_mut("topics"))
-        .filter_map(|topic| written_id(topic))
-        .collect();
+    let used: BTreeSet<TopicNo> =
+        set_of(items(plan.get_mut("topics")).filter_map(|topic| written_id(topic)));
     let mut free = (0..TopicNo::MAX).filter(|id| !used.contains(id));
     let mut named: Vec<(String, TopicNo)> = Vec::new();
     for (index, topic) in items(plan.get_mut("topics")).enumerate() {
@@ -128,7 +128,7 @@ fn take_racks(plan: &mut Value) -> Result<Vec<String>, PlanError> {
         .filter_map(Value::as_str)
         .map(str::to_owned)
         .collect();
-    if BTreeSet::from_iter(&names).len() < list.len() {
+    if set_of(&names).len() < list.len() {
         return Err(PlanError::new(
             "cluster.racks",
             "expected a count, or a list of unique names",

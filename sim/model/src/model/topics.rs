@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::collect::set_of;
 use trialog_core::config::{Config, log, table};
 use trialog_core::ids::{Offset, Uuid};
 use trialog_core::metadata::{Image, Resource};
@@ -217,7 +218,7 @@ impl Topics {
     /// The admin requests the creation of a topic.
     pub fn creating(&mut self, topic: TopicNo, name: &str, partitions: i32, rules: TopicRules) {
         self.declare_name(topic, name);
-        let mut requested = BTreeSet::from([partitions]);
+        let mut requested = set_of([partitions]);
         // CreatePartitions has no topic id, so a forwarded request for a deleted topic may reach the next topic of that name.
         if self.spread.is_some() {
             let late = self.admin.may_grow_to(name);

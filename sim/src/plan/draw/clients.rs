@@ -1,7 +1,6 @@
 //! Draws the clients. A plan that has a `clients` field gets only the clients that it lists.
 
-use std::collections::BTreeSet;
-
+use trialog_core::collect::set_of;
 use trialog_core::config::{Config, broker_key, topic_key};
 use trialog_core::wire::batch::Compression;
 use trialog_sim_base::choice::Draws;
@@ -266,7 +265,7 @@ fn draw_admin(cx: &Context<'_>, cluster: &Cluster, config: &Config) -> admin::Se
     let slowest = if cx.has_throttles(cluster) { 400 } else { 3000 };
     admin::Settings {
         interval: draws.pick(&[200, 800, slowest]) * MILLISECOND,
-        tasks: BTreeSet::from_iter(
+        tasks: set_of(
             tasks
                 .into_iter()
                 .filter_map(|(task, is_drawn)| (is_active && is_drawn).then_some(task)),

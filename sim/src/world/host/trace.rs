@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::collect::map_of;
 use trialog_sim_base::Subject;
 use trialog_sim_base::names::client_id;
 use trialog_sim_base::net::ClientId;
@@ -14,12 +15,12 @@ use super::Env;
 /// Removes the tracer, and returns its events.
 pub fn take_trace(env: &mut Env) -> Trace {
     let mut events = env.end_trace();
-    let labels: BTreeMap<String, String> = env
-        .host
-        .clients
-        .iter()
-        .map(|(client, _)| (client_id(client), label(env, client)))
-        .collect();
+    let labels: BTreeMap<String, String> = map_of(
+        env.host
+            .clients
+            .iter()
+            .map(|(client, _)| (client_id(client), label(env, client))),
+    );
     for client in events.iter_mut().filter_map(|event| event.client.as_mut()) {
         if let Some(label) = labels.get(client) {
             client.clone_from(label);

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::collect::set_of;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::Image;
 use trialog_core::wire::Str;
@@ -26,7 +27,7 @@ impl Racks {
                     .replicas
                     .iter()
                     .filter_map(|id| image.brokers.get(id)?.rack.clone());
-                let racks: BTreeSet<Str> = racks.collect();
+                let racks: BTreeSet<Str> = set_of(racks);
                 self.have_changed |= *self
                     .first_seen
                     .entry((topic.id, *index))

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use trialog_core::collect::set_of;
 use trialog_core::coordinator::partition_for;
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -442,14 +443,12 @@ impl Exchange<'_> {
         let (_, response) = self.decode::<DescribeTransactionsRequest>()?;
         response.transaction_states.iter().find_map(|described| {
             let topics = described.topics.iter();
-            let partitions: BTreeSet<PartitionName> = topics
-                .flat_map(|topic| {
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|index| (topic.topic.clone(), *index))
-                })
-                .collect();
+            let partitions: BTreeSet<PartitionName> = set_of(topics.flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|index| (topic.topic.clone(), *index))
+            }));
             let is_described = |state: &State| {
                 described.transaction_state == state.status.name()
                     && (described.producer_id, described.producer_epoch) == state.producer

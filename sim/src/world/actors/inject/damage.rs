@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_core::collect::set_of;
 use trialog_core::event::Event as NodeEvent;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
@@ -353,5 +354,5 @@ fn logs(snapshot: &Snapshot) -> BTreeSet<String> {
             Some(Kind::PartitionFolder | Kind::MetadataFolder)
         )
     });
-    BTreeSet::from_iter(folders.map(|(path, _)| path.trim_end_matches('/').to_owned()))
+    set_of(folders.map(|(path, _)| path.trim_end_matches('/').to_owned()))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_core::collect::{map_of, set_of};
 use trialog_core::config::broker_key;
 use trialog_core::wire::Str;
 use trialog_core::wire::streams_group_describe_response::DescribedGroup;
@@ -73,7 +74,7 @@ impl Streams {
     }
 
     fn check_targets(&self, tasks: &AllTasks, standbys: usize) -> Result<(), String> {
-        let processes = BTreeSet::from_iter(self.members.values().map(|member| &member.process));
+        let processes = set_of(self.members.values().map(|member| &member.process));
         let (mut found, mut in_process) = (BTreeMap::<_, [usize; 2]>::new(), BTreeSet::new());
         for (id, member) in &self.members {
             for task in &member.target {
@@ -95,7 +96,7 @@ impl Streams {
             }
         }
         let standbys = standbys.min(processes.len() - 1);
-        let expected = BTreeMap::from_iter(
+        let expected = map_of(
             tasks
                 .iter()
                 .map(|(id, has_state)| (id, [1, standbys * usize::from(*has_state)])),
