@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use trialog_core::ids::Uuid;
-use trialog_core::wire::metadata_response::MetadataResponseTopic;
+use trialog_core::wire::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 
@@ -19,24 +19,67 @@ const VISIT_DURATION: u64 = 400 * MILLISECOND;
 /// Nanoseconds that a consumer reads its preferred replica before it returns to the leader (`metadata.max.age.ms`).
 const PREFERENCE_DURATION: u64 = 4000 * MILLISECOND;
 
-/// A client's cache of partition leaders.
-#[derive(Clone, Debug, Default)]
-pub struct Leaders {
-    /// The leader and leader epoch of each partition.
-    known: BTreeMap<TopicPartition, (i32, i32)>,
+/// A client's cache of partition leaders. `P` identifies a partition.
+#[derive(Clone, Debug)]
+pub struct Leaders<P = TopicPartition> {
+    /// The leader (-1 for none) and leader epoch of each partition.
+    known: BTreeMap<P, (i32, i32)>,
     /// The topic id and the highest leader epoch seen for each partition. An isolated node reports older epochs, and may still consider itself
     /// the leader. Empty for Metadata versions that lack either field.
-    newest: BTreeMap<TopicPartition, (Uuid, i32)>,
+    newest: BTreeMap<P, (Uuid, i32)>,
     /// The preferred read replica of each partition, and when the preference expires. It overrides the leader.
-    preferred: BTreeMap<TopicPartition, (i32, u64)>,
+    preferred: BTreeMap<P, (i32, u64)>,
     /// The last node that it tried to connect to.
     last: i32,
     /// The time from which it may move to the next node.
     stays_until: u64,
 }
 
+impl<P> Default for Leaders<P> {
+    fn default() -> Self {
+        Leaders {
+            known: BTreeMap::new(),
+            newest: BTreeMap::new(),
+            preferred: BTreeMap::new(),
+            last: 0,
+            stays_until: 0,
+        }
+    }
+}
+
+impl<P: Ord + Copy> Leaders<P> {
+    /// Caches the leader of a partition, whatever its epoch.
+    pub fn insert(&mut self, partition: P, metadata: &MetadataResponsePartition) {
+        self.known
+            .insert(partition, (metadata.leader_id, metadata.leader_epoch));
+    }
+
+    /// The node that leads a partition, or its preferred replica.
+    #[must_use]
+    pub fn of(&self, partition: P) -> Option<i32> {
+        let (leader, _) = self.entry(partition)?;
+        Some(
+            self.preferred
+                .get(&partition)
+                .map_or(leader, |(node, _)| *node),
+        )
+    }
+
+    /// The cached partitions, with or without a leader.
+    pub fn partitions(&self) -> impl Iterator<Item = P> {
+        self.known.keys().copied()
+    }
+
+    fn entry(&self, partition: P) -> Option<(i32, i32)> {
+        self.known
+            .get(&partition)
+            .copied()
+            .filter(|(leader, _)| *leader >= 0)
+    }
+}
+
 impl Leaders {
-    /// Applies a topic's metadata. Leaderless partitions are forgotten, and older leader epochs are ignored, as in the Java client.
+    /// Applies a topic's metadata. Older leader epochs are ignored, as in the Java client.
     pub fn learn(&mut self, topic: TopicNo, metadata: &MetadataResponseTopic) {
         let has_ids = metadata.topic_id != Uuid::default();
         for partition in &metadata.partitions {
@@ -50,12 +93,7 @@ impl Leaders {
                 }
                 *newest = this;
             }
-            match partition.leader_id >= 0 {
-                true => self
-                    .known
-                    .insert(tp, (partition.leader_id, partition.leader_epoch)),
-                false => self.known.remove(&tp),
-            };
+            self.insert(tp, partition);
         }
     }
 
@@ -63,13 +101,6 @@ impl Leaders {
     #[must_use]
     pub fn tracks_epoch(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
         cx.nodes == 1 || self.newest.contains_key(&tp)
-    }
-
-    /// The node that leads a partition, or its preferred replica.
-    #[must_use]
-    pub fn of(&self, tp: TopicPartition) -> Option<i32> {
-        let leader = self.known.get(&tp)?.0;
-        Some(self.preferred.get(&tp).map_or(leader, |(node, _)| *node))
     }
 
     /// The leader has sent the consumer to the replica on `node` (KIP-392).
@@ -97,8 +128,8 @@ impl Leaders {
     /// A consumer's `current_leader_epoch`. It makes a node in another epoch reject the request, where a follower would return fewer records.
     #[must_use]
     pub fn epoch_of(&self, cx: &Cx<'_>, tp: TopicPartition) -> i32 {
-        let known = self.known.get(&tp).filter(|_| cx.nodes > 1);
-        known.map_or(-1, |(_, epoch)| *epoch)
+        let known = self.entry(tp).filter(|_| cx.nodes > 1);
+        known.map_or(-1, |(_, epoch)| epoch)
     }
 
     /// Forgets a partition's leader, after that node failed a request for it.
@@ -109,7 +140,7 @@ impl Leaders {
     /// Whether the partition's leader is known.
     #[must_use]
     pub fn knows(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
-        cx.nodes == 1 || self.known.contains_key(&tp)
+        cx.nodes == 1 || self.entry(tp).is_some()
     }
 
     /// Whether `session` is connected to the node that serves the partition.

@@ -11,7 +11,7 @@ use trialog_core::wire::{
 };
 use trialog_sim_base::net::ToClient;
 
-use super::{Coordinator, coordinator_node, metadata_request};
+use super::{Coordinator, Leaders, coordinator_node, metadata_request};
 use crate::session::{Session, SessionEvent};
 use crate::{Cx, Line, Profile};
 
@@ -64,8 +64,7 @@ pub struct Link<P> {
     pub routing: P,
     session: Session<Tag>,
     topic_ids: BTreeMap<Str, Uuid>,
-    /// -1 for a partition without a leader.
-    leaders: BTreeMap<Partition, i32>,
+    leaders: Leaders<Partition>,
     coordinators: BTreeMap<Coordinator, i32>,
     /// No request is sent before this time.
     resume_at: u64,
@@ -77,7 +76,7 @@ impl<P: Routing> Link<P> {
             routing,
             session: Session::on(line, profile),
             topic_ids: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            leaders: Leaders::default(),
             coordinators: BTreeMap::new(),
             resume_at: 0,
         }
@@ -141,15 +140,12 @@ impl<P: Routing> Link<P> {
     /// The partitions of a topic; none if it is unknown.
     pub fn partitions(&self, topic: &str) -> Vec<Partition> {
         let id = self.id_of(topic);
-        let all = self.leaders.keys().copied();
+        let all = self.leaders.partitions();
         all.filter(|(topic, _)| Some(*topic) == id).collect()
     }
 
     pub fn leader(&self, partition: Partition) -> Option<i32> {
-        self.leaders
-            .get(&partition)
-            .copied()
-            .filter(|node| *node >= 0)
+        self.leaders.of(partition)
     }
 
     pub fn coordinator(&self, coordinator: &Coordinator) -> Option<i32> {
@@ -161,13 +157,13 @@ impl<P: Routing> Link<P> {
         let id = topic.topic_id;
         for partition in topic.partitions {
             self.leaders
-                .insert((id, partition.partition_index), partition.leader_id);
+                .insert((id, partition.partition_index), &partition);
         }
         self.topic_ids.extend(topic.name.map(|name| (name, id)));
     }
 
     pub fn forget_leaders(&mut self) {
-        self.leaders.clear();
+        self.leaders = Leaders::default();
     }
 
     pub fn forget_coordinators(&mut self) {
