@@ -73,11 +73,7 @@ impl Http {
                 .enable_all()
                 .build()
                 .map_err(|error| error.to_string())?;
-            let body =
-                runtime.block_on(async { self.read_body(self.send(url, form).await?).await });
-            // A name lookup that has timed out may still be running.
-            runtime.shutdown_background();
-            body
+            runtime.block_on(async { self.read_body(self.send(url, form).await?).await })
         };
         // A node loads its first keys inside its own runtime, where no other runtime can start.
         std::thread::scope(|scope| {
@@ -99,6 +95,12 @@ impl Http {
         } else {
             trialog_tls::config_without_trust()
         };
+        // As in Java, the connect timeout applies to each address, and not to the name lookup.
+        // reqwest divides its timeout among the addresses.
+        let addresses = url
+            .socket_addrs(|| None)
+            .map_err(|error| error.to_string())?;
+        let connect_timeout = self.connect_timeout.saturating_mul(addresses.len() as u32);
         let connected = Arc::new(Notify::new());
         // The read timeout of reqwest would also limit the time to connect.
         let read_timeout = async {
@@ -114,7 +116,8 @@ impl Http {
             .http1_title_case_headers()
             .http1_max_headers(128)
             .user_agent("trialog")
-            .connect_timeout(self.connect_timeout)
+            .resolve_to_addrs(url.host_str().unwrap_or_default(), &addresses)
+            .connect_timeout(connect_timeout)
             .connector_layer(MapResponseLayer::new(move |connection| {
                 notify.notify_one();
                 connection

@@ -1,7 +1,7 @@
 //! `trialog perf`: what it counts, and which topics it writes and deletes. No test checks a speed.
 
 use serde_json::{Value, json};
-use trialog_tests::broker::{Setup, target};
+use trialog_tests::broker::{Kind, Setup, binary, target};
 use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{Cluster, until};
 
@@ -46,6 +46,18 @@ fn a_cluster_is_measured_on_a_temporary_topic() {
     cli.spawn("perf -p 1 --producers 1 --batch-size 2MB")
         .fails(1, "MESSAGE_TOO_LARGE");
     assert_nothing_is_left(&cli);
+}
+
+#[test]
+fn start_and_perf_warn_unless_they_are_a_release_build() {
+    const WARNING: &str = "not a release build";
+    let is_debug = binary().parent().is_some_and(|dir| dir.ends_with("debug"));
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, PROPERTIES);
+    let mut perf = Cli(broker.bootstrap()).spawn("perf --existing-topic t");
+    perf.fails(1, "does not exist");
+    assert_eq!(perf.stderr().contains(WARNING), is_debug);
+    let log = std::fs::read_to_string(broker.log_path()).unwrap();
+    assert_eq!(log.contains(WARNING), is_debug);
 }
 
 /// This broker grants no fetch session, and compresses the batches.

@@ -41,7 +41,7 @@ fn recorded(home: &Path, arguments: &[&str]) -> (PathBuf, u64) {
     });
     assert!(load.acknowledged() > 100, "a load: {}", load.acknowledged());
     let mut running = setup.start();
-    // This only adds reads to the second recording; tests/clients/kill.rs checks the records.
+    // This only adds reads to the second recording; tests/tests/nodes/kill.rs checks the records.
     load.check(&mut running.client());
     let found = running.client().read_all(CANARY, 0).expect("records");
     assert_eq!(found.len(), 20);
