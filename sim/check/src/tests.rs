@@ -3,6 +3,13 @@
 use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::Compression;
+use trialog_sim_base::ids::{Bounds, TopicPartition, next_of_name};
+use trialog_sim_base::records::{Polled, RecordId};
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::lookup::{Lookup, Target};
+use trialog_sim_model::observation::{Checks, Poll};
+use trialog_sim_model::topics::TopicRules;
+use trialog_sim_model::{NodeView, derived};
 
 use super::*;
 
@@ -463,7 +470,7 @@ fn retention_deletes_only_by_time_or_size() {
     let (mut checker, ids) = with_rules(by_time, Compression::None, 3);
     poll(&mut checker, 0, 3, &ids);
     let mut soon = checker.clone();
-    soon.broker_wall(1100);
+    soon.clocks.note_wall(1100);
     soon.check_log_start("c0", T, 1, Bounds::default());
     assert_eq!(
         violated(&soon),
@@ -616,7 +623,7 @@ fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
     assert_eq!(late.violation(), None);
     let mut by_id = checker.clone();
     let sent = by_id.sends(ids[0].producer, T, 102, 20);
-    by_id.attempts(&[sent], false);
+    by_id.producers.attempts(&[sent], false);
     read(&mut by_id, sent, 102);
     assert_eq!(violated(&by_id), Some(Invariant::Altered));
     read(&mut checker, ids[0], 100);

@@ -361,6 +361,7 @@ mod tests {
 
     use trialog_core::node::api_table;
     use trialog_core::wire::{self, Message, Reader, RequestHeader};
+    use trialog_sim_base::message;
     use trialog_sim_check::authorization::{Case, Rights, row};
 
     use super::*;

@@ -53,8 +53,8 @@ fn start_and_perf_warn_unless_they_are_a_release_build() {
     const WARNING: &str = "not a release build";
     let is_debug = binary().parent().is_some_and(|dir| dir.ends_with("debug"));
     let (_home, broker) = Setup::serve_with(Kind::Trialog, PROPERTIES);
-    let mut perf = Cli(broker.bootstrap()).spawn("perf --existing-topic t");
-    perf.fails(1, "does not exist");
+    let mut perf = Cli(broker.bootstrap()).spawn(&format!("perf -p 1 {HUNDRED}"));
+    assert_eq!(perf.wait(), 0, "{}", perf.stderr());
     assert_eq!(perf.stderr().contains(WARNING), is_debug);
     let log = std::fs::read_to_string(broker.log_path()).unwrap();
     assert_eq!(log.contains(WARNING), is_debug);

@@ -7,6 +7,9 @@ use trialog_tls::{Listener, Stream};
 
 use super::*;
 
+const HOST: &str = "127.0.0.1";
+const USER: &str = "u:p";
+
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net/tls/fixtures");
 
 /// Returns the port of a server for one connection.
@@ -83,7 +86,7 @@ fn an_endless_body_is_truncated() {
         socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         io::copy(&mut io::repeat(b' '), &mut socket).map(drop)
     });
-    let body = client("ca").fetch(&format!("http://127.0.0.1:{port}"), None);
+    let body = client("ca").fetch(&format!("http://{HOST}:{port}"), None);
     assert_eq!(body.unwrap().len(), BYTES_MAX);
 }
 
@@ -99,7 +102,7 @@ fn a_silent_server_times_out() {
             socket.write_all(start.as_bytes())?;
             socket.read_to_end(&mut Vec::new()).map(drop)
         });
-        let result = http.fetch(&format!("http://127.0.0.1:{port}"), None);
+        let result = http.fetch(&format!("http://{HOST}:{port}"), None);
         assert_eq!(result, Err(READ_TIMED_OUT.into()));
     }
 }
@@ -126,7 +129,7 @@ async fn a_form_is_posted_only_to_a_trusted_server() {
             fields: vec![("scope", "a b"), ("c", "d_e")],
         };
         client(authority).fetch(
-            &format!("https://u:p@127.0.0.1:{port}/token?q"),
+            &format!("https://{USER}@{HOST}:{port}/token?q"),
             Some(&form),
         )
     };
