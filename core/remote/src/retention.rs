@@ -16,13 +16,15 @@ use crate::segment::Segment;
 ///
 /// An offset without a copy proves nothing, because the catalog may be outdated or may have lost
 /// records. It takes a recorded deletion, or leader epochs that were trimmed.
+///
+/// `range` begins at the log start. The search begins at `start`, which retention may have moved.
 pub fn surviving_start(
     log: &RemoteLog,
     epochs: &Epochs,
     lost_start: Option<Offset>,
     range: Range<Offset>,
+    mut start: Offset,
 ) -> Offset {
-    let mut start = range.start;
     while let Some(hole) = first_hole(log, start..range.end) {
         let has_later_copy = log.above(hole.end).any(Segment::is_finished);
         // Epochs that begin at the log start may never have been trimmed.
@@ -117,7 +119,11 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
     );
     let unknown = RemoteLog::default();
     let remote = catalog.of(&view).unwrap_or(&unknown);
-    let start = surviving_start(remote, epochs, view.lost_start, view.log_start..view.start);
+    let skip_deleted = |from: Offset| {
+        let range = view.log_start..view.start;
+        surviving_start(remote, epochs, view.lost_start, range, from)
+    };
+    let start = skip_deleted(view.log_start);
     let start = mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
     let chain = if view.config.delete {
         retained(remote, epochs, start..view.start)
@@ -139,7 +145,11 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .and_then(|limit| expired_by_size(&chain, local, limit));
     let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
     let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.now.wall.0.saturating_sub(ms)));
-    let start = by_size.max(by_time).map_or(start, |end| end.max(start));
+    // This cannot wait for the next run: once the log starts at the last deleted record, its epochs
+    // no longer show that they were trimmed.
+    let start = by_size
+        .max(by_time)
+        .map_or(start, |end| skip_deleted(end.max(start)));
     if start > view.log_start {
         ctx.logs.store.delete_records(ctx.cx, log, start).ok()?;
     }
@@ -183,7 +193,7 @@ mod tests {
         let mut epochs = epochs(&[(0, first)]);
         epochs.truncate_start(from);
         let lost_start = checkpoint.is_none().then_some(Offset(first));
-        surviving_start(log, &epochs, lost_start, from..Offset(30)).0
+        surviving_start(log, &epochs, lost_start, from..Offset(30), from).0
     }
 
     #[test]
