@@ -23,7 +23,7 @@ use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
-use crate::world::actors::tiering::Tiering;
+use crate::world::actors::tiering::{StoreOperator, Tiering};
 use crate::world::host::{Env, Simulation};
 
 /// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
@@ -272,8 +272,11 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&
         let Some((at, event)) = env.queue.pop() else {
             return;
         };
-        // The clients and faults have ended, but the object store still responds.
-        if event.process().is_none() && !env.is_timer_of::<Tiering>(&event) {
+        // The clients and faults have ended, but the object store still responds. Its operator
+        // still works too: a restored replica may need lost objects that no other replica did.
+        let is_of_store =
+            env.is_timer_of::<Tiering>(&event) || env.is_timer_of::<StoreOperator>(&event);
+        if event.process().is_none() && !is_of_store {
             continue;
         }
         env.handle(at, event);
