@@ -50,7 +50,11 @@ fn order_violation(
                 && (model.topics.rules(tp.topic).compact || model.partitions.kept_from(tp) > 0)
         };
         match last.insert(id.producer, (id.nth, offset)) {
-            Some((nth, before)) if nth > id.nth && !is_retry_of(nth) => {
+            Some((nth, before))
+                if nth > id.nth
+                    && !is_retry_of(nth)
+                    && !model.may_have_deleted_original(tp, id, before) =>
+            {
                 return Some(format!(
                     "{tp}: {id} at {offset} comes after p{}#{nth} at {before}",
                     id.producer,

@@ -39,6 +39,34 @@ impl Model {
         (known.count() as i64) < start - first
     }
 
+    /// Whether a retry may have duplicated the idempotent record `id`, after an attempt below
+    /// `offset` was deleted unread.
+    ///
+    /// A leader that has forgotten the producer appends its retries again. A follower that has not
+    /// then remembers batches of both attempts, and later acknowledges each with the oldest match
+    /// (Kafka's `ProducerStateEntry.findDuplicateBatch`). So the offsets can be out of order.
+    #[must_use]
+    pub fn may_have_deleted_original(&self, tp: TopicPartition, id: RecordId, offset: i64) -> bool {
+        let Some(partition) = self.partitions.get(&tp) else {
+            return false;
+        };
+        let producer = &self.producers.all()[id.producer as usize];
+        let first = producer.sends[..id.nth as usize]
+            .iter()
+            .rev()
+            .filter(|send| send.to == tp)
+            .find_map(|send| send.first_offset)
+            .map_or(0, |predecessor| predecessor + 1);
+        let known = partition
+            .known()
+            .filter(|(at, _)| (first..offset).contains(at));
+        let has_unread_offset = (known.count() as i64) < offset - first;
+        producer.idempotent
+            && producer.sends[id.nth as usize].attempts > 1
+            && has_unread_offset
+            && self.may_be_forgotten(tp, offset)
+    }
+
     /// Whether the next leader may lack the producer state of the record at `offset`. As in Kafka, a follower that replicates a log after the
     /// record was deleted learns only of the remaining batches.
     pub(super) fn may_be_forgotten(&self, tp: TopicPartition, offset: i64) -> bool {
