@@ -118,6 +118,12 @@ impl Retention {
         }
         if is_tiered {
             let view = node_view.node()?.store().view(replica?.log)?;
+            // The segment goes once the new log start is checkpointed, which needs free space. Kafka
+            // takes the directory offline instead: `CheckpointFileWithFailureHandler.write`.
+            let contended_until = node_view.machines[node_view.machine].contended_until;
+            if *end <= view.log_start.0 && model.now < contended_until {
+                return None;
+            }
             let local = |name: &str| {
                 value(name)
                     .or_else(|| model.topics.default_of(name)?.parse().ok())

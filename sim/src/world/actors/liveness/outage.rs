@@ -45,7 +45,10 @@ pub fn begin_outage(env: &mut Env, fault: &PlannedFault) -> Vec<MachineId> {
             Fault::LastingIsolation => isolate(env, victim, INDEFINITELY),
             Fault::LastingSlowness => slow_down(env, victim),
             Fault::LastingDiskFull => env.machines[victim].disk.set_full(true),
-            Fault::LastingReserveGone => env.machines[victim].disk.set_contended(),
+            Fault::LastingReserveGone => {
+                env.machines[victim].disk.set_contended();
+                env.machines[victim].contended_until = env.now + INDEFINITELY;
+            }
             Fault::LastingDiskFreeze | Fault::LastingDiskHang => stall_disk(env, victim, fault),
             Fault::LastingStop => {
                 env.with(|handovers: &mut Handovers, env| handovers.expect_handover(env, victim));
