@@ -22,12 +22,16 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
+/// The ListOffsets timestamp for the high watermark.
+const LATEST: i64 = -1;
 
 /// A request to a leader of the metadata topic.
 #[derive(Clone, Debug)]
 pub enum InFlight {
-    /// When it was sent, and the offset of each partition.
-    Fetch(Instant, BTreeMap<usize, Offset>),
+    /// When it was sent, and the offset and leader epoch of each partition.
+    Fetch(Instant, BTreeMap<usize, (Offset, i32)>),
+    /// When it was sent, and the leader epoch of each partition.
+    Latest(Instant, BTreeMap<usize, i32>),
     LogStart(usize),
 }
 
@@ -149,34 +153,48 @@ impl Consumer {
                 timestamp: EARLIEST,
                 ..Default::default()
             }];
-            let topics = vec![ListOffsetsTopic {
-                name: METADATA_TOPIC.into(),
-                partitions,
-                ..Default::default()
-            }];
-            let request = ListOffsetsRequest {
-                replica_id: -1,
-                topics,
-                ..Default::default()
-            };
+            let request = list_offsets(partitions);
             return self
                 .peers
                 .send(ctx.cx, leader, request, timeout, InFlight::LogStart(shard));
         }
-        let offsets: BTreeMap<usize, Offset> =
-            map_of(shards.iter().map(|shard| (*shard, self.feeds[*shard].next)));
-        let partitions = offsets.iter().map(|(shard, offset)| FetchPartition {
-            partition: *shard as i32,
-            fetch_offset: offset.0,
-            current_leader_epoch: ctx
-                .logs
-                .image
-                .topics
-                .partition(self.topic, *shard as i32)
-                .map_or(-1, |state| state.leader_epoch.0),
-            partition_max_bytes: crate::feed::READ_BYTES.cast_signed(),
-            ..Default::default()
-        });
+        let epoch_of = |shard: usize| {
+            let state = ctx.logs.image.topics.partition(self.topic, shard as i32);
+            state.map_or(-1, |state| state.leader_epoch.0)
+        };
+        let mut unconfirmed = BTreeMap::new();
+        for &shard in shards {
+            if std::mem::take(&mut self.feeds[shard].needs_confirmation) {
+                unconfirmed.insert(shard, epoch_of(shard));
+            }
+        }
+        if !unconfirmed.is_empty() {
+            let partitions = unconfirmed
+                .iter()
+                .map(|(shard, epoch)| ListOffsetsPartition {
+                    partition_index: *shard as i32,
+                    current_leader_epoch: *epoch,
+                    timestamp: LATEST,
+                    ..Default::default()
+                });
+            let request = list_offsets(partitions.collect());
+            let waiter = InFlight::Latest(ctx.now(), unconfirmed);
+            return self.peers.send(ctx.cx, leader, request, timeout, waiter);
+        }
+        let offsets = map_of(
+            shards
+                .iter()
+                .map(|&shard| (shard, (self.feeds[shard].next, epoch_of(shard)))),
+        );
+        let partitions = offsets
+            .iter()
+            .map(|(shard, (offset, epoch))| FetchPartition {
+                partition: *shard as i32,
+                fetch_offset: offset.0,
+                current_leader_epoch: *epoch,
+                partition_max_bytes: crate::feed::READ_BYTES.cast_signed(),
+                ..Default::default()
+            });
         let request = FetchRequest {
             max_wait_ms: WAIT_MAX.min(ctx.timeout() / 4).as_millis() as i32,
             min_bytes: 1,
@@ -216,6 +234,19 @@ impl Consumer {
                     }
                 }
             }
+            InFlight::Latest(sent_at, epochs) => {
+                let topic = response
+                    .and_then(|response| response.read::<ListOffsetsRequest>()?.topics.pop());
+                for result in topic.into_iter().flat_map(|topic| topic.partitions) {
+                    let shard = result.partition_index as usize;
+                    if result.error_code == ErrorCode::NONE
+                        && let Some((feed, epoch)) =
+                            self.feeds.get_mut(shard).zip(epochs.get(&shard))
+                    {
+                        feed.on_confirmed(*epoch, Offset(result.offset), sent_at);
+                    }
+                }
+            }
             InFlight::Fetch(sent_at, offsets) => {
                 let topics = response
                     .and_then(|response| response.read::<FetchRequest>())
@@ -226,7 +257,7 @@ impl Consumer {
                         .flat_map(|topic| topic.partitions)
                         .map(|data| (data.partition_index, data)),
                 );
-                for (shard, offset) in offsets {
+                for (shard, (offset, epoch)) in offsets {
                     let Some(feed) = self
                         .feeds
                         .get_mut(shard)
@@ -236,7 +267,7 @@ impl Consumer {
                     };
                     match results.remove(&(shard as i32)) {
                         Some(data) if data.error_code == ErrorCode::NONE => {
-                            feed.note_high_watermark(Offset(data.high_watermark), sent_at);
+                            feed.on_fetched(epoch, Offset(data.high_watermark), sent_at);
                             feed.on_records(ctx, &data.records.unwrap_or_default());
                         }
                         failed => {
@@ -255,4 +286,17 @@ impl Consumer {
 fn is_current(ctx: &Context, feed: &Feed) -> bool {
     feed.current_at
         .is_some_and(|at| ctx.now().since(at) < ctx.timeout())
+}
+
+fn list_offsets(partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest {
+    let topics = vec![ListOffsetsTopic {
+        name: METADATA_TOPIC.into(),
+        partitions,
+        ..Default::default()
+    }];
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics,
+        ..Default::default()
+    }
 }

@@ -28,6 +28,10 @@ pub struct Feed {
     pub retry_at: Instant,
     /// The last known high watermark, and when it was requested.
     target: Option<(Offset, Instant)>,
+    /// The last leader epoch in which the leader has confirmed that it knows the high watermark.
+    confirmed_epoch: Option<i32>,
+    /// The next request is a ListOffsets for that confirmation.
+    pub needs_confirmation: bool,
     has_started: bool,
     waiting: Option<Ticket>,
     /// The batches that are being checked.
@@ -51,7 +55,25 @@ impl Feed {
         }
     }
 
-    pub fn note_high_watermark(&mut self, offset: Offset, requested_at: Instant) {
+    /// The leader of `epoch` has sent this high watermark in a Fetch response.
+    ///
+    /// A new leader's can be too low. For example, a restarted one has 341 records, and reports 0
+    /// until its followers have fetched. A replay up to 0 lacks copies, so it must not count as
+    /// current. ListOffsets fails for as long as that can happen (KIP-207).
+    pub fn on_fetched(&mut self, epoch: i32, high_watermark: Offset, requested_at: Instant) {
+        self.needs_confirmation = self.confirmed_epoch != Some(epoch);
+        if !self.needs_confirmation {
+            self.note_high_watermark(high_watermark, requested_at);
+        }
+    }
+
+    /// The leader of `epoch` has returned its latest offset.
+    pub fn on_confirmed(&mut self, epoch: i32, latest: Offset, requested_at: Instant) {
+        self.confirmed_epoch = Some(epoch);
+        self.note_high_watermark(latest, requested_at);
+    }
+
+    fn note_high_watermark(&mut self, offset: Offset, requested_at: Instant) {
         self.target = Some((offset, requested_at));
         if self.next >= offset {
             self.current_at = Some(requested_at);
@@ -148,7 +170,8 @@ impl Feed {
             self.restart_at(view.start);
         }
         self.is_out_of_range = false;
-        self.note_high_watermark(committed, ctx.now());
+        // An earlier leader may have committed all that precedes this epoch.
+        self.note_high_watermark(committed.max(partition.epoch_start()), ctx.now());
         if self.next < committed && ctx.has_reached(self.retry_at) {
             self.waiting = Some(ctx.read(log, self.next..committed, READ_BYTES));
         }
@@ -177,4 +200,32 @@ impl Feed {
 /// The snapshots are in the directory of the cluster's metadata log, which every broker has.
 fn snapshot_log(ctx: &Context) -> Option<LogId> {
     ctx.logs.store.find(Uuid::METADATA_TOPIC, PartitionIndex(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_new_leaders_high_watermark_counts_only_once_it_is_confirmed() {
+        let at = |seconds| Instant::default() + Duration::from_secs(seconds);
+        let mut feed = Feed::default();
+        feed.on_fetched(5, Offset(0), at(1));
+        assert_eq!((feed.current_at, feed.needs_confirmation), (None, true));
+        feed.on_confirmed(5, Offset(341), at(2));
+        assert_eq!(feed.current_at, None);
+        feed.next = Offset(341);
+        feed.on_fetched(5, Offset(341), at(3));
+        assert_eq!(
+            (feed.current_at, feed.needs_confirmation),
+            (Some(at(3)), false)
+        );
+        feed.on_fetched(6, Offset(341), at(4));
+        assert_eq!(
+            (feed.current_at, feed.needs_confirmation),
+            (Some(at(3)), true)
+        );
+    }
 }
