@@ -15,7 +15,7 @@ HOSTS = "127.0.0.1 localhost kafka\n"
 DEVICES = """
 mkdir -p dev proc
 mount -t proc proc proc
-for device in null urandom; do touch dev/$device; mount --bind /dev/$device dev/$device; done
+for device in null random urandom; do touch dev/$device; mount --bind /dev/$device dev/$device; done
 """
 
 
