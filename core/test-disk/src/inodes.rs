@@ -54,6 +54,7 @@ impl File {
 
 pub(crate) fn apply(bytes: &mut Vec<u8>, change: &Change) {
     match change {
+        Change::Write(_, data) if data.is_empty() => {}
         Change::Write(at, data) => {
             let end = at + data.len();
             if bytes.len() < end {

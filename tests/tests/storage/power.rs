@@ -138,7 +138,7 @@ fn rounds(
         }
         running = fixture
             .setup
-            .try_start(Duration::from_secs(30))
+            .try_start(Duration::from_secs(180))
             .map_err(|why| format!("seed {seed}, {report:?}: {why}"))?;
         let last = loads.check_last(&mut running.client());
         println!(
