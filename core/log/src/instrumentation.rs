@@ -139,6 +139,8 @@ trialog_base::mutants! {
     TrustIndexFilesOfRecoverySnapshot = 424,
     TrustOmittedIndexEntries = 425,
     TakeLostBatchesForCompacted = 497,
+    TruncateClosedSegmentAsTorn = 555,
+    ForgetLostStart = 556,
     TakeLostSegmentForDeleted = 498,
     OpenWithoutEpochs = 499,
     AdoptUnknownEpoch = 500,

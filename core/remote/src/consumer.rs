@@ -17,6 +17,7 @@ use trialog_wire::{ErrorCode, FetchRequest, ListOffsetsRequest};
 use crate::catalog::{Catalog, PartitionKey};
 use crate::context::Context;
 use crate::feed::Feed;
+use crate::instrumentation::Mutant;
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -268,6 +269,11 @@ impl Consumer {
                     match results.remove(&(shard as i32)) {
                         Some(data) if data.error_code == ErrorCode::NONE => {
                             feed.on_fetched(epoch, Offset(data.high_watermark), sent_at);
+                            if feed.needs_confirmation
+                                && ctx.cx.mutants.has(Mutant::TrustNewLeadersHighWatermark)
+                            {
+                                feed.on_confirmed(epoch, Offset(data.high_watermark), sent_at);
+                            }
                             feed.on_records(ctx, &data.records.unwrap_or_default());
                         }
                         failed => {

@@ -12,7 +12,7 @@ use trialog_wire::{Parts, RemoteLogRecord};
 use crate::binding::STAMP_SHARD;
 use crate::catalog::{Catalog, PartitionKey};
 use crate::context::{Completion, Context, Ticket};
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 
 /// One step applies the records of one read.
 pub const READ_BYTES: u32 = 128 << 10;
@@ -171,7 +171,9 @@ impl Feed {
         }
         self.is_out_of_range = false;
         // An earlier leader may have committed all that precedes this epoch.
-        self.note_high_watermark(committed.max(partition.epoch_start()), ctx.now());
+        let end = committed.max(partition.epoch_start());
+        let end = (ctx.cx.mutants).instead(Mutant::TrustNewLeadersHighWatermark, end, || committed);
+        self.note_high_watermark(end, ctx.now());
         if self.next < committed && ctx.has_reached(self.retry_at) {
             self.waiting = Some(ctx.read(log, self.next..committed, READ_BYTES));
         }

@@ -20,6 +20,7 @@ trialog_base::mutants! {
     BindFirstStoreAlone = 524,
     FinishUploadsInAnyOrder = 525,
     RestoreWithoutFindingCopies = 529,
+    TrustNewLeadersHighWatermark = 554,
 }
 
 trialog_base::marks! {

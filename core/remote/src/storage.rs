@@ -144,6 +144,11 @@ impl RemoteStorage {
         self.work.consumer.offsets()
     }
 
+    /// The replay of a partition of the metadata topic has all that was committed at this time.
+    pub fn replayed_at(&self, shard: usize) -> Option<Instant> {
+        self.work.consumer.replayed_at(shard)
+    }
+
     /// The id of each remote segment, with Kafka's number for its state.
     pub fn segment_states(&self) -> impl Iterator<Item = (Uuid, i8)> {
         self.work

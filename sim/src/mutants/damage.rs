@@ -4,6 +4,10 @@ bank! {
     /// A closed segment that is missing, or has lost its last batches, passes for a compacted one.
     TakeLostBatchesForCompacted: on storage [Lost],
 
+    /// Recovery takes a corrupt batch in a closed segment for a torn write.
+    TruncateClosedSegmentAsTorn: on storage [Lost]
+        missed "the journal or the recovery point must be damaged together with the segment; a unit test covers it",
+
     /// A missing first segment passes for one that retention has deleted.
     TakeLostSegmentForDeleted: on storage [Lost],
 

@@ -48,6 +48,11 @@ bank! {
     RestoreWithoutFindingCopies: on 3 [Tiered],
     /// A broker binds the cluster to a first store that no other broker has seen.
     BindFirstStoreAlone: on 3 [Tiered],
+    /// The remote metadata counts as current at a new leader's high watermark, which can be too low.
+    TrustNewLeadersHighWatermark: on 3 [Tiered],
+    /// A tiered log whose checkpointed start is lost checkpoints a start of 0.
+    ForgetLostStart: on 3 [Tiered, Progress]
+        missed "each replica must lose its checkpoint and restart twice; the scenario tiered_lost_start_restart covers it",
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
     /// A broker with tiered storage confirms a log start that only the first segment's name records.

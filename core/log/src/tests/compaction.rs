@@ -809,3 +809,27 @@ fn a_compacted_log_that_has_lost_a_segment_or_its_end_goes_offline() {
     assert!(fails_with(Mutant::TakeLostSegmentForDeleted, scenario));
     assert!(fails_with(Mutant::TakeLostBatchesForCompacted, scenario));
 }
+
+#[test]
+fn damage_to_a_closed_segment_is_no_torn_write_even_without_a_recovery_point() {
+    let scenario = |mutants| {
+        let mut log = Fixture::new(0, mutants);
+        log.write(60);
+        log.roll();
+        log.world.stop();
+        let path = &log.segments()[0];
+        log.world.disk.remove("", ".kafka_cleanshutdown");
+        log.world
+            .disk
+            .remove("", "recovery-point-offset-checkpoint");
+        log.world.disk.corrupt(path, |content| {
+            *content.last_mut().expect("a batch") ^= 1;
+        });
+        log.world.start();
+        let view = log.world.store.view(log.world.find("t")).expect("a log");
+        let message = view.offline.expect("the log is offline");
+        assert!(view.is_corrupt && message.contains(path), "{message}");
+    };
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::TruncateClosedSegmentAsTorn, scenario));
+}

@@ -4,6 +4,7 @@
 
 mod binding;
 mod disabling;
+mod freshness;
 mod repairs;
 mod retention;
 mod verification;
@@ -92,6 +93,7 @@ pub struct TieredModel {
     written: BTreeMap<String, Bytes>,
     binding: Binding,
     disabling: disabling::Disabling,
+    freshness: freshness::Freshness,
     verifications: verification::Verifications,
     /// The next offset in each partition of the metadata topic.
     next: BTreeMap<i32, i64>,
@@ -211,6 +213,10 @@ impl TieredModel {
         self.check_catalog(machine, at)?;
         self.note_dropped_tiers(machine, at, model);
         let process = (at, machine.incarnation);
+        if let Some(node) = machine.node() {
+            let now = machine.clock.now(now).mono;
+            self.freshness.check(process, node, now, &self.next)?;
+        }
         if self.last_states.get(&process) == Some(&states) {
             return Ok(());
         }
@@ -583,12 +589,17 @@ impl TieredModel {
 
     /// By their start.
     fn finished(&self, key: Key) -> impl Iterator<Item = &Segment> {
+        self.copies_of(key)
+            .filter(|segment| segment.state == COPY_FINISHED)
+    }
+
+    /// A partition's copies in any state, by their start.
+    fn copies_of(&self, key: Key) -> impl Iterator<Item = &Segment> {
         let first = self.first_names.get(&key).into_iter();
         first
             .flat_map(|first| self.segments.range::<String, _>(first..))
             .map(|(_, segment)| segment)
             .take_while(move |segment| segment.partition == key)
-            .filter(|segment| segment.state == COPY_FINISHED)
     }
 
     /// The first offset of `range` that no finished copy has.

@@ -1,5 +1,5 @@
 //! Checks that a replica deletes a local segment only after its own process has found complete
-//! copies in the cluster's store. The evidence is the store's responses, never the node's state.
+//! copies in the cluster's store. Only the store's responses show what it has found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,8 +8,11 @@ use trialog_core::ids::{LogId, Offset};
 use trialog_core::log::LogView;
 use trialog_core::node::Node;
 use trialog_core::object::ObjectDone;
+use trialog_core::wire::batch::BatchHeader;
 
-use super::{Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of};
+use super::{
+    COPY_FINISHED, Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of,
+};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verifications {
@@ -40,6 +43,12 @@ impl Verifications {
                 .get(key)
                 .is_some_and(|processes| processes.contains(&process))
         })
+    }
+
+    /// Whether any process has found the copy.
+    fn was_found(&self, segment: &Segment) -> bool {
+        let objects = objects_of(&segment.name);
+        objects.iter().all(|key| self.found.contains_key(key))
     }
 
     /// The offsets that retention or a restore has just deleted. A truncation, a repair or a move
@@ -87,6 +96,17 @@ impl TieredModel {
         }
     }
 
+    /// Whether a copy is finished, or the node has yet to replay its deletion. A leader may delete
+    /// a duplicate just as it finishes, after it has found another copy.
+    fn is_finished_for(&self, node: &Node, segment: &Segment) -> bool {
+        segment.state == COPY_FINISHED
+            || node.remote().is_some_and(|remote| {
+                remote.segment_states().any(|(id, state)| {
+                    state == COPY_FINISHED && self.names.get(&id) == Some(&segment.name)
+                })
+            })
+    }
+
     /// A retained offset that the replica has just deleted without having found its copy.
     pub(super) fn unverified_deletion(
         &mut self,
@@ -97,10 +117,17 @@ impl TieredModel {
     ) -> Option<i64> {
         let deleted = self.verifications.deleted(process, log, view)?;
         let start = deleted.start.max(self.partitions[&key_of(view)].log_start);
-        let found = self.finished(key_of(view)).filter(|segment| {
-            start < segment.offsets.end && self.verifications.has_found(process, segment)
+        let found = self.copies_of(key_of(view)).filter(|segment| {
+            start < segment.offsets.end
+                && self.verifications.has_found(process, segment)
+                && self.is_finished_for(node, segment)
         });
-        let end = covered_end(found, start, |header| has_epoch(node, log, header));
+        // The copies that stay must have been found too, if only by the leader.
+        let staying = self
+            .finished(key_of(view))
+            .filter(|segment| start < segment.offsets.end && self.verifications.was_found(segment));
+        let has_epoch = |header: &BatchHeader| has_epoch(node, log, header);
+        let end = covered_end(found, start, has_epoch).min(covered_end(staying, start, has_epoch));
         (end < deleted.end).then_some(end)
     }
 }

@@ -193,7 +193,12 @@ impl Log {
                 }))
             }
             (_, CheckpointKind::StartOffsets) if data.config.may_be_tiered => {
-                Some(data.checkpointable_log_start())
+                // A lost start stays without an entry until it is found again. An entry of 0 would
+                // make the next incarnation take it for the real one.
+                let start = data.checkpointable_log_start();
+                let is_lost = start == Offset(0) && data.epochs.lost_start() > Some(start);
+                let entry = (!is_lost).then_some(start);
+                mutants.instead(Mutant::ForgetLostStart, entry, || Some(start))
             }
             (_, CheckpointKind::StartOffsets) => {
                 // The first segment's name gives the start, once no earlier segment can come back.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::collect::{map_of, set_of};
 use trialog_base::io::{Cx, Name};
+use trialog_wire::ids::Offset;
 
 use crate::disk::{Io, LogPlan, Stage};
 use crate::format::checksum_marker::ChecksumMarker;
@@ -38,6 +39,11 @@ impl Lengths {
 
     pub(super) fn add_missing_checksum(&mut self, marker: ChecksumMarker) {
         self.missing_checksums.push(marker);
+    }
+
+    /// Whether the segment at `base` has a marker, which proves that all of it was synced.
+    pub(super) fn is_marked(&self, base: Offset) -> bool {
+        self.found.iter().any(|marker| marker.base == base)
     }
 
     /// Fails if a closed segment is missing or has another length.

@@ -23,7 +23,7 @@ use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal_check::REMEDY;
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
-    OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, parse_file_name,
+    LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, parse_file_name,
 };
 use crate::format::recovery_snapshot;
 use crate::format::transaction_index::AbortedTransactions;
@@ -221,6 +221,18 @@ impl Recovery {
             ScanStatus::Truncate(end, _) if end < self.evidence.durable => {
                 cx.out.mark(Mark::RotDetected);
                 return Err(self.journaled_records_missing(io, data, end));
+            }
+            // The marker is evidence even if the journal and the recovery point have lost theirs.
+            ScanStatus::Truncate(end, Some((base, position)))
+                if self.evidence.truncation.is_none()
+                    && self.loader.lengths.is_marked(base)
+                    && !cx.mutants.has(Mutant::TruncateClosedSegmentAsTorn) =>
+            {
+                cx.out.mark(Mark::RotDetected);
+                let (path, file) = (data.identity.path(io), file_name(base, LOG));
+                return Err(format!(
+                    "{path}/{file} is damaged at byte {position}, offset {end}, although it had been closed and synced: records were lost on the disk. {REMEDY}"
+                ));
             }
             ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
             ScanStatus::Corrupt(message) => {

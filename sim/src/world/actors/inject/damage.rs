@@ -7,9 +7,12 @@ use std::collections::BTreeSet;
 
 use trialog_core::collect::set_of;
 use trialog_core::event::Event as NodeEvent;
+use trialog_core::node::Node;
+use trialog_sim_base::Subject;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_sim_base::faults::{self, Fault};
+use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::names::topic_number;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::Nanos;
@@ -268,9 +271,19 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
         machine.runs()
             && !machine.has_disk_failure
             && machine.paused_until <= env.now + SECOND
-            && (machine.serves() || !machine.has_new_disks())
+            && (machine.serves() || !(machine.has_new_disks() || has_lost_directory(env, at)))
             && !env.host.checker.corruption.has_corrupt_replica(at)
     }) && !env.actor::<TargetedFaults>().replaces_disks()
+}
+
+/// Whether a directory has failed since the broker's last registration. Its next one then removes it
+/// from every ELR.
+fn has_lost_directory(env: &Env, machine: MachineId) -> bool {
+    let nodes = env.machines.iter().filter_map(Machine::node);
+    let image = nodes.map(Node::image).max_by_key(|image| image.offset);
+    let broker = image.and_then(|image| image.brokers.get(&node_id(machine)));
+    let roots = env.machines[machine].disk.roots();
+    broker.is_some_and(|broker| (1..roots).contains(&broker.log_dirs.len()))
 }
 
 /// Whether the cluster keeps all records and its quorum without the disks of this machine.
@@ -303,6 +316,7 @@ fn is_guaranteed(
         Outcome::Hole | Outcome::WrongProducers | Outcome::ForgottenVote => false,
         // The checkers identify a voter by its directory id, which may change.
         _ if kind == Kind::MetaProperties && !matches!(how, How::Missing | How::Empty) => false,
+        _ if kind == Kind::Journal && !can_spare_unprotected(env, machine, now) => false,
         // Without the manifest, a damaged journal takes all logs of its directory offline.
         _ if may_reject_disk(damage) || kind == Kind::Manifest => is_replaceable,
         _ if kind.scope() == Scope::Directory || log == METADATA_LOG => true,
@@ -319,6 +333,19 @@ fn is_guaranteed(
         }
         _ => env.host.checker.is_protected(machine, log),
     }
+}
+
+/// A corrupt log still needs the journal, which alone shows that its active segment is not torn.
+fn can_spare_unprotected(env: &Env, machine: MachineId, now: &Snapshot) -> bool {
+    let checker = &env.host.checker;
+    logs(now)
+        .iter()
+        .all(|log| match checker.topics.subject_of_dir(log, None) {
+            Subject::Partition(tp, _) if checker.corruption.is_corrupt_on(machine, tp) => {
+                checker.is_protected(machine, log)
+            }
+            _ => true,
+        })
 }
 
 /// Makes the logs that have no second electable replica independent of the journal.
