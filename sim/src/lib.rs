@@ -20,7 +20,6 @@ pub use trialog_sim_base::{
 pub use trialog_sim_hosted as hosted;
 pub use trialog_sim_model::coverage;
 pub use trialog_sim_model::rollback::Cause;
-pub use trialog_sim_storage as storage;
 pub use trialog_sim_trace as trace;
 
 pub use html::html;

@@ -2,6 +2,7 @@
 //!
 //! Owns threads, progress and wall time of the runs; a run itself is data from `trialog_sim`. stdout carries results only.
 
+mod cause;
 mod events;
 mod faults;
 mod merge;
@@ -16,8 +17,9 @@ mod run;
 pub mod saved_run;
 mod script;
 mod shrink;
+mod small_world;
+mod soak;
 pub mod source;
-mod storage;
 mod summary;
 
 use std::fmt::Display;
@@ -35,6 +37,8 @@ use crate::exit::{self, Failure};
 pub enum Command {
     /// Run one simulation per seed: inject faults into the broker code and check invariants.
     Run(run::Args),
+    /// Run fresh seeds of all worlds for hours, and save one shrunk failure for each cause.
+    Soak(soak::Args),
     /// Put configurations through the same incidents, and compare their lost records, write outages and duplicates.
     Risk(risk::Args),
     /// Run a seed or plan again with its event log, or re-execute a recording of a real node or of a chaos run.
@@ -52,13 +56,18 @@ pub enum Command {
     /// Enable known bugs (mutants) one at a time, and count the seeds needed to find each.
     Mutants(mutants::Args),
     /// Run the log store alone, and crash and recover it after every disk operation.
-    Storage(storage::Args),
+    Storage(small_world::Args),
+    /// Run the metadata quorum alone, with a fault every few steps.
+    Quorum(small_world::Args),
+    /// Run the group coordinator alone, with stale requests and frequent failovers.
+    Groups(small_world::Args),
 }
 
 /// Runs one of them.
 pub fn run(command: Command) -> Result<(), Failure> {
     let outcome = match command {
         Command::Run(args) => run::run(&args),
+        Command::Soak(args) => soak::run(&args),
         Command::Risk(args) => risk::run(&args),
         Command::Replay(args) => replay::run(&args),
         Command::Report(args) => report::run(&args),
@@ -67,7 +76,9 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Faults(args) => faults::run(&args),
         Command::Script(args) => script::run(&args),
         Command::Mutants(args) => mutants::run(&args),
-        Command::Storage(args) => storage::run(&args),
+        Command::Storage(args) => small_world::run(&trialog_sim_storage::WORLD, &args),
+        Command::Quorum(args) => small_world::run(&trialog_sim_quorum::WORLD, &args),
+        Command::Groups(args) => small_world::run(&trialog_sim_groups::WORLD, &args),
     };
     outcome.map_err(|Failure { code, message }| Failure {
         code,

@@ -5,22 +5,27 @@ use std::sync::Mutex;
 
 use comfy_table::{Table, presets};
 use trialog_core::mutant::{self, Mutant};
-use trialog_sim::{Options, Report, Verdict, Violation, mutants};
+use trialog_sim::mutants::{self, SearchWorld};
+use trialog_sim::{Options, Report, Verdict, Violation};
+use trialog_sim_harness::{Plan, SmallWorld};
 
 use super::pool::{self, Timed};
 use super::record::ViolationRecord;
-use super::{Span, storage};
+use super::{Span, small_world};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim mutants`.
 #[derive(clap::Args)]
 pub struct Args {
     /// List all mutants instead of searching, with the reason for each one outside the default set.
-    #[arg(long, conflicts_with_all = ["only", "seeds", "starts", "jobs", "duration"])]
+    #[arg(long, conflicts_with_all = ["only", "world", "seeds", "starts", "jobs", "duration"])]
     list: bool,
     /// Search for these mutants, separated by commas, instead of the default set.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::source::mutant)]
     only: Vec<Mutant>,
+    /// Search in this small world, such as quorum, instead of each mutant's usual one.
+    #[arg(long, value_name = "NAME", requires = "only", conflicts_with = "duration", value_parser = small_world::named)]
+    world: Option<&'static SmallWorld>,
     /// Maximum number of seeds from each starting point.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
@@ -76,7 +81,7 @@ struct Search {
     wall_ms: f64,
     /// The violation, and the command that replays it.
     found: Option<(Violation, String)>,
-    /// The commands that replay the storage seeds which fail without the mutant too.
+    /// The commands that replay a small world's seeds which fail without the mutant too.
     alarms: Vec<String>,
 }
 
@@ -109,7 +114,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let healthy = Healthy::default();
     // The seeds that were searched, each with the number of nodes in its world.
     let mut seen = BTreeSet::new();
-    let mut storage_alarms = BTreeSet::new();
+    let mut small_alarms = BTreeSet::new();
     for mutant in mutant::ALL {
         let is_selected = match args.only.as_slice() {
             [] => mutants::why_missed(mutant).is_none(),
@@ -118,17 +123,21 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         if !is_selected {
             continue;
         }
+        let world = args.world.map_or(mutants::world(mutant), |world| {
+            SearchWorld::Small(world.name)
+        });
         let searches: Vec<Search> = STARTS[..args.starts]
             .iter()
-            .map(|start| match mutants::nodes(mutant) {
-                Some(nodes) => search(*start, args, jobs, (mutant, nodes), &healthy),
-                None => search_storage(*start, args, jobs, mutant),
+            .map(|start| match world {
+                SearchWorld::Nodes(nodes) => search(*start, args, jobs, (mutant, nodes), &healthy),
+                SearchWorld::Small(name) => search_small(*start, args, jobs, mutant, name),
             })
             .collect();
         for (start, search) in STARTS.iter().zip(&searches) {
-            let seeds = *start..*start + search.seeds;
-            seen.extend(seeds.filter_map(|seed| Some((mutants::nodes(mutant)?, seed))));
-            storage_alarms.extend(search.alarms.iter().cloned());
+            if let SearchWorld::Nodes(nodes) = world {
+                seen.extend((*start..*start + search.seeds).map(|seed| (nodes, seed)));
+            }
+            small_alarms.extend(search.alarms.iter().cloned());
         }
         if searches.iter().any(|search| search.found.is_none()) {
             alive.push(mutant.name());
@@ -162,7 +171,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             alarms.len()
         ))?;
     }
-    alarms.extend(storage_alarms);
+    alarms.extend(small_alarms);
     match (alive.as_slice(), alarms.as_slice()) {
         ([], []) => Ok(()),
         (alive, []) => Err(Failure::failed(format!(
@@ -254,19 +263,21 @@ fn search(
 }
 
 /// A storage seed is much cheaper with a mutant than without, so only the failing ones run without it too.
-fn search_storage(start: u64, args: &Args, jobs: usize, mutant: Mutant) -> Search {
+fn search_small(start: u64, args: &Args, jobs: usize, mutant: Mutant, world: &str) -> Search {
+    let world = small_world::named(world).expect("the bank names a small world");
     let mut search = Search::default();
-    let run = |seed| storage::timed(seed, Some(mutant));
-    let last = start.saturating_add(args.seeds - 1);
-    pool::ordered(start..=last, jobs, run, |(report, wall_ms)| {
+    let plans =
+        (start..=start.saturating_add(args.seeds - 1)).map(|seed| Plan::new(seed, Some(mutant)));
+    let run = |plan| (small_world::timed(world, &plan), plan);
+    pool::ordered(plans, jobs, run, |((report, wall_ms), plan)| {
         search.count(report.mattered, wall_ms);
         if let Some(violation) = report.violation {
-            match storage::timed(report.seed, None).0.violation {
-                Some(_) => search.alarms.push(storage::replay_line(report.seed, None)),
-                None => {
-                    search.found =
-                        Some((violation, storage::replay_line(report.seed, Some(mutant))))
-                }
+            let healthy = Plan::new(plan.seed, None);
+            match small_world::timed(world, &healthy).0.violation {
+                Some(_) => search
+                    .alarms
+                    .push(small_world::replay_line(world, &healthy)),
+                None => search.found = Some((violation, small_world::replay_line(world, &plan))),
             }
         }
         search.found.is_none()

@@ -36,11 +36,15 @@ pub fn silence_panics() {
 /// Runs the simulator. A panic outside a node ends the process, because the simulator's results can no longer be trusted.
 pub fn or_exit<T>(location: &str, run: impl FnOnce() -> T) -> T {
     let _cache = ThreadCache::enable();
-    std::panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
-        let panic = PANIC.with(|last| last.take());
+    caught(run).unwrap_or_else(|panic| {
         exit::say(format_args!("the simulator failed {location}: {panic}"));
         std::process::exit(70)
     })
+}
+
+/// Runs the simulator. The error describes a panic outside a node.
+pub fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    std::panic::catch_unwind(AssertUnwindSafe(run)).map_err(|_| PANIC.with(|last| last.take()))
 }
 
 /// One run.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use trialog_core::escape;
@@ -82,6 +83,23 @@ pub struct Batch {
 pub struct Shard {
     pub index: u64,
     pub count: u64,
+}
+
+impl Shard {
+    /// Its seeds in an inclusive range. After the first, they end when `time_limit` has passed.
+    pub fn seeds(
+        self,
+        [first, last]: [u64; 2],
+        time_limit: Option<Duration>,
+    ) -> impl Iterator<Item = u64> {
+        let (Shard { index, count }, start) = (self, Instant::now());
+        let has_time = move |seed: &u64| {
+            seed - first < count || time_limit.is_none_or(|limit| start.elapsed() < limit)
+        };
+        (first..=last)
+            .filter(move |seed| seed % count == index % count)
+            .take_while(has_time)
+    }
 }
 
 impl FromStr for Shard {

@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     };
     let example = planner.draw(first)?;
     planner.warn_of_ineffective_settings(&example.plan);
-    let Shard { index, count } = args.shard.unwrap_or(Shard { index: 0, count: 1 });
+    let shard @ Shard { count, .. } = args.shard.unwrap_or(Shard { index: 0, count: 1 });
     let mut output = Output {
         args,
         batch: Batch {
@@ -85,12 +85,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     };
     pool::silence_panics();
     let start = Instant::now();
-    let has_time = |seed: &u64| {
-        seed - first < count || args.time_limit.is_none_or(|limit| start.elapsed() < limit)
-    };
-    let seeds = (first..=last)
-        .filter(|seed| seed % count == index % count)
-        .take_while(has_time);
+    let seeds = shard.seeds([first, last], args.time_limit);
     let run = |seed| {
         let loaded = planner.draw(seed)?;
         let timed = pool::timed(seed, || trialog_sim::run_plan(&loaded.plan));

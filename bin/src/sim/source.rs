@@ -79,6 +79,16 @@ impl Source {
         }
     }
 
+    /// The options `--nodes`, `-X` and `--mutant`.
+    pub fn of_nodes(nodes: usize, overrides: Vec<Override>, mutant: Option<Mutant>) -> Source {
+        Source {
+            nodes: Some(nodes),
+            overrides,
+            mutant,
+            ..Source::default()
+        }
+    }
+
     /// Reads the files.
     pub fn planner(&self) -> Result<Planner, Failure> {
         let kinds = |names: &[String]| -> BTreeSet<Fault> {

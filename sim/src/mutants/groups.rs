@@ -116,6 +116,5 @@ bank! {
     IgnoreBatchedRequireStable: on 1 [GroupModel],
 
     /// A coordinator creates groups beyond `trialog.max.groups`.
-    ExceedGroupLimit: on 1 [GroupModel]
-        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
+    ExceedGroupLimit: on groups [GroupModel],
 }

@@ -1,6 +1,6 @@
 //! The bank of mutants: known bugs that the simulator must find, and the invariants that each one violates.
 //!
-//! An entry describes the bug, says `on` how many nodes the simulator searches for it, or `on storage` for the storage world, and lists the
+//! An entry describes the bug, says `on` how many nodes the simulator searches for it, or in which small world (`on storage`), and lists the
 //! expected invariants. Another violation counts too, but is reported as unexpected.
 //! The default search must find every mutant, unless `missed` gives the reason why it cannot.
 
@@ -13,10 +13,19 @@ pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
     entry(mutant).missed
 }
 
-/// The number of nodes in the runs that search for the mutant; `None` if the [storage world](trialog_sim_storage) does.
+/// Where the simulator searches for a mutant.
+#[derive(Clone, Copy, Debug)]
+pub enum SearchWorld {
+    /// In runs with so many nodes.
+    Nodes(usize),
+    /// In the small world of this name.
+    Small(&'static str),
+}
+
+/// Where the default search looks for the mutant.
 #[must_use]
-pub fn nodes(mutant: Mutant) -> Option<usize> {
-    entry(mutant).nodes
+pub fn world(mutant: Mutant) -> SearchWorld {
+    entry(mutant).world
 }
 
 /// The invariants that the mutant is expected to violate.
@@ -34,26 +43,26 @@ pub(crate) fn notice(mutant: Mutant) -> String {
 struct Entry {
     mutant: Mutant,
     description: &'static str,
-    nodes: Option<usize>,
+    world: SearchWorld,
     expected: &'static [Invariant],
     missed: Option<&'static str>,
 }
 
-macro_rules! nodes {
-    (storage) => {
-        None
-    };
+macro_rules! world {
     ($count:literal) => {
-        Some($count)
+        super::SearchWorld::Nodes($count)
+    };
+    ($name:ident) => {
+        super::SearchWorld::Small(stringify!($name))
     };
 }
 
 macro_rules! bank {
-    ($($(#[doc = $doc:literal])+ $name:ident: on $nodes:tt [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident: on $world:tt [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
         pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
             mutant: trialog_core::mutant::named(stringify!($name)),
             description: concat!($($doc),+),
-            nodes: nodes!($nodes),
+            world: world!($world),
             expected: &[$(super::Invariant::$invariant),*],
             missed: [$($why)?].first().copied(),
         },)+];

@@ -8,26 +8,33 @@ use bytes::Bytes;
 use trialog_core::ids::{LogId, Offset, PartitionIndex, ProducerId, Uuid};
 use trialog_core::log::{Append, AppendError, NewLog, Origin, TimestampQuery};
 use trialog_core::wire::batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch,
+    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchHeader, BatchOptions, RecordToWrite,
+    encode_batch,
 };
 use trialog_core::work::{TimestampTarget, ValidBatch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::disk::PowerLoss;
+use trialog_sim_harness::enabled_actions;
 
 use crate::model::{Batch, Content, Partition, State, Truncation};
 use crate::process::Crash;
 use crate::world::{Phase, World};
 use crate::{Checked, require};
 
-const TRANSACTIONAL: ProducerId = ProducerId(3);
-pub const PRODUCERS: [ProducerId; 3] = [ProducerId(1), ProducerId(2), TRANSACTIONAL];
+const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(3), ProducerId(4)];
+pub const PRODUCERS: [ProducerId; 4] = [
+    ProducerId(1),
+    ProducerId(2),
+    TRANSACTIONAL[0],
+    TRANSACTIONAL[1],
+];
 
 /// It gets the index of a partition that is in service, and its log.
 type Action = fn(&mut World, usize, LogId) -> Checked;
 
-/// Each action, its weight, and the share of the seeds that enable it: one in so many.
-const ACTIONS: [(Action, usize, u64); 16] = [
+/// See [`enabled_actions`].
+const ACTIONS: [(Action, usize, u64); 17] = [
     (World::append_some, 12, 1),
     (|world, _, _| world.sleep(), 4, 1),
     (World::run_maintenance, 2, 1),
@@ -42,6 +49,7 @@ const ACTIONS: [(Action, usize, u64); 16] = [
     (World::stall_disk, 2, 2),
     (World::stall_read, 2, 3),
     (World::replace_stalled, 1, 3),
+    (World::rework_transactions, 3, 2),
     (World::race, 1, 1),
     (|world, _, _| world.restart(), 1, 2),
 ];
@@ -60,13 +68,7 @@ impl World {
 
     /// Takes a random action, and then some steps.
     pub fn act(&mut self) -> Checked {
-        let enabled = &mut Draws::new(self.setup.seed, "storage actions", 0);
-        let actions = ACTIONS
-            .into_iter()
-            .filter(|(.., one_in)| enabled.one_in(*one_in));
-        let actions = Vec::from_iter(
-            actions.flat_map(|(action, weight, _)| std::iter::repeat_n(action, weight)),
-        );
+        let actions = enabled_actions(self.setup.seed, &ACTIONS);
         let draws = &mut self.process.draws;
         let (action, steps) = (
             draws.pick(&actions),
@@ -227,6 +229,7 @@ impl World {
                     header,
                     body,
                     content,
+                    is_removed: false,
                 })?;
                 self.appends += 1;
                 self.note(
@@ -322,6 +325,13 @@ impl World {
         ) else {
             return Ok(());
         };
+        self.truncate_from(index, id, &first)
+    }
+
+    /// Removes the batch `first` and all later ones.
+    fn truncate_from(&mut self, index: usize, id: LogId, first: &BatchHeader) -> Checked {
+        self.requests.retain(|_, (other, _)| *other != index);
+        let partition = &mut self.partitions[index];
         partition.truncation = Some(Truncation::To(first.base_offset));
         partition.permit_loss_from(first.base_offset);
         let to = self.offset_between(first.base_offset, first.last_offset());
@@ -482,9 +492,13 @@ fn draw_batch(
         origin = Origin::Coordinator;
     }
     if origin == Origin::Client {
-        let producer = draws.pick(&[PRODUCERS[0], PRODUCERS[1], TRANSACTIONAL, TRANSACTIONAL]);
+        let producer = if has_transactions && draws.one_in(2) {
+            draws.pick(&TRANSACTIONAL)
+        } else {
+            draws.pick(&PRODUCERS)
+        };
         options = BatchOptions {
-            attributes: if producer == TRANSACTIONAL && has_transactions {
+            attributes: if TRANSACTIONAL.contains(&producer) && has_transactions {
                 ATTRIBUTE_TRANSACTIONAL
             } else {
                 0

@@ -1,6 +1,6 @@
 //! Forks the world after each step that changes the disk or reports something, and ends each fork in another way.
 //!
-//! A fork's draws are keyed by its point, so it runs the same whichever other forks run.
+//! A fork's draws are keyed by its action and its point in that action, so it runs the same whichever other forks run.
 
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::disk::PowerLoss;
@@ -28,11 +28,25 @@ pub struct Crashes {
     pub forks: Forks,
     /// The number of the latest point.
     pub point: u64,
+    /// The number of the latest action, and the last point before it.
+    pub action: u16,
+    action_start: u64,
     pub mattered_in_forks: u64,
     /// How often the mutant had changed the trace at the previous point.
     mattered: u64,
     /// The last point that is near a decision of the mutant.
     near_until: u64,
+}
+
+impl Crashes {
+    pub fn begin_action(&mut self, action: u16) {
+        self.action = action;
+        self.action_start = self.point;
+    }
+
+    fn fork_key(&self) -> u64 {
+        (u64::from(self.action) << 32) + self.point - self.action_start
+    }
 }
 
 type Ending = fn(&mut World) -> Checked;
@@ -66,7 +80,7 @@ impl World {
         {
             return Ok(());
         }
-        let draws = &mut Draws::new(self.setup.seed, "storage forks", self.crashes.point);
+        let draws = &mut Draws::new(self.setup.seed, "storage forks", self.crashes.fork_key());
         self.fork(draws, |world| {
             world.recover_from(Crash::Power(PowerLoss::Drawn))
         })?;

@@ -4,18 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use trialog_core::ids::Offset;
-use trialog_sim_base::damage::{Cell, Edit, Extent, Kind, Outcome, Scope, Snapshot};
+use trialog_core::log::format::checkpoint::OffsetsReader;
+use trialog_core::log::format::manifest::{self, Manifest};
+use trialog_sim_base::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_sim_base::disk::{Disk, PowerLoss};
 use trialog_sim_model::medium;
 
-use crate::model::{Partition, State};
+use crate::model::{Partition, State, Truncation};
 use crate::process::Crash;
 use crate::world::{Phase, World};
 use crate::{Checked, require};
 
 /// Older versions of files are from one of so many latest actions.
 const VERSIONS: usize = 12;
+const START_OFFSETS: &str = "log-start-offset-checkpoint";
 
 /// Whether Apache Kafka and the releases without a journal reject the log directory.
 pub fn is_locked(disk: &Disk, root: usize) -> bool {
@@ -179,6 +183,8 @@ impl World {
         if cell.kind.scope() == Scope::Directory {
             self.damaged_dir = Some((root, outcome));
         }
+        let is_undetectable = (cell.kind, cell.how) == (Kind::StartOffsets, How::Older)
+            && precedes_manifest(&now, older);
         for partition in &mut self.partitions {
             let folder = format!("{partition}/");
             let is_affected = match cell.kind.scope() {
@@ -191,7 +197,12 @@ impl World {
                 }
                 Scope::Partition | Scope::Metadata => path.starts_with(&folder),
             };
-            if is_affected {
+            if is_affected
+                && is_undetectable
+                && partition.has_outdated_start(&self.process.disk, root)
+            {
+                partition.on_damage(Outcome::OlderLog, &self.process.disk);
+            } else if is_affected {
                 partition.on_damage(damage.outcome, &self.process.disk);
             }
         }
@@ -265,6 +276,15 @@ impl Partition {
         }
     }
 
+    /// Whether the checkpoint has the start of an earlier log of this name, or one before a truncation.
+    fn has_outdated_start(&self, disk: &Disk, root: usize) -> bool {
+        let start = match self.truncation {
+            Some(Truncation::All(start)) => start.min(self.start),
+            Some(Truncation::To(_)) | None => self.start,
+        };
+        medium::checkpoint(disk, (root, &self.to_string()), START_OFFSETS) > Some(start.0)
+    }
+
     /// The batches below need no journal.
     fn recovery_point(&self, disk: &Disk) -> Offset {
         let log = (self.dir, &*self.to_string());
@@ -278,6 +298,21 @@ impl Partition {
     }
 }
 
+/// Whether the node crashed before its manifest rejected the log start offsets of `older`. No file
+/// then shows that they are outdated: see "One damaged broker" in `docs/durability.md`. Kafka's
+/// `LogManager.loadLog` believes every version of that checkpoint.
+fn precedes_manifest(now: &Snapshot, older: &Snapshot) -> bool {
+    let file = |snapshot: &Snapshot, name: &str| {
+        let found = snapshot.iter().find(|(path, _)| *path == name);
+        found.map(|(_, content)| Bytes::copy_from_slice(content))
+    };
+    let manifest = file(now, manifest::FILE).and_then(|file| Manifest::decode(&file));
+    let generation =
+        file(older, START_OFFSETS).and_then(|file| OffsetsReader::new(file)?.generation());
+    !now.contains(".kafka_cleanshutdown")
+        && generation >= manifest.map(|manifest| manifest.start_generation)
+}
+
 fn require_rows(snapshot: &Snapshot) -> Checked {
     let unknown = snapshot.unknown_path();
     require!(
@@ -287,4 +322,33 @@ fn require_rows(snapshot: &Snapshot) -> Checked {
         unknown.unwrap_or_default()
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::log::format::checkpoint::OffsetsWriter;
+
+    use super::*;
+
+    #[test]
+    fn older_start_offsets_are_exempt_only_after_a_crash_before_the_manifest() {
+        let mut checkpoint = OffsetsWriter::default();
+        checkpoint.add_generation(3);
+        checkpoint.add_checksum();
+        let older = Snapshot::from_iter([(START_OFFSETS.to_owned(), checkpoint.finish().to_vec())]);
+        let is_exempt = |start_generation, other_file: &str| {
+            let manifest = Manifest {
+                start_generation,
+                ..Manifest::default()
+            };
+            let now = [
+                (manifest::FILE.to_owned(), manifest.encode().to_vec()),
+                (other_file.to_owned(), Vec::new()),
+            ];
+            precedes_manifest(&Snapshot::from_iter(now), &older)
+        };
+        assert!(is_exempt(3, ".lock"));
+        assert!(!is_exempt(4, ".lock"));
+        assert!(!is_exempt(3, ".kafka_cleanshutdown"));
+    }
 }

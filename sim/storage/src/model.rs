@@ -17,6 +17,8 @@ pub struct Batch {
     /// The bytes after the leader epoch.
     pub body: Bytes,
     pub content: Content,
+    /// A read has found that compaction removed this marker.
+    pub is_removed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,10 +139,7 @@ impl Partition {
         if !header.is_transactional() {
             return Some(Content::Commit);
         }
-        let marker = (self.batches_of(header.producer_id)).find(|later| {
-            later.header.is_control() && later.header.base_offset > header.base_offset
-        });
-        marker.map(|marker| marker.content)
+        self.marker_of(header).map(|marker| marker.content)
     }
 
     /// Whether the batch may lack its records, for a consumer that reads up to `high_watermark`.
@@ -150,9 +149,12 @@ impl Partition {
                 && later.header.base_offset < high_watermark
                 && self.outcome(&later.header) == Some(Content::Commit)
         };
+        if self.config.compact && batch.header.is_control() {
+            // `transactions` checks that its records went first.
+            return batch.header.base_offset < high_watermark.max(self.start);
+        }
         batch.header.last_offset() < self.start
             || (self.config.compact
-                && !batch.header.is_control()
                 && (self.outcome(&batch.header) == Some(Content::Abort)
                     || self.batches_from(batch.header.next_offset()).any(replaces)))
     }

@@ -1,7 +1,6 @@
 //! The driver of the storage world: a log store, its disk and its clock. Completes operations in a seeded order, and checks no data.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use trialog_core::event::Event;
@@ -17,6 +16,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::{Choices, Draws};
 use trialog_sim_base::disk::{self, Disk, OpId, PowerLoss};
 use trialog_sim_base::hash::RollingHash;
+use trialog_sim_harness::catch_panic;
 
 use crate::Checked;
 use crate::setup::Setup;
@@ -148,18 +148,10 @@ impl Process {
     pub fn call<T>(&mut self, call: impl FnOnce(&mut LogStore, &mut Cx<'_>) -> T) -> Checked<T> {
         let mut out = Effects::default();
         let mut cx = Cx::new(self.now, &mut out, &self.rng, &mut self.mutants);
-        let result = catch_unwind(AssertUnwindSafe(|| {
+        let result = catch_panic("the store", || {
             let result = call(&mut self.store, &mut cx);
             self.store.submit(&mut cx);
             result
-        }));
-        let result = result.map_err(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied());
-            (
-                Invariant::NodeInvariant,
-                format!("the store panics: {}", text.unwrap_or("no message")),
-            )
         })?;
         self.take_effects(out)?;
         Ok(result)

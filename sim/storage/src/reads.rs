@@ -13,7 +13,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::damage::Outcome;
 
 use crate::actions::PRODUCERS;
-use crate::model::{Batch, Content};
+use crate::model::Batch;
 use crate::setup::RETENTION_MS;
 use crate::world::{Phase, World};
 use crate::{Checked, require};
@@ -110,7 +110,7 @@ impl World {
                 "{partition} has the last sequence and open transaction {state:?} for producer {producer}, instead of {expected:?}"
             );
         }
-        Ok(())
+        self.check_stable_offset(index, id)
     }
 
     /// Starts to read a range. Each result is checked, and starts the next read.
@@ -204,6 +204,7 @@ impl World {
         } else {
             read.below
         };
+        let mut removed_markers = Vec::new();
         for batch in partition
             .batches_from(from)
             .take_while(|batch| batch.header.last_offset() < next)
@@ -221,24 +222,13 @@ impl World {
                     "a read of {partition} from offset {from} lacks the batch at {base}; the high watermark is {}",
                     view.high_watermark
                 );
-            } else if header.is_transactional()
-                && !header.is_control()
-                && base >= view.start
-                && partition.damage != Outcome::WrongProducers
-            {
-                let is_listed = self
-                    .process
-                    .store
-                    .aborted(id, base, header.next_offset())
-                    .next()
-                    .is_some();
-                let outcome = partition.outcome(header);
-                require!(
-                    is_listed == (outcome == Some(Content::Abort)),
-                    Derived,
-                    "the aborted transactions of {partition} are wrong at offset {base}, whose marker is {outcome:?}"
-                );
+                removed_markers.extend((header.is_control() && base >= view.start).then_some(base));
+            } else if header.is_transactional() && !header.is_control() && base >= view.start {
+                self.check_transactional(index, id, header)?;
             }
+        }
+        for offset in removed_markers {
+            self.on_marker_removed(index, offset)?;
         }
         self.read(index, next, read.below)
     }

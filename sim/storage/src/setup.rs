@@ -30,6 +30,7 @@ impl Setup {
             retention_ms: -1,
             file_delete_delay_ms: draws.pick(&[0, 100]),
             min_cleanable_ratio_ppm: 1,
+            delete_retention_ms: draws.pick(&[0, 0, 1_000]),
             ..LogConfig::default()
         };
         let names = &["a", "b", "c"][..draws.pick(&[1, 1, 2, 2, 3])];

@@ -229,10 +229,12 @@ impl World {
                     self.deleted.insert(topic_id);
                 }
             }
-            // No replica has anything, so markers stay and the model can rely on them.
-            LogEvent::Cleanable(id) => self
-                .process
-                .call(|store, cx| store.clean(cx, id, Offset(0)))?,
+            LogEvent::Cleanable(id) => {
+                let view = self.process.store.view(id);
+                let replicated = view.map_or(Offset(0), |view| view.high_watermark);
+                self.process
+                    .call(|store, cx| store.clean(cx, id, replicated))?;
+            }
             LogEvent::ReadDone(id, result) => self.on_read_done(id, result)?,
             LogEvent::LookupDone(id, result) => self.on_lookup_done(id, result)?,
             LogEvent::Opened(id)

@@ -6,4 +6,5 @@ mod report;
 mod risk;
 mod scenario_mutants;
 mod seeds;
+mod soak;
 mod streams;

@@ -29,6 +29,28 @@ impl World {
         }
     }
 
+    /// Writes transactions, and then truncates their last marker or lets the cleaner run. A marker
+    /// takes several passes to go.
+    pub(super) fn rework_transactions(&mut self, index: usize, id: LogId) -> Checked {
+        if !self.setup.has_transactions {
+            return Ok(());
+        }
+        (0..4).try_for_each(|_| self.append(index))?;
+        self.overtake()?;
+        if self.serving(index).is_none() || self.phase != Phase::Running {
+            return Ok(());
+        }
+        let partition = &self.partitions[index];
+        let uncommitted = partition.batches_from(partition.high_watermark.max(partition.start));
+        let marker = uncommitted
+            .map(|batch| batch.header)
+            .rfind(|header| header.is_control());
+        match marker.filter(|_| self.process.draws.one_in(2)) {
+            Some(marker) => self.truncate_from(index, id, &marker),
+            None => self.run_maintenance(index, id),
+        }
+    }
+
     /// With relaxed flushing, a deletion waits for a sync, which a truncation may overtake.
     fn truncate_during_deletion(&mut self, index: usize, id: LogId) -> Checked {
         self.append_some(index, id)?;
@@ -48,9 +70,9 @@ impl World {
         for _ in 0..12 {
             let segments = |world: &World| world.serving(index).map(|(_, view)| view.segments);
             let before = segments(self);
-            let is_open = self.partitions[index]
-                .open_transaction(super::TRANSACTIONAL)
-                .is_some();
+            let is_open = super::TRANSACTIONAL
+                .iter()
+                .any(|producer| self.partitions[index].open_transaction(*producer).is_some());
             self.append(index)?;
             self.overtake()?;
             has_rolled = is_open && (has_rolled || segments(self) > before);

@@ -20,6 +20,7 @@ mod racks;
 mod regexes;
 mod requests;
 mod shard;
+mod standalone;
 mod streams;
 mod translation;
 
@@ -44,6 +45,7 @@ use history::History;
 use outcome::Outcome;
 use requests::{OpenRequest, Stage};
 use shard::{Phase, Shard};
+pub use standalone::Standalone;
 use translation::Translations;
 
 /// The checker of all group coordinators of a run.
@@ -61,8 +63,9 @@ struct Step<'a> {
     machine: MachineId,
     /// Changes when the process restarts.
     incarnation: u64,
-    /// The node.
-    node: &'a Node,
+    config: &'a Config,
+    /// That of an offsets partition, if the node has a replica of it.
+    high_watermark: &'a dyn Fn(PartitionIndex) -> Option<Offset>,
     /// The node's clocks during the step.
     now: Now,
     /// The effects of the step.
@@ -129,11 +132,15 @@ impl Check for Coordinators {
         let step = Step {
             machine: step.machine,
             incarnation: host.incarnation,
-            node,
+            config: node.config(),
+            high_watermark: &|partition| {
+                let topic = node.image().topics.id(OFFSETS_TOPIC)?;
+                Some(node.partitions().find(topic, partition)?.high_watermark())
+            },
             now: host.clock.now(step.now),
             effects,
         };
-        self.stepped(&step, std::mem::take(group_events), model);
+        self.stepped(&step, node, std::mem::take(group_events), model);
     }
 }
 
@@ -144,7 +151,13 @@ impl Coordinators {
     }
 
     /// Checks the events of one step, and that the node will wake up for the next deadline.
-    fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, model: &mut Model) {
+    fn stepped(
+        &mut self,
+        step: &Step,
+        node: &Node,
+        events: Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
         let process = self.nodes.entry(step.machine).or_default();
         if process.incarnation != step.incarnation {
             *process = NodeModel {
@@ -158,7 +171,7 @@ impl Coordinators {
                 let translated = process.translations.check(step.effects);
                 translated.map_err(|why| Failure::wrong(None, why))
             })
-            .and_then(|()| process.check_idle(step));
+            .and_then(|()| process.check_idle(step, node));
         let expired = process
             .shards
             .values_mut()
@@ -193,17 +206,11 @@ impl Coordinators {
 
 impl Step<'_> {
     fn config(&self) -> &Config {
-        self.node.config()
+        self.config
     }
 
     fn high_watermark(&self, partition: PartitionIndex) -> Option<Offset> {
-        let topic = self.node.image().topics.id(OFFSETS_TOPIC)?;
-        Some(
-            self.node
-                .partitions()
-                .find(topic, partition)?
-                .high_watermark(),
-        )
+        (self.high_watermark)(partition)
     }
 }
 
@@ -552,16 +559,12 @@ impl NodeModel {
     }
 
     /// A node that goes to sleep must have done all that is due, and must wake up for the next deadline.
-    fn check_idle(&self, step: &Step) -> Result<(), Failure> {
+    fn check_idle(&self, step: &Step, node: &Node) -> Result<(), Failure> {
         if self.shards.is_empty() && self.open.is_empty() {
             return Ok(());
         }
         // A node without any wakeup has halted.
-        let Some((wakeup, _)) = step
-            .node
-            .next_wakeup()
-            .filter(|(at, _)| *at > step.now.mono)
-        else {
+        let Some((wakeup, _)) = node.next_wakeup().filter(|(at, _)| *at > step.now.mono) else {
             return Ok(());
         };
         if let Some((deadline, group)) = &self.next_deadline
@@ -584,7 +587,7 @@ impl NodeModel {
             })?;
         }
         for (partition, shard) in &self.shards {
-            let replica = step.node.partitions().of(shard.log);
+            let replica = node.partitions().of(shard.log);
             if replica.is_none_or(|replica| replica.usable(Some(shard.epoch)).is_err()) {
                 return Err(Failure::wrong(
                     None,

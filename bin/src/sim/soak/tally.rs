@@ -1,0 +1,242 @@
+//! The results of a soak so far, by world and by cause, and which world runs next.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use trialog_sim::Verdict;
+use trialog_sim::plan::RELEASE;
+
+use super::worlds::{Outcome, World};
+use crate::output::{counted, table};
+use crate::sim::again;
+use crate::sim::cause::Cause;
+use crate::sim::record::ViolationRecord;
+
+/// The summary lists so many failures of a cause.
+const EXAMPLES_MAX: usize = 20;
+
+pub struct Tally {
+    first_seed: u64,
+    worlds: BTreeMap<World, Counts>,
+    causes: BTreeMap<Cause, Failures>,
+}
+
+#[derive(Default)]
+struct Counts {
+    started: u64,
+    passed: u64,
+    inconclusive: u64,
+    violated: u64,
+    /// Of the finished seeds, without shrinking.
+    thread_time: Duration,
+}
+
+#[derive(Default, Serialize)]
+struct Failures {
+    count: u64,
+    examples: Vec<Example>,
+    /// Both are `None` until the first failure is saved.
+    directory: Option<String>,
+    shrunk: Option<ViolationRecord>,
+}
+
+#[derive(Serialize)]
+struct Example {
+    world: String,
+    seed: u64,
+    violation: ViolationRecord,
+}
+
+impl Tally {
+    pub fn new(worlds: &[World], first_seed: u64) -> Tally {
+        Tally {
+            first_seed,
+            worlds: worlds
+                .iter()
+                .map(|world| (*world, Counts::default()))
+                .collect(),
+            causes: BTreeMap::new(),
+        }
+    }
+
+    pub fn has_started_all(&self) -> bool {
+        self.worlds.values().all(|counts| counts.started > 0)
+    }
+
+    pub fn causes(&self) -> usize {
+        self.causes.len()
+    }
+
+    /// The next seed of the world that is furthest below its share of the time.
+    pub fn start_seed(&mut self) -> (World, u64) {
+        let next = self.worlds.iter_mut().min_by_key(|(world, counts)| {
+            // A running seed counts with the world's mean time.
+            let mean = counts.thread_time.as_micros() / u128::from(counts.finished().max(1));
+            (
+                mean * u128::from(counts.started) / world.weight(),
+                counts.started,
+            )
+        });
+        let (world, counts) = next.expect("a soak has a world");
+        counts.started += 1;
+        (*world, self.first_seed.wrapping_add(counts.started - 1))
+    }
+
+    /// Counts a finished seed. Returns the cause of its failure, if that is new.
+    pub fn add(
+        &mut self,
+        world: World,
+        seed: u64,
+        outcome: &Outcome,
+        time: Duration,
+    ) -> Option<Cause> {
+        let counts = self.worlds.entry(world).or_default();
+        counts.thread_time += time;
+        match outcome {
+            Outcome::Passed => counts.passed += 1,
+            Outcome::Inconclusive => counts.inconclusive += 1,
+            Outcome::Failed(_) => counts.violated += 1,
+        }
+        let Outcome::Failed(failed) = outcome else {
+            return None;
+        };
+        let failures = self.causes.entry(failed.cause()).or_default();
+        failures.count += 1;
+        if failures.examples.len() < EXAMPLES_MAX {
+            failures.examples.push(Example {
+                world: world.to_string(),
+                seed,
+                violation: failed.violation.clone(),
+            });
+        }
+        (failures.count == 1).then(|| failed.cause())
+    }
+
+    pub fn on_saved(&mut self, cause: &Cause, directory: &Path, shrunk: ViolationRecord) {
+        if let Some(failures) = self.causes.get_mut(cause) {
+            failures.directory = Some(directory.display().to_string());
+            failures.shrunk = Some(shrunk);
+        }
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        if !self.causes.is_empty() {
+            Verdict::Violated
+        } else if self.worlds.values().any(|counts| counts.passed == 0) {
+            Verdict::Inconclusive
+        } else {
+            Verdict::Passed
+        }
+    }
+
+    pub fn progress(&self) -> String {
+        let seeds = self
+            .worlds
+            .iter()
+            .map(|(world, counts)| format!("{} {world}", counts.finished()));
+        format!(
+            "{}; seeds: {}",
+            self.failures(),
+            Vec::from_iter(seeds).join(", ")
+        )
+    }
+
+    pub fn text(&self) -> String {
+        let rows = self.worlds.iter().map(|(world, counts)| {
+            [
+                world.to_string(),
+                counts.passed.to_string(),
+                counts.inconclusive.to_string(),
+                counts.violated.to_string(),
+                counts.thread_time.as_secs().to_string(),
+            ]
+        });
+        let mut parts = vec![table(
+            ["WORLD", "PASSED", "INCONCLUSIVE", "VIOLATED", "THREAD S"],
+            rows,
+        )];
+        for failures in self.causes.values() {
+            let violation = failures
+                .shrunk
+                .as_ref()
+                .unwrap_or(&failures.examples[0].violation);
+            let saved = failures
+                .directory
+                .iter()
+                .map(|path| format!("\n  saved in {path}"));
+            parts.push(format!(
+                "{} in {}: {}{}\n{}",
+                violation.invariant,
+                counted(failures.count as usize, "seed"),
+                violation.message,
+                String::from_iter(saved),
+                again(&violation.replay)
+            ));
+        }
+        parts.push(format!(
+            "{}: {}, in the seeds from {}",
+            self.verdict().name(),
+            self.failures(),
+            self.first_seed
+        ));
+        parts.join("\n\n")
+    }
+
+    pub fn json(&self) -> Value {
+        let worlds = self.worlds.iter().map(|(world, counts)| {
+            json!({
+                "world": world.to_string(),
+                "passed": counts.passed,
+                "inconclusive": counts.inconclusive,
+                "violated": counts.violated,
+                "thread_ms": counts.thread_time.as_millis() as u64,
+            })
+        });
+        json!({
+            "release": RELEASE,
+            "verdict": self.verdict().name(),
+            "first_seed": self.first_seed,
+            "worlds": Vec::from_iter(worlds),
+            "causes": Vec::from_iter(self.causes.values()),
+        })
+    }
+
+    fn failures(&self) -> String {
+        let count: u64 = self.causes.values().map(|failures| failures.count).sum();
+        format!(
+            "{} with {}",
+            counted(count as usize, "failure"),
+            counted(self.causes(), "cause")
+        )
+    }
+}
+
+impl Counts {
+    fn finished(&self) -> u64 {
+        self.passed + self.inconclusive + self.violated
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worlds_share_the_time_by_weight_however_long_their_seeds_take() {
+        let mut tally = Tally::new(&[World::Cluster, World::Quorum], u64::MAX);
+        assert_eq!(tally.verdict(), Verdict::Inconclusive);
+        for _ in 0..1_060 {
+            let (world, seed) = tally.start_seed();
+            let ms = if world == World::Cluster { 1_000 } else { 10 };
+            tally.add(world, seed, &Outcome::Passed, Duration::from_millis(ms));
+        }
+        assert_eq!(
+            tally.progress(),
+            "0 failures with 0 causes; seeds: 60 cluster, 1000 quorum"
+        );
+        assert_eq!(tally.verdict(), Verdict::Passed);
+    }
+}

@@ -1,0 +1,232 @@
+//! The worlds of a soak: how each runs a seed, and how it shrinks and saves a failure.
+
+use std::fmt;
+use std::path::Path;
+
+use clap::ValueEnum;
+use trialog_core::mutant::Mutant;
+use trialog_sim::shrink::{Attempt, Failing, Runner, shrink};
+use trialog_sim::trace::Rank;
+use trialog_sim::{Verdict, Violation, html, trace_plan};
+use trialog_sim_harness::{self as harness, Detail, SmallWorld};
+
+use crate::exit::Failure;
+use crate::sim::cause::Cause;
+use crate::sim::record::ViolationRecord;
+use crate::sim::source::{Loaded, Source, unwritable};
+use crate::sim::{again, pool, printable_lines, small_world};
+
+/// Stands for the invariant after a panic of the simulator itself.
+const SIMULATOR_PANIC: &str = "simulator-panic";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum World {
+    /// `sim run` with one node
+    Single,
+    /// `sim run` with three nodes
+    Cluster,
+    /// `sim run` with 2, 4, 5, 6 or 7 nodes, whose roles the seed picks
+    Roles,
+    /// `sim run` with three nodes and tiered storage
+    Tiered,
+    /// `sim storage`
+    Storage,
+    /// `sim quorum`
+    Quorum,
+    /// `sim groups`
+    Groups,
+}
+
+pub enum Outcome {
+    Passed,
+    Inconclusive,
+    Failed(Box<FailedRun>),
+}
+
+pub struct FailedRun {
+    pub violation: ViolationRecord,
+    /// `None` after a panic of the simulator.
+    run: Option<Run>,
+}
+
+enum Run {
+    Nodes(Box<Failing>),
+    Small(&'static SmallWorld, Box<(harness::Plan, harness::Report)>),
+}
+
+impl World {
+    /// Its share of the time.
+    pub fn weight(self) -> u128 {
+        match self {
+            World::Cluster => 6,
+            World::Single | World::Roles | World::Tiered | World::Storage => 2,
+            World::Quorum | World::Groups => 1,
+        }
+    }
+
+    pub fn run(self, seed: u64, mutant: Option<Mutant>) -> Result<Outcome, Failure> {
+        let (nodes, setting) = match self {
+            World::Single => (1, None),
+            World::Cluster => (3, None),
+            World::Roles => ([2, 4, 5, 6, 7][(seed % 5) as usize], None),
+            World::Tiered => (3, Some("remote.log.storage.system.enable=true")),
+            World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
+            World::Quorum => return Ok(run_small(&trialog_sim_quorum::WORLD, seed, mutant)),
+            World::Groups => return Ok(run_small(&trialog_sim_groups::WORLD, seed, mutant)),
+        };
+        let overrides = setting.map(|text| text.parse().expect("a valid setting"));
+        let source = Source::of_nodes(nodes, Vec::from_iter(overrides), mutant);
+        let Loaded { plan, replay, .. } = source.planner()?.draw(seed)?;
+        let report = match pool::caught(|| trialog_sim::run_plan(&plan)) {
+            Ok(report) => report,
+            Err(panic) => return Ok(panicked(panic, replay)),
+        };
+        Ok(match report.violation.clone() {
+            Some(violation) => violated(
+                &violation,
+                replay,
+                Run::Nodes(Box::new(Failing { plan, report })),
+            ),
+            None if report.verdict == Verdict::Passed => Outcome::Passed,
+            None => Outcome::Inconclusive,
+        })
+    }
+}
+
+impl fmt::Display for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            self.to_possible_value()
+                .expect("no world is hidden")
+                .get_name(),
+        )
+    }
+}
+
+impl FailedRun {
+    pub fn cause(&self) -> Cause {
+        Cause::new(&self.violation.invariant, &self.violation.message)
+    }
+
+    /// Shrinks the run, writes its plan and reports, and returns its violation.
+    pub fn save(
+        self,
+        directory: &Path,
+        is_expired: &dyn Fn() -> bool,
+    ) -> Result<ViolationRecord, Failure> {
+        std::fs::create_dir_all(directory).map_err(|error| unwritable(directory, &error))?;
+        let mut runner = SameCause {
+            cause: self.cause(),
+            is_expired,
+        };
+        let shrunk = pool::caught(|| match self.run {
+            Some(Run::Nodes(failing)) => save_plan(shrink(*failing, &mut runner), directory),
+            Some(Run::Small(world, run)) => {
+                let (plan, report) = small_world::shrink(world, *run, is_expired);
+                let violation = report.violation.as_ref().expect("a failed run");
+                let record =
+                    ViolationRecord::new(violation, small_world::replay_line(world, &plan));
+                Ok((record, (world.explain)(&plan, &report, Detail::Decisions)))
+            }
+            None => Ok((self.violation.clone(), Vec::new())),
+        });
+        let (violation, trace) = shrunk.unwrap_or_else(|panic| {
+            let line = format!("the simulator failed while it shrank or traced this run: {panic}");
+            Ok((self.violation.clone(), vec![line]))
+        })?;
+        let text = format!(
+            "VIOLATED {} at {} ms: {}\n{}\n{}\n  before shrinking: {}\n",
+            violation.invariant,
+            violation.at_ms,
+            violation.message,
+            trace.join("\n"),
+            again(&violation.replay),
+            self.violation.replay
+        );
+        write(&directory.join("report.txt"), &printable_lines(&text))?;
+        Ok(violation)
+    }
+}
+
+fn run_small(world: &'static SmallWorld, seed: u64, mutant: Option<Mutant>) -> Outcome {
+    let plan = harness::Plan::new(seed, mutant);
+    let replay = small_world::replay_line(world, &plan);
+    match pool::caught(|| (world.run)(&plan)) {
+        Ok(report) => match report.violation.clone() {
+            Some(violation) => violated(
+                &violation,
+                replay,
+                Run::Small(world, Box::new((plan, report))),
+            ),
+            None => Outcome::Passed,
+        },
+        Err(panic) => panicked(panic, replay),
+    }
+}
+
+fn violated(violation: &Violation, replay: String, run: Run) -> Outcome {
+    Outcome::Failed(Box::new(FailedRun {
+        violation: ViolationRecord::new(violation, replay),
+        run: Some(run),
+    }))
+}
+
+fn panicked(message: String, replay: String) -> Outcome {
+    let violation = ViolationRecord {
+        invariant: SIMULATOR_PANIC.to_owned(),
+        at_ms: 0,
+        message,
+        replay,
+    };
+    Outcome::Failed(Box::new(FailedRun {
+        violation,
+        run: None,
+    }))
+}
+
+/// Writes the plan and its HTML report. Returns its violation and explanation.
+fn save_plan(
+    failing: Failing,
+    directory: &Path,
+) -> Result<(ViolationRecord, Vec<String>), Failure> {
+    let Loaded { plan, replay, .. } =
+        Loaded::save(failing.plan, &failing.report, &directory.join("plan.json"))?;
+    let (report, trace) = trace_plan(&plan, Rank::Idle);
+    write(
+        &directory.join("report.html"),
+        &html(&plan, &report, &trace, &replay),
+    )?;
+    let violation = report.violation.expect("a failed run");
+    Ok((
+        ViolationRecord::new(&violation, replay),
+        trace.explanation(),
+    ))
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    std::fs::write(path, text).map_err(|error| unwritable(path, &error))
+}
+
+/// Shrinks on the current thread, and rejects a plan that fails for another cause.
+struct SameCause<'a> {
+    cause: Cause,
+    is_expired: &'a dyn Fn() -> bool,
+}
+
+impl Runner for SameCause<'_> {
+    fn first(&mut self, count: usize, attempt: Attempt<'_>) -> Option<(usize, Failing)> {
+        (0..count)
+            .take_while(|_| !self.is_expired())
+            .find_map(|index| {
+                let failing = attempt(index)?;
+                (Cause::of(failing.report.violation.as_ref()?) == self.cause)
+                    .then_some((index, failing))
+            })
+    }
+
+    fn is_expired(&self) -> bool {
+        (self.is_expired)()
+    }
+
+    fn improved(&mut self, _: &Failing) {}
+}

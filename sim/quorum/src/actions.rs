@@ -1,0 +1,267 @@
+//! The writes, voter changes and faults of a run. Every fault ends by itself.
+
+use std::time::Duration;
+
+use trialog_core::ids::{Offset, Uuid};
+use trialog_core::quorum::{ReplicaKey, state_file};
+use trialog_core::time::Instant;
+use trialog_sim_harness::Checked;
+
+use crate::log::MemoryLog;
+use crate::process::record;
+use crate::setup::{node_id, voter};
+use crate::world::World;
+
+/// No fault lasts longer.
+pub const FAULT_MAX: Duration = Duration::from_secs(8);
+
+/// It gets the node to act on.
+type Action = fn(&mut World, usize) -> Checked;
+
+/// See [`trialog_sim_harness::enabled_actions`].
+pub const TABLE: &[(Action, usize, u64)] = &[
+    (|world, _| world.append(), 12, 1),
+    (World::change_voters, 6, 2),
+    (World::resign, 2, 2),
+    (World::lose_power, 2, 2),
+    (World::lose_all_power, 1, 4),
+    (World::isolate, 2, 2),
+    (World::block_link, 3, 2),
+    (World::split, 1, 2),
+    (World::reset_connections, 1, 2),
+    (World::pause, 2, 3),
+    (World::stall_disk, 2, 2),
+    (World::delete_state, 1, 4),
+    (World::replace_disk, 2, 4),
+];
+
+impl World {
+    /// Takes some steps, often up to a change of a node's role, and then one of `actions`.
+    pub fn act(&mut self, actions: &[Action]) -> Checked {
+        let draws = &mut self.runtime.draws;
+        let (action, any) = (draws.pick(actions), draws.index(self.nodes.len()));
+        let (goal, target) = (draws.below(4), draws.below(3));
+        let steps = draws.pick(&[0, 1, 3, 8, 20, 50]);
+        let before = self.last_change;
+        match goal {
+            0 => self.run_until(FAULT_MAX / 4, |world| world.last_change != before)?,
+            1 => self.run_until(FAULT_MAX, |world| world.leaders().next().is_some())?,
+            _ => true,
+        };
+        let last_step = self.steps + steps;
+        self.run_until(FAULT_MAX, |world| world.steps >= last_step)?;
+        let node = match target {
+            0 => self.last_change.0,
+            1 => self.any_leader().unwrap_or(any),
+            _ => any,
+        };
+        action(self, node)
+    }
+
+    /// Every active controller writes a batch, also one that is deposed and does not know it.
+    pub fn append(&mut self) -> Checked {
+        let active = self.leaders().filter(|(_, process)| process.is_active());
+        for node in Vec::from_iter(active.map(|(node, _)| node)) {
+            let draws = &mut self.runtime.draws;
+            let records = vec![record(draws.between(1, 1 << 32) as i64); draws.pick(&[1, 1, 3])];
+            let (id, end) = (node_id(node), self.disks[node].end());
+            self.runtime
+                .note(format_args!("node {id} appends at {end}"));
+            self.call(node, |process, cx, log| {
+                process.quorum.append(cx, log, &records);
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Blocks both directions between `node` and each of `others`.
+    pub fn block(&mut self, node: usize, others: impl IntoIterator<Item = usize>, until: Instant) {
+        for other in others {
+            self.network.block(node, other, until);
+            self.network.block(other, node, until);
+        }
+    }
+
+    /// Whether a node still has the disk of this voter.
+    pub fn has_disk(&self, voter: ReplicaKey) -> bool {
+        voter.matches(self.disks[voter.id.0 as usize - 1].key())
+    }
+
+    fn any_leader(&mut self) -> Option<usize> {
+        let leaders = Vec::from_iter(self.leaders().map(|(node, _)| node));
+        self.runtime.draws.choose(leaders)
+    }
+
+    /// Draws and returns the end of a fault, and adds the fault to the trace.
+    fn begin_fault(&mut self, node: usize, fault: &str) -> Instant {
+        let draws = &mut self.runtime.draws;
+        let max_ms = FAULT_MAX.as_millis() as u64 / draws.pick(&[1, 2, 20]);
+        let ms = draws.between(1, max_ms);
+        self.runtime
+            .note(format_args!("node {} {fault} for {ms} ms", node_id(node)));
+        self.runtime.now() + Duration::from_millis(ms)
+    }
+
+    /// Upgrades a static quorum. In a dynamic one, adds or removes the node.
+    fn change_voters(&mut self, node: usize) -> Checked {
+        let Some(leader) = self.any_leader() else {
+            return Ok(());
+        };
+        let quorum = self.quorum(leader).expect("a leader runs");
+        if quorum.kraft_version() == 0 {
+            return self.upgrade(leader);
+        }
+        let (id, leader_id) = (node_id(node), node_id(leader));
+        if let Some(key) = quorum.voters().get(id).map(|voter| voter.key) {
+            let others = Vec::from_iter(quorum.voters().keys().filter(|other| *other != key));
+            let usable = others.iter().filter(|other| self.has_disk(**other)).count();
+            if usable > others.len() / 2 && (usable > 2 || self.runtime.draws.one_in(3)) {
+                self.runtime.note(format_args!(
+                    "node {leader_id} is requested to remove voter {id}"
+                ));
+                self.call(leader, |process, cx, log| {
+                    drop(process.quorum.remove_voter(cx, log, key))
+                })?;
+            }
+        } else if node < self.setup.controllers {
+            let voter = voter(self.disks[node].key());
+            self.runtime.note(format_args!(
+                "node {leader_id} is requested to add voter {id}"
+            ));
+            self.call(leader, |process, cx, _| {
+                drop(process.quorum.add_voter(cx, voter))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn upgrade(&mut self, leader: usize) -> Checked {
+        let active = self.nodes[leader]
+            .process
+            .as_ref()
+            .filter(|process| process.is_active());
+        if let Some(Ok(voters)) = active.map(|process| process.quorum.upgraded_voters())
+            && self.runtime.draws.one_in(8)
+        {
+            self.runtime.note(format_args!(
+                "node {} upgrades kraft.version",
+                node_id(leader)
+            ));
+            self.call(leader, |process, cx, log| {
+                process.quorum.upgrade(cx, log, &voters)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn resign(&mut self, _: usize) -> Checked {
+        let Some(leader) = self.any_leader() else {
+            return Ok(());
+        };
+        self.runtime
+            .note(format_args!("node {} resigns", node_id(leader)));
+        self.call(leader, |process, cx, _| process.quorum.resign(cx))
+    }
+
+    fn lose_power(&mut self, node: usize) -> Checked {
+        let until = self.begin_fault(node, "loses power");
+        self.crash(node, until);
+        Ok(())
+    }
+
+    fn lose_all_power(&mut self, _: usize) -> Checked {
+        (0..self.nodes.len()).try_for_each(|node| self.lose_power(node))
+    }
+
+    fn isolate(&mut self, node: usize) -> Checked {
+        let until = self.begin_fault(node, "is isolated");
+        self.block(node, 0..self.nodes.len(), until);
+        self.append()
+    }
+
+    fn other_than(&mut self, node: usize) -> usize {
+        (node + 1 + self.runtime.draws.index(self.nodes.len() - 1)) % self.nodes.len()
+    }
+
+    fn block_link(&mut self, node: usize) -> Checked {
+        let other = self.other_than(node);
+        let until = self.begin_fault(node, &format!("cannot send to node {}", node_id(other)));
+        self.network.block(node, other, until);
+        Ok(())
+    }
+
+    fn split(&mut self, node: usize) -> Checked {
+        let pair = [node, self.other_than(node)];
+        let until = self.begin_fault(
+            node,
+            &format!("and node {} reach only each other", node_id(pair[1])),
+        );
+        for other in (0..self.nodes.len()).filter(|other| !pair.contains(other)) {
+            self.block(other, pair, until);
+        }
+        self.append()
+    }
+
+    fn reset_connections(&mut self, node: usize) -> Checked {
+        self.runtime.note(format_args!(
+            "the connections to node {} are reset",
+            node_id(node)
+        ));
+        self.disconnect_clients(node);
+        Ok(())
+    }
+
+    fn pause(&mut self, node: usize) -> Checked {
+        // A shorter pause would let new frames overtake those that wait.
+        if self.nodes[node].paused_until <= self.runtime.now() {
+            self.nodes[node].paused_until = self.begin_fault(node, "is paused");
+        }
+        Ok(())
+    }
+
+    fn stall_disk(&mut self, node: usize) -> Checked {
+        self.nodes[node].disk_stalled_until = self.begin_fault(node, "has a stalled disk");
+        Ok(())
+    }
+
+    /// A start script deletes `quorum-state`, and once in a run also its copy.
+    fn delete_state(&mut self, node: usize) -> Checked {
+        self.lose_power(node)?;
+        let (id, disk) = (node_id(node), &mut self.disks[node]);
+        let mut names = vec![state_file::FILE_NAME];
+        // With an empty log, the disk would look like a new one.
+        if !self.has_lost_files && disk.end() > Offset(0) && self.runtime.draws.one_in(3) {
+            self.has_lost_files = true;
+            names.push(state_file::COPY_NAME);
+        }
+        for name in names {
+            self.runtime.note(format_args!("node {id} loses {name}"));
+            disk.files.remove(name);
+        }
+        Ok(())
+    }
+
+    /// Once in a run, one of three or more voters gets an empty disk.
+    fn replace_disk(&mut self, node: usize) -> Checked {
+        let Some(leader) = self.any_leader().and_then(|leader| self.quorum(leader)) else {
+            return Ok(());
+        };
+        let is_settled = (0..self.setup.controllers).all(|other| {
+            self.disks[other].files.contains_key(state_file::COPY_NAME)
+                && self.quorum(other).is_some_and(|quorum| {
+                    (quorum.epoch(), quorum.committed_voters()) == (leader.epoch(), leader.voters())
+                        && quorum.high_watermark() > Offset(0)
+                })
+        });
+        if is_settled && leader.voters().len() >= 3 && !self.has_lost_files {
+            self.has_lost_files = true;
+            self.lose_power(node)?;
+            self.runtime
+                .note(format_args!("node {} gets an empty disk", node_id(node)));
+            let empty = MemoryLog::new(ReplicaKey::new(node_id(node).0, Uuid([0x77; 16])));
+            let old = std::mem::replace(&mut self.disks[node], empty);
+            self.disks.push(old);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! The end of a run: the quorum must recover, keep a healthy leader, and replace an isolated one.
+
+use std::time::Duration;
+
+use trialog_core::time::Instant;
+use trialog_sim_harness::{Checked, Invariant, require};
+
+use crate::actions::FAULT_MAX;
+use crate::setup::{FETCH_TIMEOUT, node_id};
+use crate::world::World;
+
+/// The time for an election and a commit on all nodes, without faults.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl World {
+    pub fn check_liveness(&mut self) -> Checked {
+        self.runtime.note(format_args!("no further faults begin"));
+        self.is_fault_free = true;
+        self.run_until(2 * FAULT_MAX, |_| false)?;
+        let mut nodes = Vec::from_iter(0..self.nodes.len());
+        let leader = self.commit_on(&nodes)?;
+        let quorum = self.quorum(leader).expect("a leader runs");
+        let usable = quorum.voters().keys().filter(|voter| self.has_disk(*voter));
+        if usable.count() <= quorum.voters().majority() {
+            return Ok(());
+        }
+        self.check_stability(leader)?;
+        self.runtime.note(format_args!(
+            "node {} is isolated for good",
+            node_id(leader)
+        ));
+        nodes.remove(leader);
+        self.block(leader, nodes.clone(), Instant(u64::MAX / 2));
+        self.commit_on(&nodes).map(drop)
+    }
+
+    /// Requires that one of `nodes` becomes the only leader, and that all of them apply a new record.
+    /// Returns that leader.
+    fn commit_on(&mut self, nodes: &[usize]) -> Checked<usize> {
+        let deadline = self.runtime.now() + RECOVERY_TIMEOUT;
+        let mut problem = String::new();
+        while self.runtime.now() < deadline {
+            let before = self.checker.committed_batches();
+            self.append()?;
+            self.run_until(FETCH_TIMEOUT, |_| false)?;
+            let leaders = Vec::from_iter(self.leaders());
+            problem = match leaders[..] {
+                [] => "there is no leader".to_owned(),
+                [(leader, process)] if self.checker.committed_batches() > before => {
+                    let lags = |node: &&usize| {
+                        self.nodes[**node].process.as_ref().is_none_or(|other| {
+                            other.image() != process.image()
+                                || other.quorum.high_watermark() != process.quorum.next_offset()
+                        })
+                    };
+                    match nodes.iter().find(lags) {
+                        Some(node) => format!("node {} has not caught up", node_id(*node)),
+                        None => return Ok(leader),
+                    }
+                }
+                [_] => "the leader commits nothing".to_owned(),
+                _ => "a deposed leader has not resigned".to_owned(),
+            };
+        }
+        let seconds = RECOVERY_TIMEOUT.as_secs();
+        Err((
+            Invariant::Progress,
+            format!("{problem} after {seconds} s with a healthy majority"),
+        ))
+    }
+
+    /// KIP-996: one node that cannot reach the leader causes no election.
+    fn check_stability(&mut self, leader: usize) -> Checked {
+        let other = (leader + 1) % self.nodes.len();
+        let (id, other_id) = (node_id(leader), node_id(other));
+        self.runtime.note(format_args!(
+            "the link between nodes {id} and {other_id} fails for a while"
+        ));
+        self.block(leader, [other], self.runtime.now() + 2 * FETCH_TIMEOUT);
+        let is_deposed = |world: &World| world.leaders().all(|(node, _)| node != leader);
+        require!(
+            !self.run_until(3 * FETCH_TIMEOUT, is_deposed)?,
+            Election,
+            "node {id} stops leading, although only node {other_id} could not reach it"
+        );
+        Ok(())
+    }
+}

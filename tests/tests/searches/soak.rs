@@ -1,0 +1,77 @@
+//! `sim soak`, and the small worlds that it runs.
+
+use serde_json::Value;
+
+use super::plans::Home;
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a string")
+}
+
+#[test]
+fn a_soak_saves_a_failure_that_replays() {
+    let home = Home::new();
+    for (options, files) in [
+        (
+            "single --mutant ForgetDirectorySync --shrink-for 1s",
+            "plan.json\nreport.html\nreport.txt\n",
+        ),
+        ("quorum --mutant FetchBeforeSync", "report.txt\n"),
+    ] {
+        let soak = format!("soak --first-seed 1 --max-causes 1 --jobs 1 --worlds {options}");
+        let summary = &home.json(1, &soak)[0];
+        let (saved, _) = home.run(0, "cat soak/summary-1.json");
+        assert_eq!(saved.parse::<Value>().expect("JSON"), *summary);
+        let cause = &summary["causes"][0];
+        assert_eq!(home.run(0, &format!("ls {}", cause["directory"])).0, files);
+        for violation in [&cause["shrunk"], &cause["examples"][0]["violation"]] {
+            let (trace, _) = home.run(1, text(&violation["replay"]));
+            assert!(trace.contains(text(&violation["message"])), "{violation}");
+        }
+    }
+}
+
+#[test]
+fn the_shortest_soak_runs_one_seed_of_each_world() {
+    let home = Home::new();
+    let summary = &home.json(0, "soak --for 0s --first-seed 1 --worlds quorum,groups")[0];
+    let worlds = summary["worlds"].as_array().expect("a list");
+    assert!(worlds.iter().map(|world| &world["passed"]).eq([1, 1]));
+    let (_, error) = home.run(1, "touch file; trialog sim soak --out file");
+    assert!(error.contains("cannot write file"), "{error}");
+}
+
+#[test]
+fn the_small_worlds_pass_with_the_same_hash_in_any_batch() {
+    let home = Home::new();
+    for world in ["quorum", "groups"] {
+        let all = home.json(0, &format!("{world} --seeds 1..40"));
+        let shard = home.json(0, &format!("{world} --seeds 1..40 --shard 1/20"));
+        assert!(
+            shard
+                .iter()
+                .map(|run| &run["hash"])
+                .eq([&all[0]["hash"], &all[20]["hash"]])
+        );
+        assert_ne!(all[0]["hash"], all[20]["hash"]);
+        home.run(64, &format!("trialog sim {world} --actions 3..1"));
+    }
+}
+
+#[test]
+fn the_small_worlds_find_and_shrink_mutants() {
+    let home = Home::new();
+    for (world, mutant, work) in [
+        ("quorum", "VoteForShorterLog", "steps"),
+        ("groups", "GiveBeforeRevoked", "requests"),
+    ] {
+        let found = home.json(
+            0,
+            &format!("mutants --starts 1 --world {world} --only {mutant}"),
+        );
+        let replay = text(&found[0]["replay"]).trim_start_matches("trialog sim ");
+        let original = &home.json(1, replay)[0];
+        let shrunk = &home.json(1, &format!("{replay} --shrink-for 10m"))[0];
+        assert!(shrunk[work].as_u64() < original[work].as_u64(), "{replay}");
+    }
+}
