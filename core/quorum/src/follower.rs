@@ -111,8 +111,9 @@ impl Quorum {
     pub(super) fn follower_deadline(&self, following: &Following) -> Instant {
         let deadline = following.last_contact_at + self.config.fetch_timeout;
         let deadline = deadline.max(self.search.next_at());
+        let is_ready = self.log.is_synced() && !self.log.is_truncating() && !self.is_saving();
         match following.fetching {
-            Fetching::Due(at) if self.log.is_synced() && !self.is_saving() => deadline.min(at),
+            Fetching::Due(at) if is_ready => deadline.min(at),
             _ => deadline,
         }
     }
@@ -142,6 +143,11 @@ impl Quorum {
         };
         let is_due = matches!(following.fetching, Fetching::Due(at) if at <= cx.now.mono);
         if !ready || !is_due {
+            return;
+        }
+        // A truncation can outlast the role that began it. The log's end is then about to go, so no
+        // leader may count it.
+        if self.log.is_truncating() && !cx.mutants.has(Mutant::FetchWhileTruncating) {
             return;
         }
         if self.state.is_lacking() && following.is_caught_up {

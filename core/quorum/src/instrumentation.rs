@@ -37,6 +37,7 @@ trialog_base::mutants! {
     ObserveDeadLeader = 289,
     VoteWithBlankDisk = 345,
     VoteUnverified = 397,
+    FetchWhileTruncating = 580,
 }
 
 trialog_base::marks! {

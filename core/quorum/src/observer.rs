@@ -94,7 +94,7 @@ impl Quorum {
     /// Sends one round of requests.
     pub(super) fn request_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
         // The leader may count this node as a voter, and takes a fetch offset as synced.
-        if self.config.is_controller && self.log.synced() < self.log.end() {
+        if self.config.is_controller && (!self.log.is_synced() || self.log.is_truncating()) {
             return;
         }
         let mut nodes: BTreeSet<NodeId> = self.voters().ids().into_iter().collect();

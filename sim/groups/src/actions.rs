@@ -26,7 +26,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::subscribe, 2, 2),
     (World::repeat_old_request, 3, 2),
     (World::transact, 4, 2),
-    (World::delete, 2, 2),
+    (World::delete, 4, 2),
     (World::change_topic, 1, 2),
     (World::fail_over, 2, 2),
     (World::compact, 1, 2),
@@ -220,7 +220,7 @@ impl World {
         if draws.one_in(2) {
             return self.send(client, (2, Request::DeleteGroup(group_id)));
         }
-        let partition_index = draws.below(3) as i32;
+        let partition_index = draws.pick(&[0, 0, 0, 1, 2]);
         let topics = vec![message!(offset_delete_request::OffsetDeleteRequestTopic {
             name: draws.pick(&TOPICS).into(),
             partitions: vec![message!(

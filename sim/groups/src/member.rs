@@ -35,6 +35,8 @@ pub struct Member {
     /// Its generation or member epoch.
     epoch: i32,
     topics: Vec<Str>,
+    /// A consumer member's regular expression, if it is not empty.
+    pattern: &'static str,
     assignors: &'static [&'static str],
     rebalance_timeout_ms: i32,
     next: Next,
@@ -57,6 +59,7 @@ impl Member {
             },
             epoch: 0,
             topics: Vec::new(),
+            pattern: "",
             assignors: draws.pick(&[&["range"][..], &["range", "sticky"], &["sticky", "range"]]),
             rebalance_timeout_ms: draws.pick(&[3_000, 20_000]),
             next: Next::Join,
@@ -74,6 +77,7 @@ impl Member {
     pub fn subscribe(&mut self, draws: &mut Draws) {
         let topics = draws.pick(&[&TOPICS[..], &TOPICS[..1], &TOPICS[1..]]);
         self.topics = topics.iter().copied().map(Str::from).collect();
+        self.pattern = draws.pick(&["", "", "", "", "t.*", "t1|x"]);
         self.next = Next::Join;
     }
 
@@ -82,7 +86,11 @@ impl Member {
         match (self.protocol, &self.next) {
             (Protocol::Consumer, _) => self.consumer_heartbeat(self.epoch, draws),
             (Protocol::Classic, Next::Join) => self.join(draws),
-            (Protocol::Classic, Next::Sync(members)) => self.sync(members, image),
+            (Protocol::Classic, Next::Sync(members)) => {
+                // A leader may leave out a member.
+                let omitted = usize::from(members.len() > 1 && draws.one_in(4));
+                self.sync(&members[omitted..], image)
+            }
             (Protocol::Classic, Next::Heartbeat) => {
                 let request = message!(HeartbeatRequest {
                     group_id: self.group(),
@@ -123,7 +131,7 @@ impl Member {
     pub fn commit(&self, draws: &mut Draws) -> OffsetCommitRequest {
         let partitions = vec![message!(
             offset_commit_request::OffsetCommitRequestPartition {
-                partition_index: draws.below(3) as i32,
+                partition_index: draws.pick(&[0, 0, 0, 1, 2]),
                 committed_offset: draws.below(1_000) as i64,
                 committed_leader_epoch: draws.pick(&[-1, 0]),
             }
@@ -261,6 +269,7 @@ impl Member {
             request.rack_id = self.rack.clone();
             request.rebalance_timeout_ms = self.rebalance_timeout_ms;
             request.subscribed_topic_names = Some(self.topics.clone());
+            request.subscribed_topic_regex = Some(self.pattern.into());
             request.server_assignor = (self.assignors == ["range"]).then(|| "range".into());
             request.topic_partitions = Some(self.owned.clone());
         }

@@ -9,7 +9,7 @@ use trialog_sim_harness::Checked;
 
 use crate::log::MemoryLog;
 use crate::process::record;
-use crate::setup::{node_id, voter};
+use crate::setup::{FETCH_TIMEOUT, node_id, voter};
 use crate::world::World;
 
 /// No fault lasts longer.
@@ -21,7 +21,8 @@ type Action = fn(&mut World, usize) -> Checked;
 /// See [`trialog_sim_harness::enabled_actions`].
 pub const TABLE: &[(Action, usize, u64)] = &[
     (|world, _| world.append(), 12, 1),
-    (World::change_voters, 6, 2),
+    (World::change_voters, 8, 2),
+    (World::replace_leader, 3, 2),
     (World::resign, 2, 2),
     (World::lose_power, 2, 2),
     (World::lose_all_power, 1, 4),
@@ -31,7 +32,8 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::reset_connections, 1, 2),
     (World::pause, 2, 3),
     (World::stall_disk, 2, 2),
-    (World::delete_state, 1, 4),
+    (World::delete_state, 2, 4),
+    (World::forget_vote, 1, 4),
     (World::replace_disk, 2, 4),
 ];
 
@@ -95,7 +97,7 @@ impl World {
     /// Draws and returns the end of a fault, and adds the fault to the trace.
     fn begin_fault(&mut self, node: usize, fault: &str) -> Instant {
         let draws = &mut self.runtime.draws;
-        let max_ms = FAULT_MAX.as_millis() as u64 / draws.pick(&[1, 2, 20]);
+        let max_ms = FAULT_MAX.as_millis() as u64 / draws.pick(&[1, 2, 3, 10, 100]);
         let ms = draws.between(1, max_ms);
         self.runtime
             .note(format_args!("node {} {fault} for {ms} ms", node_id(node)));
@@ -179,6 +181,41 @@ impl World {
         self.append()
     }
 
+    /// Isolates a leader with uncommitted records until it has a successor, and disturbs that one too.
+    fn replace_leader(&mut self, node: usize) -> Checked {
+        let Some(old) = self.any_leader() else {
+            return Ok(());
+        };
+        let until = self.begin_fault(old, "is isolated");
+        self.block(old, 0..self.nodes.len(), until);
+        self.runtime.note(format_args!(
+            "  from node {}, it is for one fetch timeout",
+            node_id(node)
+        ));
+        self.block(old, [node], self.runtime.now() + FETCH_TIMEOUT * 11 / 10);
+        self.append()?;
+        self.change_voters(node)?;
+        let successor = |world: &World| {
+            world
+                .leaders()
+                .map(|(node, _)| node)
+                .find(|new| *new != old)
+        };
+        self.run_until(2 * FETCH_TIMEOUT, |world| successor(world).is_some())?;
+        let Some(new) = successor(self) else {
+            return Ok(());
+        };
+        match self.runtime.draws.below(4) {
+            0 => self.stall_disk(old),
+            1 => self.change_voters(node),
+            2 => self.isolate(new),
+            _ => {
+                self.pause(new)?;
+                self.forget_vote(node)
+            }
+        }
+    }
+
     fn other_than(&mut self, node: usize) -> usize {
         (node + 1 + self.runtime.draws.index(self.nodes.len() - 1)) % self.nodes.len()
     }
@@ -224,19 +261,28 @@ impl World {
         Ok(())
     }
 
-    /// A start script deletes `quorum-state`, and once in a run also its copy.
+    /// A start script deletes `quorum-state`.
     fn delete_state(&mut self, node: usize) -> Checked {
         self.lose_power(node)?;
-        let (id, disk) = (node_id(node), &mut self.disks[node]);
-        let mut names = vec![state_file::FILE_NAME];
+        self.runtime
+            .note(format_args!("node {} loses quorum-state", node_id(node)));
+        self.disks[node].files.remove(state_file::FILE_NAME);
+        Ok(())
+    }
+
+    /// Once in a run, a node loses both records of its vote.
+    fn forget_vote(&mut self, node: usize) -> Checked {
         // With an empty log, the disk would look like a new one.
-        if !self.has_lost_files && disk.end() > Offset(0) && self.runtime.draws.one_in(3) {
+        let has_records = self.quorum(node).is_some() && self.disks[node].synced() > Offset(0);
+        if has_records && !self.has_lost_files {
             self.has_lost_files = true;
-            names.push(state_file::COPY_NAME);
-        }
-        for name in names {
-            self.runtime.note(format_args!("node {id} loses {name}"));
-            disk.files.remove(name);
+            self.crash(node, self.runtime.now());
+            self.runtime.note(format_args!(
+                "node {} loses power, quorum-state and trialog-vote",
+                node_id(node)
+            ));
+            self.disks[node].files.remove(state_file::FILE_NAME);
+            self.disks[node].files.remove(state_file::COPY_NAME);
         }
         Ok(())
     }

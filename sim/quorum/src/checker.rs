@@ -95,6 +95,13 @@ impl Checker {
 
     /// Checks the node of `log` after its step. `disks` includes those that were replaced.
     pub fn on_step(&mut self, process: &Process, log: &MemoryLog, disks: &[MemoryLog]) -> Checked {
+        // The quorum cannot distinguish the completions of two truncations.
+        require!(
+            log.pending_truncations() <= 1,
+            Boundary,
+            "node {} truncates its log again before the last truncation has ended",
+            log.key().id
+        );
         if !process.is_ready() {
             return Ok(());
         }

@@ -99,6 +99,10 @@ impl MemoryLog {
         self.batches.last().map_or(self.start, |batch| batch.end)
     }
 
+    pub fn synced(&self) -> Offset {
+        self.synced
+    }
+
     pub fn batches_from(&self, from: Offset) -> &[Batch] {
         &self.batches[self.batches.partition_point(|batch| batch.end <= from)..]
     }
@@ -110,6 +114,14 @@ impl MemoryLog {
 
     pub fn has_synced(&self, batch: &Batch) -> bool {
         self.has(batch) && batch.end <= self.synced
+    }
+
+    pub fn pending_truncations(&self) -> usize {
+        self.truncations.len()
+    }
+
+    pub fn is_truncation(&self, operation: u64) -> bool {
+        matches!(self.in_flight.get(&operation), Some(Operation::Truncate))
     }
 
     pub fn take_issued(&mut self) -> Vec<u64> {

@@ -278,7 +278,13 @@ impl World {
                 self.checker.on_write(node_id(node), name, file)?;
             }
             let start = self.runtime.now().max(self.nodes[node].disk_stalled_until);
-            let at = start + self.latency(self.setup.disk_us);
+            // A truncation recovers the log, which takes many syncs.
+            let count = if self.disks[node].is_truncation(operation) {
+                self.runtime.draws.pick(&[5, 100])
+            } else {
+                1
+            };
+            let at = start + self.latency(self.setup.disk_us * count);
             self.schedule(at, self.endpoint(node), Input::Disk(operation));
         }
         Ok(())

@@ -63,6 +63,10 @@ bank! {
     /// A controller whose log diverges from the leader's fetches again without truncating, and never catches up.
     KeepDivergingTail: on 3 [Progress],
 
+    /// A follower that finds a leader again during a slow truncation fetches from its old log end. It
+    /// then takes the end of that truncation for the end of the next one.
+    FetchWhileTruncating: on quorum [Boundary, Unsynced, NodeInvariant],
+
     /// A controller whose log ends below the leader's log start offset does not fetch the leader's snapshot, and never catches up.
     PassOverSnapshot: on 3 [Progress],
 

@@ -62,7 +62,7 @@ fn the_small_worlds_pass_with_the_same_hash_in_any_batch() {
 fn the_small_worlds_find_and_shrink_mutants() {
     let home = Home::new();
     for (world, mutant, work) in [
-        ("quorum", "VoteForShorterLog", "steps"),
+        ("quorum", "FetchWhileTruncating", "steps"),
         ("groups", "GiveBeforeRevoked", "requests"),
     ] {
         let found = home.json(
