@@ -18,8 +18,8 @@ pub use trialog_sim_base::{
     Invariant, Subject, Verdict, Violation, choice, clock, damage, disk, faults, names,
 };
 pub use trialog_sim_hosted as hosted;
-pub use trialog_sim_model::coverage;
 pub use trialog_sim_model::rollback::Cause;
+pub use trialog_sim_model::{coverage, exemptions};
 pub use trialog_sim_trace as trace;
 
 pub use html::html;

@@ -7,6 +7,7 @@ use trialog_core::mutant::Mutant;
 use trialog_sim_base::{Verdict, Violation};
 use trialog_sim_check::Risk;
 use trialog_sim_model::coverage::Coverage;
+use trialog_sim_model::exemptions::{Exemption, Usage};
 
 use crate::plan::Minimum;
 
@@ -41,6 +42,8 @@ pub struct Report {
     pub untested: Option<&'static str>,
     /// The losses, outages and redeliveries that violate no invariant.
     pub risk: Risk,
+    /// The exemptions that the checkers have used.
+    pub exemptions: BTreeMap<Exemption, Usage>,
     /// The outcome.
     pub verdict: Verdict,
     /// The first violation.

@@ -116,6 +116,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         wall_ms: elapsed.as_millis() as u64,
         faults: report.fault_counts(),
         marks: BTreeMap::new(),
+        exemptions: Default::default(),
         unexercised_apis: Vec::new(),
         unexercised_errors: Vec::new(),
         lacking: report.lacking.clone(),

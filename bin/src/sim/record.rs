@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use trialog_core::escape;
 use trialog_sim::Violation;
 use trialog_sim::clock::MILLISECOND;
+use trialog_sim::exemptions::Usage;
 use trialog_sim::names::topic_name;
 
 use super::pool::Timed;
@@ -35,6 +36,8 @@ pub struct Record {
     pub trace: Vec<String>,
     #[serde(default)]
     pub risk: RiskRecord,
+    #[serde(default)]
+    pub exemptions: BTreeMap<String, ExemptionRecord>,
     #[serde(default)]
     pub batch: Batch,
 }
@@ -65,6 +68,14 @@ pub struct OutageRecord {
     pub duration_ms: u64,
     pub at_ms: u64,
     pub partition: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ExemptionRecord {
+    pub uses: u64,
+    pub records: u64,
+    /// The first and the last offset of each covered range, by partition.
+    pub offsets: BTreeMap<String, Vec<[i64; 2]>>,
 }
 
 /// The command that ran a seed, so that a merge can detect missing results.
@@ -128,6 +139,23 @@ impl ViolationRecord {
     }
 }
 
+impl ExemptionRecord {
+    fn new(usage: &Usage) -> ExemptionRecord {
+        let offsets = usage.offsets.iter().map(|(log, offsets)| {
+            let ranges = offsets
+                .ranges()
+                .iter()
+                .map(|range| [range.start, range.end - 1]);
+            (log.clone(), ranges.collect())
+        });
+        ExemptionRecord {
+            uses: usage.uses,
+            records: usage.records(),
+            offsets: offsets.collect(),
+        }
+    }
+}
+
 impl Record {
     pub fn new(timed: &Timed, replay: String, trace: Vec<String>, batch: Batch) -> Record {
         let (report, risk) = (&timed.report, &timed.report.risk);
@@ -153,6 +181,13 @@ impl Record {
             unexercised_apis: owned(report.coverage.unexercised_apis()),
             unexercised_errors: owned(report.coverage.unexercised_errors()),
             lacking: report.lacking(),
+            exemptions: report
+                .exemptions
+                .iter()
+                .map(|(exemption, usage)| {
+                    (exemption.name().to_owned(), ExemptionRecord::new(usage))
+                })
+                .collect(),
             violation: report
                 .violation
                 .as_ref()

@@ -29,6 +29,8 @@ pub struct Summary {
     measures: [Vec<u64>; MEASURES.len()],
     faults: BTreeMap<String, Tally>,
     marks: BTreeMap<String, u64>,
+    /// The uses of each exemption, and the records that it has covered.
+    exemptions: BTreeMap<String, (Tally, Tally)>,
     /// The APIs and the error codes that no seed has exercised.
     unexercised: [Vec<String>; 2],
     risks: Risks,
@@ -200,6 +202,11 @@ impl Summary {
                 .or_default()
                 .add(record.seed, *count);
         }
+        for (name, usage) in &record.exemptions {
+            let (uses, records) = self.exemptions.entry(name.clone()).or_default();
+            uses.add(record.seed, usage.uses);
+            records.add(record.seed, usage.records);
+        }
         for mark in record.marks.keys() {
             *self.marks.entry(mark.clone()).or_default() += 1;
         }
@@ -261,6 +268,7 @@ impl Summary {
             spreads.trim_fmt(),
             faults.trim_fmt(),
         ];
+        sections.extend((!self.exemptions.is_empty()).then(|| self.exemptions()));
         sections.extend(with_coverage.then(|| self.coverage()));
         sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
             let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
@@ -269,6 +277,15 @@ impl Summary {
             Some(format!("invariant {invariant} failed in {count} of {seeds} seeds: {listed}{more}\n  earliest in seed {seed}, at {at_ms} ms: {message}\n  replay with: {replay}"))
         }));
         sections.join("\n\n")
+    }
+
+    fn exemptions(&self) -> String {
+        let mut table = table(&["exemption", "seeds", "uses", "records"]);
+        for (name, (uses, records)) in &self.exemptions {
+            let counts = [uses.seeds, uses.total, records.total].map(|count| count.to_string());
+            table.add_row([name.clone()].into_iter().chain(counts));
+        }
+        table.trim_fmt()
     }
 
     fn coverage(&self) -> String {

@@ -19,5 +19,7 @@ trialog_base::mutants! {
     ArchiveWithoutDeadLetter = 445,
     ForgetDeadLettersAtLoad = 446,
     ExceedRecordLocks = 447,
+    ForgetDeliveryCountAtLoad = 566,
+    AcknowledgeWithoutLock = 567,
     AwaitFetchForDeadLetters = 578,
 }

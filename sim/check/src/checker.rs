@@ -17,7 +17,8 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::{
-    cluster, expansions, fencing, protection, quorum, registrations, replicas, voter_changes,
+    cluster, commits, expansions, fencing, protection, quorum, registrations, replicas,
+    voter_changes,
 };
 use trialog_sim_check_coordinator::{groups::Coordinators, transactions::TransactionModel};
 use trialog_sim_model::observation::{Check, Checks, NodeAudit, PeerRequest, Poll, Step};
@@ -25,8 +26,8 @@ use trialog_sim_model::replica_changes::ReplicaStates;
 use trialog_sim_model::{Model, NodeView};
 
 use crate::{
-    compaction, configured, final_read, flushed, groups, order, reads, responses, retained, risk,
-    share, transactions,
+    compaction, configured, final_read, flushed, groups, log_properties, order, reads, responses,
+    retained, risk, share, single_node, transactions,
 };
 
 /// Defines [`Checker`] with a field for each checker, and `notify!`, which calls one method of [`Check`] on each of them in order.
@@ -56,6 +57,8 @@ checkers! {
     quorum: quorum::Quorum,
     registrations: registrations::Registrations,
     replicas: replicas::Replicas,
+    single_node: single_node::SingleNode,
+    commits: commits::Commits,
     fencing: fencing::Fencing,
     expansions: expansions::Expansions,
     voter_changes: voter_changes::VoterChanges,
@@ -63,6 +66,7 @@ checkers! {
     coordinators: Coordinators,
     retention: retained::Retention,
     segment_sizes: configured::SegmentSizes,
+    log_properties: log_properties::LogProperties,
     flushes: flushed::Flushes,
     compaction: compaction::Compaction,
     order: order::Order,
@@ -254,6 +258,7 @@ impl Checker {
 
     /// Runs the checks over the complete history. Can run at any time.
     pub fn audit(&mut self) {
+        self.model.exempt_corrupt_partitions();
         notify!(self.on_history_audit(&mut self.model));
     }
 

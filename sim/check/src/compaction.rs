@@ -17,6 +17,7 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::{self, Key, RecordId};
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::{Model, Names};
@@ -256,7 +257,7 @@ impl Compaction {
     ) {
         let (tp, machine) = (replica.tp, replica.host.0);
         let (history, cleaning) = (&model.compacted[&tp], &self.cleaning[&tp]);
-        let returned = present.iter().find_map(|(key, offset)| {
+        let returned = present.iter().filter_map(|(key, offset)| {
             let latest = *history.latest.get(key)?;
             if latest < history.complete_from {
                 return None;
@@ -265,9 +266,13 @@ impl Compaction {
             // Kafka's `Cleaner.shouldRetainRecord` has the same flaw, because it considers only the delete horizon.
             let is_newer = (cleaning.cleaned_at.get(&latest))
                 .is_some_and(|cleaned_at| cleaning.new_at.get(&machine) > Some(cleaned_at));
-            (*offset < latest && latest < end && !is_newer).then_some((*key, *offset, latest))
+            (*offset < latest && latest < end).then_some((*key, *offset, latest, is_newer))
         });
-        if let Some((key, offset, latest)) = returned {
+        for (key, offset, latest, is_newer) in Vec::from_iter(returned) {
+            if is_newer {
+                model.exempt_records(Exemption::MissedDeletion, tp, offset..offset + 1);
+                continue;
+            }
             let message = format!(
                 "node {} holds {key} at offset {offset} of {tp}, but not its tombstone at {latest}",
                 machine + 1,

@@ -17,6 +17,7 @@ use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Check;
 
 /// A client as the member of a group.
@@ -329,6 +330,9 @@ impl Groups {
         if let Some(owner) =
             owner.filter(|owner| is_sure && owner.client != client && owner.since < sent)
         {
+            if model.group_rolled_back_at(group).is_some() {
+                return model.exempt(Exemption::Rollback);
+            }
             let message = format!(
                 "{name}: client-{client} committed offset {offset} for {tp}, which client-{} owned by then",
                 owner.client,
@@ -378,7 +382,14 @@ impl Groups {
                 commit.acked = Some(commit.latest().min(now));
             }
             Some(_) => {}
-            None if fetched.is_none() && (last.is_none() || may_expire_early) => {}
+            None if fetched.is_none() && last.is_none() => {}
+            None if fetched.is_none() && may_expire_early => model.exempt(Exemption::ExpiredGroup),
+            None if model
+                .group_rolled_back_at(group)
+                .is_some_and(|at| last.is_none_or(|last| last.sent <= at)) =>
+            {
+                model.exempt(Exemption::Rollback)
+            }
             None if fetched.is_none()
                 && last.is_some_and(|last| self.may_have_expired(group, last.sent, model)) =>
             {

@@ -10,12 +10,14 @@ mod configured;
 mod final_read;
 mod flushed;
 mod groups;
+mod log_properties;
 mod order;
 mod reads;
 mod responses;
 mod retained;
 mod risk;
 mod share;
+mod single_node;
 mod transactions;
 
 // The list.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::partition::PartitionModel;
 use trialog_sim_model::producers::SendState;
@@ -15,10 +16,13 @@ pub struct Order;
 
 impl Check for Order {
     fn on_history_audit(&mut self, model: &mut Model) {
-        let wrong = model
-            .partitions
-            .iter()
-            .find_map(|(tp, partition)| Some((*tp, order_violation(*tp, partition, model)?)));
+        let mut exempt = Vec::new();
+        let wrong = model.partitions.iter().find_map(|(tp, partition)| {
+            Some((*tp, order_violation(*tp, partition, model, &mut exempt)?))
+        });
+        for (exemption, tp, offset) in exempt {
+            model.exempt_records(exemption, tp, offset..offset + 1);
+        }
         if let Some((tp, message)) = wrong {
             model.violate_of(tp, Invariant::Order, message);
         }
@@ -30,6 +34,7 @@ fn order_violation(
     tp: TopicPartition,
     partition: &PartitionModel,
     model: &Model,
+    exempt: &mut Vec<(Exemption, TopicPartition, i64)>,
 ) -> Option<String> {
     let mut last: BTreeMap<u32, (u32, i64)> = BTreeMap::new();
     for (offset, id) in partition.known() {
@@ -41,20 +46,26 @@ fn order_violation(
         if !in_order || send.to != tp || send.first_offset != Some(offset) {
             continue;
         }
-        // Compaction or a deletion may remove part of a plain producer's batch before anyone reads it. Those records first appear in its
+        // Compaction, a deletion or a rollback may hide part of a plain producer's batch before anyone reads it. Those records first appear in its
         // retry. Kafka filters a batch record by record too (`Cleaner.shouldRetainRecord`).
         let is_retry_of = |nth: u32| {
             !producer.idempotent
                 && send.attempts > 1
                 && producer.sends[nth as usize].at == send.at
-                && (model.topics.rules(tp.topic).compact || model.partitions.kept_from(tp) > 0)
+                && (model.topics.rules(tp.topic).compact
+                    || model.partitions.kept_from(tp) > 0
+                    || model.rollbacks.includes(tp))
         };
         match last.insert(id.producer, (id.nth, offset)) {
+            Some((nth, _)) if nth > id.nth && is_retry_of(nth) => {
+                exempt.push((Exemption::PartialBatch, tp, offset))
+            }
             Some((nth, before))
-                if nth > id.nth
-                    && !is_retry_of(nth)
-                    && !model.may_have_deleted_original(tp, id, before) =>
+                if nth > id.nth && model.may_have_deleted_original(tp, id, before) =>
             {
+                exempt.push((Exemption::ForgottenProducer, tp, offset))
+            }
+            Some((nth, before)) if nth > id.nth => {
                 return Some(format!(
                     "{tp}: {id} at {offset} comes after p{}#{nth} at {before}",
                     id.producer,

@@ -8,15 +8,14 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::records::{Polled, RecordId};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::lookup::{Lookup, Target};
 use trialog_sim_model::observation::{Check, Poll};
 use trialog_sim_model::producers::SendState;
 
-/// What readers have observed in one partition since its last rollback.
+/// What readers have observed in one partition.
 #[derive(Clone, Debug, Default)]
 struct Observed {
-    /// [`Model::rollback_count`] at the time of the observations.
-    rollbacks: u32,
     /// The first and the last offset that was read of each leader epoch.
     epochs: BTreeMap<i32, (i64, i64)>,
     /// Lookups to check again when more records are known.
@@ -43,25 +42,22 @@ impl Reads {
     /// Checks a successful Fetch response for one partition. `consumer` names the client in violation messages.
     fn polled(&mut self, consumer: &str, poll: &Poll, model: &mut Model) {
         let tp = poll.tp;
-
-        if model.rollbacks.includes(tp) {
-            return;
-        }
+        let bounds = model.partitions.revise(tp, poll.bounds);
         if model.topics.is_gone(tp.topic) {
             return;
         }
         // A new leader may start with a lower high watermark. `check_high_watermark` covers replicated partitions within a leader epoch.
-        if poll.high_watermark < poll.bounds.committed && !model.topics.is_replicated(tp) {
+        if poll.high_watermark < bounds.committed && !model.topics.is_replicated(tp) {
             model.violate_of(
-                tp.at_both(poll.high_watermark, poll.bounds.committed - 1),
+                tp.at_both(poll.high_watermark, bounds.committed - 1),
                 Invariant::Lost,
                 format!(
                     "{tp} ends at {} for {consumer}, but everything below {} was acknowledged by acks=all or read before the request",
-                    poll.high_watermark, poll.bounds.committed, tp = model.label(tp)),
+                    poll.high_watermark, bounds.committed, tp = model.label(tp)),
             );
             return;
         }
-        let deleted = poll.bounds.deleted;
+        let deleted = bounds.deleted;
         if let Some(first) = poll.records.first().filter(|r| r.offset < deleted) {
             return self.undeleted(consumer, tp, first.offset, deleted, model);
         }
@@ -154,6 +150,9 @@ impl Reads {
             );
             return false;
         }
+        if model.partitions.is_void(tp, record.offset) {
+            return true;
+        }
         model.observe_record(tp, record.offset, id);
         self.check_leader_ack(tp, record, id, model);
         self.read_in_epoch(consumer, tp, record, model);
@@ -172,7 +171,10 @@ impl Reads {
         model: &mut Model,
     ) {
         let (offset, epoch) = (record.offset, record.leader_epoch);
-        let epochs = &mut self.observed_mut(tp, model).epochs;
+        let epochs = &mut self.observed.entry(tp).or_default().epochs;
+        if model.rollbacks.includes(tp) {
+            epochs.retain(|_, offsets| has_survived(tp, *offsets, model));
+        }
         let (first, last) = epochs.entry(epoch).or_insert((offset, offset));
         (*first, *last) = ((*first).min(offset), (*last).max(offset));
         let before = epochs.range(..epoch).next_back();
@@ -191,9 +193,8 @@ impl Reads {
 
     /// The leader epochs of the records that were read from a partition, each with the last offset read.
     pub fn leader_epochs(&self, tp: TopicPartition, model: &Model) -> Vec<(i32, i64)> {
-        let epochs = self.observed(tp, model).map(|observed| &observed.epochs);
-        let epochs = epochs.into_iter().flatten();
-        epochs.map(|(epoch, (_, last))| (*epoch, *last)).collect()
+        let epochs = self.epochs(tp, model).into_iter();
+        epochs.map(|(epoch, (_, last))| (epoch, last)).collect()
     }
 
     /// Checks an OffsetForLeaderEpoch response: the greatest epoch up to `requested` is `returned`, and its end offset is `end`. Records of
@@ -217,15 +218,14 @@ impl Reads {
         // An epoch whose records are all deleted is dropped: the first remaining epoch begins at the log start offset.
         let deleted =
             |offset: i64| offset <= partition.delete_limit || model.topics.has_retention(tp);
-        let epochs = self.observed(tp, model).map(|observed| &observed.epochs);
-        let next = epochs.and_then(|epochs| epochs.range(requested + 1..).next());
+        let epochs = self.epochs(tp, model);
+        let next = epochs.range(requested + 1..).next();
         let too_far = next.is_some_and(|(_, (first, _))| end > *first) && !deleted(end);
         let right = match returned == requested {
             true => end > last && !too_far,
             false => returned < requested && deleted(last + 1),
         };
         if !right {
-            let epochs = epochs.cloned().unwrap_or_default();
             model.violate_of(
                 tp.at(last),
                 Invariant::LeaderEpoch,
@@ -283,6 +283,7 @@ impl Reads {
         model: &mut Model,
     ) {
         let limit = model.partitions.kept_from(tp);
+        let bounds = model.partitions.revise(tp, bounds);
         if model.topics.is_gone(tp.topic) {
             return;
         }
@@ -348,10 +349,17 @@ impl Reads {
             // Retention may have deleted any record before the returned one.
             lookup.delete_limit = i64::MAX;
         }
+        if may_find_emptied_batch(&lookup, model) {
+            model.exempt(Exemption::EmptiedBatch);
+        }
         let violation = self.check_lookup(&lookup, model);
         // The final read covers every partition in the model.
         model.partitions.entry(lookup.tp);
-        self.observed_mut(lookup.tp, model).lookups.push(lookup);
+        self.observed
+            .entry(lookup.tp)
+            .or_default()
+            .lookups
+            .push(lookup);
         if let Some(message) = violation {
             model.violate_of(lookup.tp, Invariant::TimestampLookup, message);
         }
@@ -384,12 +392,13 @@ impl Reads {
             .partitions
             .get(&lookup.tp)
             .filter(|_| !model.corruption.has_corrupt_time_index(lookup.tp))?;
-        // An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then finds no record either.
-        if (lookup.target, lookup.response) == (Target::Greatest, None)
-            && (partition.known()).any(|(offset, id)| model.may_be_compacted(lookup.tp, offset, id))
-        {
+        if may_find_emptied_batch(lookup, model) {
             return None;
         }
+        let lookup = Lookup {
+            bounds: model.partitions.revise(lookup.tp, lookup.bounds),
+            ..*lookup
+        };
         let known = partition
             .known()
             .filter(|(offset, id)| !model.may_be_compacted(lookup.tp, *offset, *id))
@@ -406,9 +415,8 @@ impl Reads {
             model.partitions.bounds(tp),
             model,
         );
-        let partition = model.partitions.entry(tp);
-        let committed = partition.committed_end;
-        partition.final_range = Some((start, end));
+        let committed = model.partitions.committed_end(tp);
+        model.partitions.entry(tp).final_range = Some((start, end));
         if end < committed {
             model.violate_of(
                 tp.at_both(end, committed - 1),
@@ -421,11 +429,9 @@ impl Reads {
 
     /// Checks the earlier lookups again, against the records that are known by now.
     fn audit_lookups(&self, model: &mut Model) {
-        let observed = self
+        let wrong = self
             .observed
-            .keys()
-            .filter_map(|tp| self.observed(*tp, model));
-        let wrong = observed
+            .values()
             .flat_map(|observed| &observed.lookups)
             .find_map(|lookup| Some((lookup.tp, self.check_lookup(lookup, model)?)));
         if let Some((tp, message)) = wrong {
@@ -433,22 +439,24 @@ impl Reads {
         }
     }
 
-    fn observed(&self, tp: TopicPartition, model: &Model) -> Option<&Observed> {
+    /// The first and the last offset that was read of each leader epoch.
+    fn epochs(&self, tp: TopicPartition, model: &Model) -> BTreeMap<i32, (i64, i64)> {
         let observed = self.observed.get(&tp);
-        observed.filter(|observed| observed.rollbacks == model.partitions.rollback_count(tp))
+        let mut epochs = observed.map_or_else(BTreeMap::new, |observed| observed.epochs.clone());
+        epochs.retain(|_, offsets| has_survived(tp, *offsets, model));
+        epochs
     }
+}
 
-    fn observed_mut(&mut self, tp: TopicPartition, model: &Model) -> &mut Observed {
-        let (observed, rollbacks) = (
-            self.observed.entry(tp).or_default(),
-            model.partitions.rollback_count(tp),
-        );
-        if observed.rollbacks != rollbacks {
-            *observed = Observed {
-                rollbacks,
-                ..Observed::default()
-            };
-        }
-        observed
-    }
+fn has_survived(tp: TopicPartition, (first, last): (i64, i64), model: &Model) -> bool {
+    !model.partitions.is_void(tp, first) && !model.partitions.is_void(tp, last)
+}
+
+/// An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then
+/// finds no record either.
+fn may_find_emptied_batch(lookup: &Lookup, model: &Model) -> bool {
+    let partition = model.partitions.get(&lookup.tp).into_iter();
+    let mut known = partition.flat_map(|partition| partition.known());
+    (lookup.target, lookup.response) == (Target::Greatest, None)
+        && known.any(|(offset, id)| model.may_be_compacted(lookup.tp, offset, id))
 }

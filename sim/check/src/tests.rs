@@ -6,8 +6,10 @@ use trialog_core::wire::batch::Compression;
 use trialog_sim_base::ids::{Bounds, TopicPartition, next_of_name};
 use trialog_sim_base::records::{Polled, RecordId};
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::lookup::{Lookup, Target};
 use trialog_sim_model::observation::{Checks, Poll};
+use trialog_sim_model::rollback::Cause;
 use trialog_sim_model::topics::TopicRules;
 use trialog_sim_model::{NodeView, derived};
 
@@ -100,6 +102,60 @@ fn a_valid_history_passes() {
     checker.finish();
     assert_eq!(checker.violation(), None);
     assert!(checker.operations() >= 4);
+}
+
+/// Offsets 0 to 3 were acknowledged, and two rollbacks have voided 3 and then 2.
+fn rolled_back() -> (Checker, Vec<RecordId>) {
+    let (mut checker, ids) = with_records(true, 8);
+    checker.acked(&ids[..4], T, Some(0), -1);
+    checker.roll_back("orders-0", Cause::UncleanElection, 3..4);
+    checker.roll_back("orders-0", Cause::UncleanElection, 2..4);
+    (checker, ids)
+}
+
+#[test]
+fn a_rollback_may_reuse_its_offsets_and_reports_them() {
+    let (mut checker, ids) = rolled_back();
+    // The deposed leader still serves the old records.
+    poll(&mut checker, 0, 4, &ids[..4]);
+    poll(&mut checker, 0, 2, &ids[..2]);
+    checker.acked(&ids[4..], T, Some(2), -1);
+    poll(&mut checker, 2, 6, &ids[4..]);
+    checker.read_to_end(T, 0, 6);
+    checker.finish();
+    assert_eq!(checker.violation(), None);
+    assert_eq!(checker.exemptions()[&Exemption::Rollback].records(), 2);
+}
+
+#[test]
+fn a_rollback_excuses_nothing_below_or_above_its_offsets() {
+    let after = |history: fn(&mut Checker, &[RecordId])| {
+        let (mut checker, ids) = rolled_back();
+        history(&mut checker, &ids);
+        checker.audit();
+        violated(&checker)
+    };
+    assert_eq!(
+        after(|checker, ids| poll(checker, 0, 1, &ids[..1])),
+        Some(Invariant::Lost)
+    );
+    assert_eq!(
+        after(|checker, ids| poll(checker, 1, 2, &ids[4..5])),
+        Some(Invariant::InconsistentOffset)
+    );
+    assert_eq!(
+        after(|checker, ids| poll(checker, 4, 5, &ids[..1])),
+        Some(Invariant::Duplicate)
+    );
+    assert_eq!(
+        after(|checker, ids| poll(checker, 4, 6, &[ids[7], ids[6]])),
+        Some(Invariant::Order)
+    );
+    let lost_again = after(|checker, ids| {
+        checker.acked(&ids[7..], T, Some(4), -1);
+        checker.read_to_end(T, 0, 3);
+    });
+    assert_eq!(lost_again, Some(Invariant::Lost));
 }
 
 #[test]

@@ -24,6 +24,7 @@ use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
 use trialog_sim_check::Checker;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::topics::TopicState;
 
 use crate::lookup::{self, Leaders};
@@ -551,6 +552,11 @@ impl Producer {
             };
         if fenced || has_oversized_record {
             cx.checker.acknowledged();
+            if error != Some(ErrorCode::INVALID_PRODUCER_EPOCH) {
+                cx.checker.exempt(Exemption::InvalidLateBatch);
+            }
+        } else if cx.checker.is_last_ack_void(tp, self.number) {
+            cx.checker.exempt(Exemption::Rollback);
         } else if !later && cx.checker.topics.state(tp.topic) == Some(TopicState::Exists) {
             cx.checker.violate_of(tp, Invariant::Duplicate,
                 format!(

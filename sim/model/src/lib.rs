@@ -12,12 +12,14 @@ mod model;
 pub mod moves;
 mod names;
 pub mod observation;
+mod offsets;
 pub mod replica_changes;
 pub mod stored;
 pub mod traffic;
 mod view;
 pub mod voters;
 
-pub use model::{Model, admin, partition, producers, rollback, topics};
+pub use model::{Model, admin, exemptions, partition, producers, rollback, topics};
 pub use names::Names;
+pub use offsets::Offsets;
 pub use view::{Log, NodeView};

@@ -52,7 +52,8 @@ pub enum Packet {
 pub struct Traffic(BTreeMap<ConnId, VecDeque<Call>>);
 
 impl Call {
-    fn parse(conn: ConnId, frame: Bytes, at: u64) -> Option<Call> {
+    /// The request in a frame without its length prefix.
+    pub fn parse(conn: ConnId, frame: Bytes, at: u64) -> Option<Call> {
         let mut body = Reader::new(frame);
         let RequestHeader {
             api,

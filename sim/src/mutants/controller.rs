@@ -6,7 +6,7 @@ bank! {
 
     /// The controller responds before the records that the response depends on are committed. A topic that was reported as created is missing,
     /// a deleted one returns, or a producer id is allocated twice.
-    AnswerUncommittedMetadata: on 1 [Replay],
+    AnswerUncommittedMetadata: on 1 [Unsynced],
 
     /// Startup commits the metadata transaction that the previous incarnation left open, instead of aborting it. (KIP-868.) A topic has only
     /// some of its partitions, and requests for the others never succeed.

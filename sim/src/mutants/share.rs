@@ -61,6 +61,12 @@ bank! {
     /// A fetch ignores `share.partition.max.record.locks` as long as one lock is free.
     ExceedRecordLocks: on 1 [ShareDelivery],
 
+    /// A new leader counts the deliveries of released records from the start.
+    ForgetDeliveryCountAtLoad: on 1 [ShareDelivery],
+
+    /// A member can acknowledge records that another member holds.
+    AcknowledgeWithoutLock: on 1 [ShareDelivery],
+
     /// A share group is assigned partitions whose state is not initialized yet.
     AssignUninitializedPartitions: on 1 [ShareDelivery],
 

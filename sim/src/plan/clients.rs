@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use trialog_core::config::Config;
+use trialog_core::wire::Str;
 use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::net::ClientId;
 use trialog_sim_base::text::Nanos;
 use trialog_sim_check::{Checker, GroupRules};
+use trialog_sim_client::admin::properties::{self, Properties};
 use trialog_sim_client::admin::quotas::{self, FETCH, PRODUCE, Quotas, REQUEST};
 use trialog_sim_client::admin::replication::{self, Replication};
 use trialog_sim_client::admin::{self, Admin, NewTopic, Topics};
@@ -51,6 +53,8 @@ pub struct Clients {
     pub quota_admins: Vec<quotas::Settings>,
     /// Clients that set replication throttles and cordon log directories.
     pub replication_admins: Vec<replication::Settings>,
+    /// Clients that change the dynamic properties of topics, groups and brokers.
+    pub property_admins: Vec<properties::Settings>,
     /// The mean time between API probes; 0 for none.
     pub probe_interval: Nanos,
     /// The clients slow down while the run has more events than this in a simulated second; 0 for no limit.
@@ -123,6 +127,7 @@ impl Clients {
             self.malformed.iter().map(|client| client.id).collect(),
             self.fuzzers.iter().map(|fuzzer| fuzzer.id).collect(),
             self.quota_admins.iter().map(|admin| admin.id).collect(),
+            self.property_admins.iter().map(|admin| admin.id).collect(),
             self.replication_admins
                 .iter()
                 .map(|admin| admin.id)
@@ -165,6 +170,8 @@ impl Clients {
             any_left(&mut pipeline.members, |member| !ids.contains(&member.id))
         });
         self.quota_admins.retain(|admin| !ids.contains(&admin.id));
+        self.property_admins
+            .retain(|admin| !ids.contains(&admin.id));
         self.replication_admins
             .retain(|admin| !ids.contains(&admin.id));
         self.streams.retain_mut(|application| {
@@ -292,10 +299,29 @@ impl Clients {
             let admin = Admin::new(settings.connection, Replication::new(settings));
             clients.push((settings.id, Box::new(admin)));
         }
+        for settings in &self.property_admins {
+            let replicas = topics.first().map_or(1, |topic| topic.replication_factor);
+            let workload = Properties::new(settings, config, replicas, self.group_ids());
+            clients.push((
+                settings.id,
+                Box::new(Admin::new(settings.connection, workload)),
+            ));
+        }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
             checker.rollbacks.set_unobserved(topic.id);
         }
         clients
+    }
+
+    fn group_ids(&self) -> Vec<Str> {
+        let groups = self
+            .groups
+            .iter()
+            .map(|group| trialog_sim_base::names::group_name(group.id).into());
+        groups
+            .chain(self.queues.iter().map(Queue::group))
+            .chain(self.streams.iter().map(Application::group))
+            .collect()
     }
 
     /// The quotas that each client may get.

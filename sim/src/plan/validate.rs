@@ -117,6 +117,11 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         client(&field, admin.id, admin.connection, AGE_MAX)?;
         field.within("interval", admin.interval, millis(10, 60_000))?;
     }
+    for (index, admin) in clients.property_admins.iter().enumerate() {
+        let field = field.get("property_admins").at(index);
+        client(&field, admin.id, admin.connection, AGE_MAX)?;
+        field.within("interval", admin.interval, millis(10, 10_000))?;
+    }
     for (index, admin) in clients.replication_admins.iter().enumerate() {
         let field = field.get("replication_admins").at(index);
         client(&field, admin.id, admin.connection, AGE_MAX)?;

@@ -189,6 +189,7 @@ impl World {
             seed: env.seed,
             minimum: self.minimum,
             risk: env.host.checker.risk().clone(),
+            exemptions: env.host.checker.exemptions(),
             hash: env.hash(),
             events: env.queue.popped(),
             operations: env.host.checker.operations(),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use trialog_core::config::Config;
 use trialog_core::config::dynamic::RATES;
+use trialog_sim::exemptions::Exemption;
 use trialog_sim::faults::Fault;
 use trialog_tests::broker::root;
 use trialog_tests::{fresh, reference};
@@ -119,7 +120,7 @@ fn documented_feature_levels_are_the_supported_ones() {
 }
 
 #[test]
-fn every_fault_and_invariant_is_documented() {
+fn every_fault_invariant_and_exemption_is_documented() {
     let source = read("sim/base/src/invariant.rs");
     let arms = source.split("=> \"").skip(1);
     let mut names: Vec<&str> = arms.filter_map(|rest| rest.split('"').next()).collect();
@@ -127,6 +128,7 @@ fn every_fault_and_invariant_is_documented() {
     names.retain(|name| !name.contains(' '));
     assert!(names.contains(&"lost"), "no invariant names found");
     names.extend(Fault::ALL.iter().map(|fault| fault.name()));
+    names.extend(Exemption::ALL.iter().map(|exemption| exemption.name()));
     let page = read("docs/simulation-reference.md");
     names.retain(|name| !page.contains(&format!("| `{name}` |")));
     assert!(

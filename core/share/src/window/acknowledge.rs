@@ -73,7 +73,7 @@ impl Window {
         let mut stretches = Vec::new();
         let checked = batches
             .iter()
-            .try_for_each(|batch| self.check_batch(settings, member, batch, &mut stretches));
+            .try_for_each(|batch| self.check_batch(cx, settings, member, batch, &mut stretches));
         if checked.is_ok()
             || (!stretches.is_empty() && cx.mutants.has(Mutant::ApplyPartOfAcknowledgements))
         {
@@ -90,6 +90,7 @@ impl Window {
     /// Checks that the member holds the batch's records, and adds them to `stretches`.
     fn check_batch(
         &self,
+        cx: &mut Cx,
         settings: &ShareSettings,
         member: &Str,
         batch: &Acknowledgement,
@@ -112,6 +113,12 @@ impl Window {
             let is_held = self
                 .overlapping(offsets.clone())
                 .all(|run| run.is_held_by(member));
+            let is_held = cx
+                .mutants
+                .instead(Mutant::AcknowledgeWithoutLock, is_held, || {
+                    self.overlapping(offsets.clone())
+                        .all(|run| run.expiry().is_some())
+                });
             if is_repeated || !is_held || (kind == RENEW && !settings.allows_renewal) {
                 return Err(ErrorCode::INVALID_RECORD_STATE);
             }

@@ -170,7 +170,11 @@ impl Window {
             let offsets = range.first..range.end;
             window.runs.push(Run {
                 status,
-                count: range.count.max(0),
+                count: cx.mutants.instead(
+                    Mutant::ForgetDeliveryCountAtLoad,
+                    range.count.max(0),
+                    || 0,
+                ),
                 cohort: Some(offsets.clone()),
                 ..Run::undelivered(offsets)
             });

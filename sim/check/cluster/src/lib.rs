@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod commits;
 pub mod expansions;
 pub mod fencing;
 pub mod protection;

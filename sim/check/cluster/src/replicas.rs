@@ -5,6 +5,7 @@
 //! Two logs agree at an offset if the leader epoch there is the same. Reads the nodes' state; [`stored`](trialog_sim_model::stored) reads their disks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
@@ -17,10 +18,10 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
-use trialog_sim_model::Model;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::replica_changes::{ReplicaChange, ReplicaState};
 use trialog_sim_model::rollback::Cause;
+use trialog_sim_model::{Model, Offsets};
 
 /// A broker must remove a replica within this many nanoseconds after its image reassigns it.
 const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
@@ -39,9 +40,16 @@ struct History {
     loose_flush: bool,
     /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
     unflushed: BTreeSet<MachineId>,
-    /// All electable replicas were `unflushed` or destroyed, or an election was unclean. Committed records may be lost, as in Kafka, and the
-    /// replicas are not compared any more.
-    is_rolled_back: bool,
+    /// The leader epoch in the newest metadata.
+    leader_epoch: i32,
+    /// For each assigned replica, the end of the committed records that it has synced.
+    synced: BTreeMap<MachineId, i64>,
+    /// No replica has had a record at this offset or above.
+    end_max: i64,
+    /// The offsets that rollbacks may have reused.
+    void: Offsets,
+    /// The cause and the first offset of the rollbacks, by leader epoch.
+    rollbacks: BTreeMap<i32, (Cause, i64)>,
 }
 
 /// The committed history of each partition.
@@ -78,21 +86,50 @@ impl History {
             .ok()
             .and_then(|at| self.epochs.get(at));
         let actual = node.store().epoch_at(replica.log, last);
-        committed
-            .is_none_or(|epoch| actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE))
+        self.void.contains(last.0)
+            || committed.is_none_or(|epoch| {
+                actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE)
+            })
+    }
+
+    /// Any of the `candidates` may lead next, with no more than the records that it has synced.
+    fn roll_back(&mut self, cause: Cause, candidates: &[MachineId], model: &mut Model) {
+        let kept = candidates.iter().map(|at| {
+            let synced = self
+                .synced
+                .get(at)
+                .filter(|_| !model.is_dir_corrupt(*at, &self.name));
+            synced.map_or(0, |end| self.void.trim(*end))
+        });
+        let from = kept.min().unwrap_or(0);
+        self.epochs.truncate(from as usize);
+        let (_, first) = self
+            .rollbacks
+            .entry(self.leader_epoch)
+            .or_insert((cause, from));
+        *first = from.min(*first);
+        self.make_void(cause, from..self.end_max, model);
+    }
+
+    fn make_void(&mut self, cause: Cause, offsets: Range<i64>, model: &mut Model) {
+        self.void.insert(offsets.clone());
+        model.roll_back(&self.name, cause, offsets);
+    }
+
+    /// The deepest rollback that a replica in this leader epoch has not learned of.
+    fn missed_rollback(&self, epoch: LeaderEpoch) -> Option<(Cause, i64)> {
+        let later = self
+            .rollbacks
+            .range(epoch.0 + 1..)
+            .map(|(_, rollback)| *rollback);
+        later.min_by_key(|(_, from)| *from)
     }
 
     fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
-        if !self.is_rolled_back
-            && self.loose_flush
-            && electable.all(|at| self.unflushed.contains(&at))
-        {
-            self.is_rolled_back = true;
-            model.roll_back(&self.name, Cause::Flush);
-        }
-        if self.is_rolled_back {
-            return;
+        if self.loose_flush && electable.all(|at| self.unflushed.contains(&at)) {
+            let replicas = Vec::from_iter(self.synced.keys().copied());
+            self.roll_back(Cause::Flush, &replicas, model);
         }
         let end = self.end();
         for id in &self.electable {
@@ -152,21 +189,27 @@ impl Replicas {
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
             let history = self.histories.entry(key).or_insert_with(|| History {
-                loose_flush: model.topics.rules_in(image, topic).loose_flush,
                 name: image
                     .topics
                     .by_id(topic)
                     .map_or_else(String::new, |topic| format!("{}-{index}", topic.name)),
                 ..History::default()
             });
+            let rules = model.topics.rules_in(image, topic);
+            history.loose_flush |= rules.loose_flush;
+            history.leader_epoch = partition.leader_epoch.0;
+            let assigned = partition.replicas.iter().filter_map(|id| machine_of(*id));
+            history.synced = assigned
+                .map(|at| (at, history.synced.get(&at).copied().unwrap_or(0)))
+                .collect();
             let electable = [partition.isr.as_slice(), &partition.elr].concat();
             // An unclean election replaces the entire ISR and ELR. Its winner may be fenced again within the same image.
             let is_unclean = partition.leader_epoch.0 > 0
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
-            if is_unclean && model.topics.rules_in(image, topic).unclean {
-                history.is_rolled_back = true;
-                model.roll_back(&history.name, Cause::UncleanElection);
+            if is_unclean && rules.unclean {
+                let winners = Vec::from_iter(electable.iter().filter_map(|id| machine_of(*id)));
+                history.roll_back(Cause::UncleanElection, &winners, model);
             }
             history.electable = electable;
             history.check_electable(key, machines, model);
@@ -188,12 +231,11 @@ impl Replicas {
                 && partition.replicas.iter().any(is_lost)
                 && history.electable.iter().all(is_lost)
             {
-                history.is_rolled_back = true;
                 let cause = match partition.replicas.len() {
                     1 => Cause::OneReplica,
                     _ => Cause::OneInSyncReplica,
                 };
-                model.roll_back(&history.name, cause);
+                history.roll_back(cause, &[], model);
                 let topic = image
                     .topics
                     .by_id(topic)
@@ -202,6 +244,13 @@ impl Replicas {
             }
         }
         offline
+    }
+
+    /// A machine gets new disks.
+    pub fn disks_replaced(&mut self, machine: MachineId) {
+        for history in self.histories.values_mut() {
+            history.synced.entry(machine).and_modify(|end| *end = 0);
+        }
     }
 
     /// The power of `machine` has failed.
@@ -258,16 +307,25 @@ impl Replicas {
             after,
         } = *change;
         let (id, high_watermark, epoch) = (machine + 1, after.high_watermark, after.epoch);
-        let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
-        if before.map(committed) == Some(committed(after)) {
-            return;
-        }
         let key = (replica.topic_id, replica.index);
         let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica)) else {
             return;
         };
-        if history.is_rolled_back {
+        history.end_max = history.end_max.max(view.end.0);
+        let synced = view.durable.min(high_watermark).0;
+        history
+            .synced
+            .entry(machine)
+            .and_modify(|end| *end = synced);
+        let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
+        if before.map(committed) == Some(committed(after)) {
             return;
+        }
+        // An isolated leader that is alone in its ISR still commits.
+        if replica.leads()
+            && let Some((cause, from)) = history.missed_rollback(epoch)
+        {
+            return history.make_void(cause, from..high_watermark.0, model);
         }
         if high_watermark >= history.end() {
             history.unflushed.remove(&machine);
@@ -281,6 +339,7 @@ impl Replicas {
         // An empty replica steps back to the start of the batch in which its leader's log begins.
         if let Some(before) = before.filter(|_| view.log_start < view.end)
             && before.high_watermark > high_watermark
+            && !history.void.contains(before.high_watermark.0 - 1)
         {
             let before = before.high_watermark;
             fail(

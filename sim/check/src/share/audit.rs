@@ -9,6 +9,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::records::uncompressed;
 
 use super::ShareRules;
+use super::partition::Record;
 use crate::checker::Checker;
 
 /// The partitions of a group, by topic name and index.
@@ -151,9 +152,10 @@ impl Checker {
                 known_starts.min().unwrap_or(log.end)
             };
             let is_complete = |offset| {
-                partition.records.get(offset).is_some_and(|record| {
-                    record.accepts + record.rejects > 0 || record.is_exhausted
-                })
+                partition
+                    .records
+                    .get(offset)
+                    .is_some_and(Record::may_be_complete)
             };
             if let Some((offset, _)) = log
                 .records

@@ -13,6 +13,7 @@ use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
 use trialog_core::ids::{ConnId, PartitionIndex, Uuid};
 use trialog_core::io::{Effect, Input};
+use trialog_core::metadata::Resource;
 use trialog_core::node::Node;
 use trialog_core::share::ShareKey;
 use trialog_core::share::state::State;
@@ -25,11 +26,12 @@ use trialog_core::wire::{
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{body, response_body};
 
 pub use audit::LogContents;
-use partition::{Attempt, Leader, SharePartition};
+use partition::{Attempt, Leader, RaisedLimits, SharePartition};
 
 const APIS: [ApiKey; 3] = [
     ApiKey::ShareFetch,
@@ -61,6 +63,7 @@ pub(crate) struct Shares {
 #[derive(Clone, Debug, Default)]
 struct Group {
     rules: ShareRules,
+    raised: RaisedLimits,
     /// By topic name and index.
     partitions: BTreeMap<(Str, i32), SharePartition>,
     /// The partitions that were created after the group had state for their topic.
@@ -114,11 +117,16 @@ impl Check for Shares {
         _: &mut Vec<TraceEvent<Groups>>,
         model: &mut Model,
     ) {
+        if let Some(node) = step.machines[step.machine].node() {
+            for (id, group) in &mut self.groups {
+                group.raised.observe(overrides(node, id));
+            }
+        }
         for effect in effects {
             if let Effect::Send { conn, parts } = effect
                 && let Some(exchange) = self.in_flight.remove(&(step.machine, *conn))
                 && let Some(group) = self.groups.get_mut(&exchange.group)
-                && let Err(why) = group.on_response(step, *conn, &exchange, parts)
+                && let Err(why) = group.on_response(step, *conn, &exchange, parts, model)
             {
                 model.violate(
                     Invariant::ShareDelivery,
@@ -182,6 +190,7 @@ impl Group {
         conn: ConnId,
         exchange: &Exchange,
         parts: &Parts,
+        model: &mut Model,
     ) -> Result<(), String> {
         if exchange.header.api == ApiKey::ShareGroupHeartbeat {
             return check_assignment(step, exchange, parts);
@@ -210,15 +219,24 @@ impl Group {
             let located = |why| format!("in {}-{}, {why}", name.0, name.1);
             if let Some(attempt) = exchange.attempts.get(&id) {
                 partition
-                    .on_result(&leader, attempt, result.acknowledge_error_code)
+                    .on_result(
+                        &leader,
+                        &exchange.member,
+                        attempt,
+                        result.acknowledge_error_code,
+                    )
                     .map_err(located)?;
             }
             if !result.acquired_records.is_empty()
                 || (opens && result.error_code == ErrorCode::NONE)
             {
                 partition
-                    .on_fetched(&leader, &exchange.member, &result)
+                    .on_fetched(&leader, &exchange.member, &result, self.raised)
                     .map_err(located)?;
+                for offset in partition.stale_deliveries.drain(..) {
+                    let log = format!("{}-{}", name.0, name.1);
+                    model.exempt_in_log(Exemption::DeposedLeader, &log, offset..offset + 1);
+                }
             }
         }
         Ok(())
@@ -327,12 +345,15 @@ fn leader<'a>(
     let machine = &step.machines[step.machine];
     let node = machine.node()?;
     let replica = node.partitions().find(topic, PartitionIndex(index))?;
+    let view = node.store().view(replica.log)?;
     let leader = Leader {
         machine: step.machine,
         epoch: replica.assignment().leader_epoch.0,
         now: machine.clock.now(step.now).mono,
         config: node.config(),
-        log_end: node.store().view(replica.log)?.end.0,
+        overrides: overrides(node, group),
+        log_end: view.end.0,
+        is_compacted: view.config.compact,
         stored: (step.machines.len() == 1)
             .then(|| stored(node, &ShareKey::new(group, (topic, index))))
             .flatten(),
@@ -353,4 +374,11 @@ fn stored<'a>(node: &'a Node, key: &ShareKey) -> Option<Option<&'a State>> {
         states.state_after(Some(last))
     });
     Some(all.find_map(|(found, state)| (found == key).then_some(state)))
+}
+
+fn overrides<'a>(node: &'a Node, group: &Str) -> &'a BTreeMap<String, String> {
+    node.image().config(&Resource {
+        kind: Resource::GROUP,
+        name: group.clone(),
+    })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_core::config::Config;
+use trialog_core::config::{BrokerKey, Config, broker_key};
 use trialog_core::share::state::State;
 use trialog_core::time::Instant;
 use trialog_core::wire::share_fetch_response::PartitionData;
@@ -11,6 +11,7 @@ use trialog_core::wire::{ErrorCode, Str, batch};
 use trialog_sim_base::net::MachineId;
 
 const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
@@ -20,18 +21,26 @@ pub struct Leader<'a> {
     pub epoch: i32,
     pub now: Instant,
     pub config: &'a Config,
+    /// The group's properties in the node's metadata.
+    pub overrides: &'a BTreeMap<String, String>,
     pub log_end: i64,
+    /// The cleaner may remove a record that is not complete.
+    pub is_compacted: bool,
     /// The share coordinator's state, or that it has none. Known on a single node, where it shows a missing write without a crash.
     pub stored: Option<Option<&'a State>>,
 }
 
 impl Leader<'_> {
+    /// A `group.` property of the broker, unless the group overrides it.
+    fn setting(&self, key: BrokerKey<i64>) -> i64 {
+        let set = self.overrides.get(key.name.trim_start_matches("group."));
+        set.and_then(|value| value.parse().ok())
+            .unwrap_or_else(|| self.config.get(key))
+    }
+
     fn lock_duration(&self) -> Duration {
-        Duration::from_millis(
-            self.config
-                .group_share_record_lock_duration_ms()
-                .unsigned_abs(),
-        )
+        let ms = self.setting(broker_key::GROUP_SHARE_RECORD_LOCK_DURATION_MS);
+        Duration::from_millis(ms.unsigned_abs())
     }
 
     /// True if the coordinator's state is known, and lacks something.
@@ -43,7 +52,8 @@ impl Leader<'_> {
 /// The acknowledgements of one request for one partition.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    received_at: Instant,
+    /// The end of a lock that it renews.
+    renewed_until: Instant,
     /// The leader epoch at its arrival; `None` if the node had no replica.
     epoch: Option<i32>,
     /// The offset, the type, and the delivery count of the sender's lock if it had one.
@@ -53,7 +63,7 @@ pub struct Attempt {
 impl Attempt {
     pub fn new(received_at: Instant, types: impl Iterator<Item = (i64, i8)>) -> Attempt {
         Attempt {
-            received_at,
+            renewed_until: received_at,
             epoch: None,
             offsets: types.map(|(offset, kind)| (offset, kind, None)).collect(),
         }
@@ -70,6 +80,34 @@ pub struct Record {
     pub is_exhausted: bool,
     /// The lowest leader epoch in which an accept or a reject was confirmed.
     confirmed_in: Option<i32>,
+    /// The highest delivery count under any leader.
+    deliveries: i16,
+    /// The delivery count and the leader epoch of the last confirmed release.
+    released: Option<(i16, i32)>,
+}
+
+impl Record {
+    pub fn may_be_complete(&self) -> bool {
+        self.accepts + self.rejects > 0 || self.is_exhausted
+    }
+
+    /// Counts a delivery. Locks are not stored, so a new leader may repeat a count, unless the
+    /// release of that delivery was confirmed.
+    fn deliver(&mut self, count: i16, epoch: i32) -> Result<(), String> {
+        if let Some((released, released_in)) = self.released
+            && released_in <= epoch
+            && count <= released
+        {
+            return Err(format!(
+                "follows the confirmed release of delivery {released} in leader epoch {released_in}"
+            ));
+        }
+        if count > self.deliveries + 1 {
+            return Err(format!("follows delivery {}", self.deliveries));
+        }
+        self.deliveries = self.deliveries.max(count);
+        Ok(())
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -96,6 +134,29 @@ pub struct SharePartition {
     locks: BTreeMap<(MachineId, i32), BTreeMap<i64, Lock>>,
     /// The most offsets in a delivered batch.
     batch_len_max: i64,
+    /// The complete offsets that a deposed leader has delivered, until they are reported.
+    pub stale_deliveries: Vec<i64>,
+}
+
+/// The greatest overrides that a group has had. An admin only raises these limits above the
+/// broker's, and what a limit has allowed outlasts its removal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RaisedLimits {
+    deliveries: i64,
+    locks: i64,
+}
+
+impl RaisedLimits {
+    pub fn observe(&mut self, overrides: &BTreeMap<String, String>) {
+        let number = |name: &str| {
+            overrides
+                .get(name)
+                .and_then(|value| value.parse().ok())
+                .unwrap_or(0)
+        };
+        self.deliveries = self.deliveries.max(number("share.delivery.count.limit"));
+        self.locks = self.locks.max(number("share.partition.max.record.locks"));
+    }
 }
 
 impl SharePartition {
@@ -120,6 +181,7 @@ impl SharePartition {
             .entry((leader.machine, leader.epoch))
             .or_default();
         attempt.epoch = Some(leader.epoch);
+        attempt.renewed_until = leader.now + leader.lock_duration();
         for (offset, _, count) in &mut attempt.offsets {
             *count = locks
                 .get(offset)
@@ -127,6 +189,30 @@ impl SharePartition {
                 .map(|lock| lock.count);
         }
         self.count(leader, attempt, 1);
+    }
+
+    /// Checks that the sender of successful acknowledgements has held their records. Only offsets
+    /// below the start offset are ignored, and a request that waits may find the record there.
+    fn check_holder(&self, leader: &Leader, member: &Str, offset: i64) -> Result<(), String> {
+        let locks = self.locks.get(&(leader.machine, leader.epoch));
+        let lock = locks.and_then(|locks| locks.get(&offset));
+        let may_be_complete = leader.is_compacted
+            || self
+                .records
+                .get(&offset)
+                .is_none_or(Record::may_be_complete);
+        let holder = match lock {
+            Some(lock) if lock.member == *member => return Ok(()),
+            Some(lock) if lock.is_held(leader.now) => format!("{} holds it", lock.member),
+            _ if may_be_complete => return Ok(()),
+            _ => format!(
+                "the member has no lock on it in leader epoch {}",
+                leader.epoch
+            ),
+        };
+        Err(format!(
+            "the acknowledgement of offset {offset} has succeeded, although {holder}"
+        ))
     }
 
     fn lock_of(&mut self, leader: &Leader, offset: i64, count: Option<i16>) -> Option<&mut Lock> {
@@ -158,15 +244,23 @@ impl SharePartition {
     pub fn on_result(
         &mut self,
         leader: &Leader,
+        member: &Str,
         attempt: &Attempt,
         error: ErrorCode,
     ) -> Result<(), String> {
         match error {
             _ if attempt.epoch != Some(leader.epoch) => Ok(()),
-            ErrorCode::NONE => attempt
-                .offsets
-                .iter()
-                .try_for_each(|entry| self.confirm(leader, attempt.received_at, *entry)),
+            ErrorCode::NONE => {
+                attempt
+                    .offsets
+                    .iter()
+                    .try_for_each(|&entry @ (offset, _, count)| {
+                        if count.is_none() {
+                            self.check_holder(leader, member, offset)?;
+                        }
+                        self.confirm(leader, attempt.renewed_until, entry)
+                    })
+            }
             ErrorCode::INVALID_RECORD_STATE | ErrorCode::INVALID_REQUEST => {
                 self.count(leader, attempt, -1);
                 let is_held = |&(offset, _, count): &_| {
@@ -188,7 +282,7 @@ impl SharePartition {
     fn confirm(
         &mut self,
         leader: &Leader,
-        received_at: Instant,
+        renewed_until: Instant,
         (offset, kind, count): (i64, i8, Option<i16>),
     ) -> Result<(), String> {
         if kind == RENEW
@@ -196,7 +290,13 @@ impl SharePartition {
                 .lock_of(leader, offset, count)
                 .filter(|lock| lock.is_held(leader.now))
         {
-            lock.until = received_at + leader.lock_duration();
+            lock.until = renewed_until.min(leader.now + leader.lock_duration());
+        }
+        if kind == RELEASE
+            && let Some(count) = count
+            && let Some(record) = self.records.get_mut(&offset)
+        {
+            record.released = record.released.max(Some((count, leader.epoch)));
         }
         if kind != ACCEPT && kind != REJECT {
             return Ok(());
@@ -231,6 +331,7 @@ impl SharePartition {
         leader: &Leader,
         member: &Str,
         fetched: &PartitionData,
+        raised: RaisedLimits,
     ) -> Result<(), String> {
         self.first_end.get_or_insert(leader.log_end);
         if leader.has_not_stored(|state| state.start >= 0) {
@@ -254,11 +355,12 @@ impl SharePartition {
         let acquired = Vec::from_iter(ranges.flat_map(|range| {
             (range.first_offset..=range.last_offset).map(|offset| (offset, range.delivery_count))
         }));
-        let limit = leader.config.group_share_delivery_count_limit() as i16;
+        let limit = leader.setting(broker_key::GROUP_SHARE_DELIVERY_COUNT_LIMIT) as i16;
+        let limit_min = leader.config.group_share_delivery_count_limit() as i16;
         for &(offset, count) in &acquired {
             let checked = if !batches.iter().any(|batch| batch.contains(&offset)) {
                 Err("is not in the response".to_owned())
-            } else if count > limit {
+            } else if count > limit.max(raised.deliveries as i16) {
                 Err(format!("exceeds the limit of {limit}"))
             } else if count == limit && limit > 2 && acquired.len() > 1 {
                 Err("is its last, and is not alone".to_owned())
@@ -266,7 +368,7 @@ impl SharePartition {
                 self.deliver(leader, member, offset, count)
             };
             checked.map_err(|why| format!("delivery {count} of offset {offset} {why}"))?;
-            self.records.entry(offset).or_default().is_exhausted |= count == limit;
+            self.records.entry(offset).or_default().is_exhausted |= count >= limit_min;
         }
         let locks = self
             .locks
@@ -276,7 +378,10 @@ impl SharePartition {
             .values()
             .filter(|lock| lock.is_held(leader.now))
             .count() as i64;
-        let locks_max = leader.config.group_share_partition_max_record_locks();
+        let locks_max = leader
+            .config
+            .group_share_partition_max_record_locks()
+            .max(raised.locks);
         match held > locks_max + self.batch_len_max {
             true => Err(format!(
                 "{held} records are locked, which exceeds the limit of {locks_max} by more than a batch"
@@ -293,14 +398,15 @@ impl SharePartition {
         count: i16,
     ) -> Result<(), String> {
         // Kafka's `SharePartition.acquire` does not contact the coordinator either, so a former leader cannot know of later accepts.
-        if self
-            .records
-            .get(&offset)
-            .and_then(|record| record.confirmed_in)
-            .is_some_and(|epoch| epoch <= leader.epoch)
-        {
-            return Err("follows its confirmed accept or reject".to_owned());
+        let record = self.records.entry(offset).or_default();
+        match record.confirmed_in {
+            Some(epoch) if epoch <= leader.epoch => {
+                return Err("follows its confirmed accept or reject".to_owned());
+            }
+            Some(_) => self.stale_deliveries.push(offset),
+            None => {}
         }
+        record.deliver(count, leader.epoch)?;
         let lock = Lock {
             member: member.clone(),
             count,

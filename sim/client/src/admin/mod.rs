@@ -3,6 +3,7 @@
 //! A [`Workload`] chooses the requests and checks their responses. A plan runs each workload in a
 //! client of its own, so a request that hangs does not delay the other workloads.
 
+pub mod properties;
 pub mod quotas;
 pub mod replication;
 mod topics;

@@ -11,6 +11,7 @@ use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::names::topic_named;
 use trialog_sim_base::{Invariant, records};
 use trialog_sim_check::Checker;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::lookup::Lookup;
 use trialog_sim_model::observation::Poll;
 use trialog_sim_model::topics::TopicState;
@@ -96,6 +97,8 @@ impl Consumer {
         // A deposed leader does not know that its epoch has ended.
         if cx.checker.leads(tp, self.session.node()) {
             cx.checker.epoch_ended(&self.name(), tp, read_epoch, ends);
+        } else {
+            cx.checker.exempt(Exemption::DeposedLeader);
         }
     }
 
@@ -156,7 +159,7 @@ impl Consumer {
                     }
                     OffsetQuery::Latest => {
                         let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
-                        let committed = bounds.committed;
+                        let committed = cx.checker.partitions.revise(tp, *bounds).committed;
                         if result.offset < committed && exists {
                             cx.checker.violate_of(
                                 tp,
@@ -291,9 +294,9 @@ impl Consumer {
             let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
             // A new leader of a replicated partition first has to learn the high watermark from its followers.
             let is_known = !cx.checker.topics.is_replicated(*tp);
+            let committed = cx.checker.partitions.revise(*tp, *bounds).committed;
             // `check/responses` covers the remote records, because it sees the cache.
-            (cx.checker.copied_end(*tp)..bounds.committed).contains(from)
-                && !cx.checker.rollbacks.includes(*tp)
+            (cx.checker.copied_end(*tp)..committed).contains(from)
                 && exists
                 && is_known
                 && !cx.checker.corruption.is_corrupt(*tp)
@@ -335,7 +338,7 @@ impl Consumer {
             }
             let kept = cx.checker.partitions.kept_from(tp);
             let exists = cx.checker.topics.state(tp.topic) == Some(TopicState::Exists);
-            let committed = bounds.committed;
+            let committed = cx.checker.partitions.revise(tp, bounds).committed;
             // The node may have become a follower with a shorter log since the request was sent. Kafka's followers serve Fetch 11 and
             // later (`FetchParams.fetchOnlyLeader`), do not fence a request without an epoch (`Partition.checkCurrentLeaderEpoch`), and
             // return this error above their log end offset (`LocalLog.read`). See KAFKA-14255.

@@ -20,6 +20,7 @@ use trialog_sim_base::ids::{Bounds, TopicNo, TopicPartition};
 use trialog_sim_base::names::{topic_name, topic_number};
 use trialog_sim_base::records;
 use trialog_sim_check::{CommitEnd, CommitNo};
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Poll;
 
 use super::{
@@ -281,6 +282,8 @@ impl GroupConsumer {
         if cx.checker.coordinates(group, self.session.node()) {
             cx.checker
                 .committed_offset_fetched(group, tp, known, sent_at);
+        } else {
+            cx.checker.exempt(Exemption::DeposedLeader);
         }
         position.committed = known;
         position.offset = match known {
@@ -597,6 +600,7 @@ impl GroupConsumer {
     /// The records at its position are deleted: it resets to the earliest offset.
     fn out_of_range(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, from: i64, bounds: Bounds) {
         let kept = cx.checker.partitions.kept_from(tp);
+        let bounds = cx.checker.partitions.revise(tp, bounds);
         if (kept..=bounds.committed).contains(&from) && !cx.checker.topics.has_retention(tp) {
             let (name, committed) = (self.name(), bounds.committed);
             let message = format!(

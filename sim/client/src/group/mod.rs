@@ -16,6 +16,7 @@ use bytes::Bytes;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::{ErrorCode, Str};
 use trialog_sim_base::Invariant;
+use trialog_sim_base::Subject;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::names::group_name;
@@ -455,7 +456,9 @@ impl GroupConsumer {
                     "{} was fenced, although no other member has its id",
                     self.name()
                 );
-                cx.checker.violate(Invariant::GroupFenced, message);
+                let subject = Subject::Group(self.settings.group, None);
+                cx.checker
+                    .violate_of(subject, Invariant::GroupFenced, message);
             }
             ErrorCode::UNKNOWN_MEMBER_ID
             | ErrorCode::FENCED_MEMBER_EPOCH

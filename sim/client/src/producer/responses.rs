@@ -9,6 +9,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_named;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::topics::TopicState;
 
 use super::{PartitionState, Producer, Tag};
@@ -240,7 +241,12 @@ impl Producer {
             let record = retry.and_then(|batch| batch.records.first());
             let may_be_forgotten =
                 record.is_some_and(|record| cx.checker.was_attempt_deleted(tp, record.id));
-            if first && known && exists && !may_be_forgotten && self.leaders.tracks_epoch(cx, tp) {
+            let is_unexpected = first && known && exists && self.leaders.tracks_epoch(cx, tp);
+            if is_unexpected && may_be_forgotten {
+                cx.checker.exempt(Exemption::ForgottenProducer);
+            } else if is_unexpected && cx.checker.is_last_ack_void(tp, self.number) {
+                cx.checker.exempt(Exemption::Rollback);
+            } else if is_unexpected {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
                 cx.checker.violate_of(
                     tp,

@@ -96,7 +96,9 @@ impl Queue {
         format!("dlq.queue-{}", self.id).into()
     }
 
-    fn group(&self) -> Str {
+    /// The id of its group.
+    #[must_use]
+    pub fn group(&self) -> Str {
         format!("workers-{}", self.id).into()
     }
 

@@ -10,6 +10,8 @@ use trialog_core::share::state::ranges::StateRange;
 use trialog_core::share::state::{NO_START, Operation, Outcome, State};
 use trialog_core::wire::{self, ErrorCode, Str};
 use trialog_sim_base::Invariant;
+use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 
 use super::Common;
 use super::routing::{Link, Target};
@@ -127,7 +129,33 @@ impl StateFuzzer {
         {
             return None;
         }
-        let (group, operation) = (self.group(common), self.pending.take()?);
+        let (group, partition) = (
+            self.group(common),
+            *link.partitions(&common.queue.topic()).first()?,
+        );
+        self.check(cx.checker, (&group, partition), link.broker(), outcome)?;
+        link.pause(cx.now, common.pause(cx));
+        Some(())
+    }
+
+    /// Checks the `outcome` that `node` has returned. `None` if the request must be repeated.
+    fn check(
+        &mut self,
+        model: &mut Model,
+        (group, partition): (&str, Partition),
+        node: Option<i32>,
+        outcome: Outcome,
+    ) -> Option<()> {
+        // A deposed coordinator may have missed the initialization. Kafka's
+        // `ShareCoordinatorShard.maybeGetReadStateError` also rejects the request without a write,
+        // so it does not notice its successor.
+        if outcome == Err(ErrorCode::INVALID_REQUEST)
+            && !model.coordinates_share(group, partition, node)
+        {
+            model.exempt(Exemption::DeposedLeader);
+            return None;
+        }
+        let operation = self.pending.take()?;
         let expected = self.apply(&operation);
         let is_right = match (&operation, &outcome) {
             (Operation::Read(0..), Ok(state)) => {
@@ -141,9 +169,8 @@ impl StateFuzzer {
                 "the share coordinator of {group} returned {outcome:?} for {operation:?}; the model gives {expected:?} with start {} and {:?}",
                 self.start, self.offsets
             );
-            cx.checker.violate(Invariant::ShareState, message);
+            model.violate(Invariant::ShareState, message);
         }
-        link.pause(cx.now, common.pause(cx));
         Some(())
     }
 
@@ -188,4 +215,48 @@ fn expand(ranges: &[StateRange]) -> impl Iterator<Item = (i64, (i16, i8))> {
     ranges.iter().flat_map(|range| {
         (range.first..range.end).map(|offset| (offset, (range.count, range.state)))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_core::ids::Uuid;
+    use trialog_core::metadata::{Delta, Image, SHARE_STATE_TOPIC};
+    use trialog_sim_base::message;
+
+    use super::*;
+
+    #[test]
+    fn only_a_deposed_coordinator_may_lack_an_initialized_state() {
+        let topic_id = Uuid([7; 16]);
+        let mut image = Image::default();
+        let topic = message!(TopicRecord {
+            name: SHARE_STATE_TOPIC.into(),
+            topic_id
+        });
+        let partition = message!(PartitionRecord {
+            topic_id,
+            partition_id: 0,
+            replicas: vec![1, 2],
+            isr: vec![2],
+            leader: 2
+        });
+        for record in [topic.into(), partition.into()] {
+            image.apply(record, &mut Delta::default()).expect("valid");
+        }
+        let mut model = Model::default();
+        model.observe_metadata(&image);
+        let mut fuzzer = StateFuzzer {
+            state_epoch: 1,
+            pending: Some(Operation::Read(1)),
+            ..StateFuzzer::default()
+        };
+        let mut rejected_by = |node| {
+            let key = ("g", (Uuid([8; 16]), 0));
+            fuzzer.check(&mut model, key, Some(node), Err(ErrorCode::INVALID_REQUEST));
+            model.violation().map(|violation| violation.invariant)
+        };
+        assert_eq!(rejected_by(1), None);
+        assert_eq!(rejected_by(2), Some(Invariant::ShareState));
+        assert_eq!(model.exemptions()[&Exemption::DeposedLeader].uses, 1);
+    }
 }

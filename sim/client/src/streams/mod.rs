@@ -58,7 +58,9 @@ pub struct Settings {
 }
 
 impl Application {
-    fn group(&self) -> Str {
+    /// The id of its group.
+    #[must_use]
+    pub fn group(&self) -> Str {
         format!("streams-{}", self.id).into()
     }
 

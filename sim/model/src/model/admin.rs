@@ -207,6 +207,7 @@ pub struct Topics {
     existing: BTreeMap<Uuid, Topic>,
     deleted: BTreeMap<Uuid, String>,
     unresolved: Vec<Unresolved>,
+    abandoned_count: u64,
 }
 
 impl Topic {
@@ -291,7 +292,12 @@ impl Topics {
 
     /// No response will show whether, or in which order, `change` takes effect.
     pub fn abandon(&mut self, change: &Change, now: u64) {
+        self.abandoned_count += 1;
         self.add_unresolved(change, Some(now));
+    }
+
+    pub(super) fn abandoned_count(&self) -> u64 {
+        self.abandoned_count
     }
 
     fn add_unresolved(&mut self, change: &Change, abandoned_at: Option<u64>) {

@@ -24,9 +24,7 @@ pub struct History {
 impl Model {
     /// Whether the model collects the committed records of this partition.
     pub fn records_history(&self, tp: TopicPartition) -> bool {
-        self.topics.rules(tp.topic).compact
-            && !self.rollbacks.includes(tp)
-            && !self.topics.is_gone(tp.topic)
+        self.topics.rules(tp.topic).compact && !self.topics.is_gone(tp.topic)
     }
 
     /// While no intact replica can lead, the history grows but nothing is compared with it.
@@ -36,6 +34,9 @@ impl Model {
 
     /// A replica of a compacted partition holds the committed record `id` at `offset`.
     pub fn learn_compacted(&mut self, tp: TopicPartition, offset: i64, id: RecordId) {
+        if self.partitions.is_void(tp, offset) {
+            return;
+        }
         self.observe_record(tp, offset, id);
         let history = self.compacted.entry(tp).or_default();
         history.records.entry(offset).or_insert(id);
@@ -57,7 +58,7 @@ impl Model {
 
     /// Checks that `reader` was allowed to find no record at these offsets.
     pub fn skipped(&mut self, reader: &str, tp: TopicPartition, offsets: Range<i64>) {
-        if offsets.is_empty() || self.rollbacks.includes(tp) || self.topics.is_gone(tp.topic) {
+        if offsets.is_empty() || self.topics.is_gone(tp.topic) {
             return;
         }
         if !self.topics.rules(tp.topic).compact {

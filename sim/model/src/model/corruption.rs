@@ -8,6 +8,7 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 
+use super::exemptions::Exemption;
 use crate::Model;
 use crate::image::METADATA_LOG;
 
@@ -107,9 +108,11 @@ impl Model {
     /// The table of damage has hit the log with this name.
     pub fn note_damage(&mut self, machine: MachineId, log: &str, damage: &Damage) {
         self.corruption.damaged.insert((machine, log.to_owned()));
+        self.exempt(Exemption::DamagedReplica);
         let Subject::Partition(tp, _) = self.topics.subject_of_dir(log, None) else {
             return;
         };
+        self.exempt_partition(Exemption::DamagedReplica, tp);
         // Recovery reads only a part of a log, so damage to one of its files can outlast it.
         let kind = damage.cell.kind;
         if kind.scope() == Scope::Partition && !kind.is_folder() {
@@ -123,6 +126,19 @@ impl Model {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Reports the records that an audit skips because of corrupt files.
+    pub fn exempt_corrupt_partitions(&mut self) {
+        for tp in Vec::from_iter(self.corruption.corrupt.keys().copied()) {
+            self.exempt_partition(Exemption::DamagedReplica, tp);
+            if self.may_be_unavailable(tp) {
+                self.exempt_partition(Exemption::NoIntactReplica, tp);
+            }
+        }
+        for tp in self.corruption.corrupt_time_indexes.clone() {
+            self.exempt_partition(Exemption::CorruptTimeIndex, tp);
         }
     }
 

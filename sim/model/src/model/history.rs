@@ -5,6 +5,7 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
 
+use super::exemptions::Exemption;
 use super::producers::{Send, SendState};
 use crate::Model;
 
@@ -55,10 +56,19 @@ impl Model {
         } else {
             acks
         };
+        let offsets = base.map_or(0..0, |base| base..base + ids.len() as i64);
+        if let Some((id, last)) = ids.last().zip(offsets.clone().next_back()) {
+            self.rollbacks.last_acks.insert((tp, id.producer), last);
+        }
         // The next leader may lack an acks=1 write. `check_leader_ack` covers it within its leader epoch.
+        if acks != -1 && self.topics.is_replicated(tp) {
+            self.exempt_records(Exemption::WeakAck, tp, offsets);
+            return self.producers.gave_up(ids);
+        }
         if self.topics.is_gone(tp.topic)
-            || self.rollbacks.includes(tp)
-            || (acks != -1 && self.topics.is_replicated(tp))
+            || offsets
+                .into_iter()
+                .any(|offset| self.partitions.is_void(tp, offset))
         {
             return self.producers.gave_up(ids);
         }
@@ -119,6 +129,9 @@ impl Model {
 
     /// An acknowledgement or a poll shows that record `id` is at `offset`.
     pub fn observe_record(&mut self, tp: TopicPartition, offset: i64, id: RecordId) {
+        if self.partitions.is_void(tp, offset) {
+            return;
+        }
         let partition = self.partitions.entry(tp);
         let before = partition.put(offset, id);
         if let Some(other) = before.filter(|other| *other != id) {
@@ -141,7 +154,11 @@ impl Model {
         match first_offset {
             None => send.first_offset = Some(offset),
             Some(first_offset) if first_offset == offset => {}
-            Some(first_offset) if self.may_be_forgotten(tp, first_offset) => {}
+            Some(first_offset) if self.may_be_forgotten(tp, first_offset) => {
+                if idempotent {
+                    self.exempt_records(Exemption::ForgottenProducer, tp, offset..offset + 1);
+                }
+            }
             Some(first_offset) => {
                 if idempotent || attempts <= 1 {
                     let kind = if idempotent {
@@ -172,7 +189,6 @@ impl Model {
 
     /// A machine lost power: only committed records must survive.
     pub fn forget_uncommitted(&mut self, machine: MachineId) {
-        self.roll_back_single_node();
         *self.ended.entry(machine).or_default() += 1;
         let hosted = self.partitions.keys();
         let hosted: Vec<TopicPartition> = hosted

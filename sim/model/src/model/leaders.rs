@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
-use trialog_core::metadata::{Image, OFFSETS_TOPIC};
+use trialog_core::metadata::{Image, OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 
+use super::exemptions::Exemption;
 use crate::Model;
 
 /// The partition leaders in the newest metadata.
@@ -20,6 +21,8 @@ pub struct Leaders {
     pub(super) successors: BTreeMap<TopicPartition, Vec<i32>>,
     /// The leaders of the offsets topic, by partition index. They are the group coordinators.
     coordinators: Vec<i32>,
+    /// The same for the share coordinators.
+    share_coordinators: Vec<i32>,
 }
 
 impl Leaders {
@@ -36,6 +39,7 @@ impl Model {
     pub fn observe_metadata(&mut self, image: &Image) {
         let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
         let (mut topics, mut successors) = (BTreeMap::new(), BTreeMap::new());
+        let mut undeleted = Vec::new();
         // Without directory ids (KIP-858), there is no way to report one.
         let can_report = image
             .brokers
@@ -59,6 +63,7 @@ impl Model {
                 }
                 if let Some(model) = self.partitions.get_mut(&tp) {
                     if let Some(start) = model.missed_deletions.get(&partition.leader.0) {
+                        undeleted.push((tp, *start..model.deleted_end));
                         model.deleted_end = model.deleted_end.min(*start);
                     }
                     model
@@ -68,16 +73,21 @@ impl Model {
                 (tp, partition.leader.0)
             }));
         }
-        let offsets = image.topics.by_name(OFFSETS_TOPIC);
-        let offsets = offsets
-            .into_iter()
-            .flat_map(|topic| topic.partitions.values());
+        for (tp, offsets) in undeleted {
+            self.exempt_records(Exemption::MissedDeletion, tp, offsets);
+        }
+        let leaders_of = |name: &str| {
+            let topic = image.topics.by_name(name).into_iter();
+            let partitions = topic.flat_map(|topic| topic.partitions.values());
+            Vec::from_iter(partitions.map(|partition| partition.leader.0))
+        };
         self.leaders = Leaders {
             partitions,
             successors,
             topics,
             eligible,
-            coordinators: offsets.map(|partition| partition.leader.0).collect(),
+            coordinators: leaders_of(OFFSETS_TOPIC),
+            share_coordinators: leaders_of(SHARE_STATE_TOPIC),
         };
     }
 
@@ -122,14 +132,39 @@ impl Model {
     /// for the node of a single-node run.
     #[must_use]
     pub fn coordinates(&self, group: GroupNo, node: Option<i32>) -> bool {
-        let leaders = &self.leaders.coordinators;
-        let at = partition_for(self.topics.names.group(group), leaders.len().max(1)).0;
-        let leader = usize::try_from(at).ok().and_then(|at| leaders.get(at));
-        leader.is_none_or(|leader| Some(*leader) == node)
+        is_coordinator(
+            &self.leaders.coordinators,
+            self.topics.names.group(group),
+            node,
+        )
+    }
+
+    /// As [`Model::coordinates`], for the share coordinator of a group's partition.
+    #[must_use]
+    pub fn coordinates_share(
+        &self,
+        group: &str,
+        (topic, index): (Uuid, i32),
+        node: Option<i32>,
+    ) -> bool {
+        let key = format!("{group}:{topic}:{index}");
+        is_coordinator(&self.leaders.share_coordinators, &key, node)
+    }
+
+    /// The index of a group's partition of the offsets topic. It is known only in a cluster.
+    pub(super) fn offsets_partition(&self, group: GroupNo) -> Option<i32> {
+        let count = self.leaders.coordinators.len();
+        (count > 0).then(|| partition_for(self.topics.names.group(group), count).0)
     }
 
     /// Learns the machine of each single-replica partition, unless `image` is outdated.
     pub fn observe_hosts(&mut self, image: &Image) {
         self.hosts.observe(image, &self.topics.names);
     }
+}
+
+fn is_coordinator(leaders: &[i32], key: &str, node: Option<i32>) -> bool {
+    let at = partition_for(key, leaders.len().max(1)).0;
+    let leader = usize::try_from(at).ok().and_then(|at| leaders.get(at));
+    leader.is_none_or(|leader| Some(*leader) == node)
 }

@@ -9,6 +9,7 @@ mod clocks;
 mod compacted;
 mod corruption;
 mod deletion;
+pub mod exemptions;
 mod history;
 mod hosts;
 mod leaders;
@@ -38,6 +39,7 @@ pub struct Model {
     pub now: u64,
     violation: Option<Violation>,
     operations: u64,
+    exemptions: BTreeMap<exemptions::Exemption, exemptions::Usage>,
 
     /// The topics, as clients know them.
     pub topics: topics::Topics,
@@ -127,6 +129,7 @@ impl Model {
     pub fn group_expired(&mut self, name: &str) {
         if let Some(group) = self.topics.names.group_number(name) {
             *self.group_expirations.entry(group).or_default() += 1;
+            self.exempt(exemptions::Exemption::ExpiredGroup);
         }
     }
 

@@ -1,14 +1,17 @@
 //! The model of each partition: the record at each offset, and the offsets up to which records are guaranteed.
 
 use std::collections::BTreeMap;
-use trialog_sim_base::ids::{Bounds, TopicPartition};
+use std::ops::Range;
 
+use trialog_sim_base::ids::{Bounds, TopicPartition};
 use trialog_sim_base::records::RecordId;
+
+use crate::Offsets;
 
 /// The log of one partition, as clients know it.
 ///
-/// `committed_end` and `deleted_end` go back only after a permitted rollback, or a lost deletion. A power loss resets `written_end` to
-/// `committed_end`.
+/// `committed_end` never goes back, and `deleted_end` only after a lost deletion. Their accessors in
+/// [`Partitions`] allow for rollbacks. A power loss resets `written_end` to `committed_end`.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionModel {
     cells: Vec<Option<RecordId>>,
@@ -24,8 +27,10 @@ pub struct PartitionModel {
     pub(super) missed_deletions: BTreeMap<i32, i64>,
     /// The greatest log start offset of a leader that rejected a batch.
     pub start_at_rejection: i64,
-    /// How often its committed records may have been rolled back.
-    rollbacks: u32,
+    /// The offsets that permitted rollbacks may have reused. They have no cells.
+    void: Offsets,
+    /// A rollback may have undone the deletions up to this offset.
+    undeleted_end: i64,
     /// The range of offsets that the final consumer read.
     pub final_range: Option<(i64, i64)>,
 }
@@ -54,13 +59,14 @@ impl PartitionModel {
         self.cells.drain(end..).flatten().collect()
     }
 
-    /// Forgets all records and guarantees.
-    pub(super) fn roll_back(&mut self) {
-        self.cells.clear();
-        self.committed_end = 0;
-        self.written_end = 0;
-        self.deleted_end = 0;
-        self.rollbacks += 1;
+    /// Forgets the records at these offsets, for good.
+    pub(super) fn roll_back(&mut self, offsets: Range<i64>) {
+        let cells = self.cells.iter_mut().take(cell(offsets.end));
+        cells
+            .skip(cell(offsets.start))
+            .for_each(|cell| *cell = None);
+        self.undeleted_end = self.undeleted_end.max(offsets.end);
+        self.void.insert(offsets);
     }
 
     /// The known records with their offsets, in order.
@@ -83,9 +89,7 @@ impl Partitions {
     /// One past the last offset that must survive every fault.
     #[must_use]
     pub fn committed_end(&self, tp: TopicPartition) -> i64 {
-        self.logs
-            .get(&tp)
-            .map_or(0, |partition| partition.committed_end)
+        self.bounds(tp).committed
     }
 
     /// One past the last offset that is known to hold a record since the last power loss. The high watermark has reached it, or soon will.
@@ -101,10 +105,11 @@ impl Partitions {
     #[must_use]
     pub fn bounds(&self, tp: TopicPartition) -> Bounds {
         let partition = self.logs.get(&tp);
-        Bounds {
+        let bounds = Bounds {
             committed: partition.map_or(0, |partition| partition.committed_end),
             deleted: partition.map_or(0, |partition| partition.deleted_end),
-        }
+        };
+        self.revise(tp, bounds)
     }
 
     /// The final read of `tp` begins. It waits for the records below `log_end`, so that a late commit is not taken for a loss.
@@ -132,11 +137,25 @@ impl Partitions {
         partition.deleted_end = partition.deleted_end.max(offset);
     }
 
-    /// How often `tp` was rolled back. Observations from before the last time are void.
-    pub fn rollback_count(&self, tp: TopicPartition) -> u32 {
+    /// What remains of earlier `bounds` after the rollbacks so far.
+    #[must_use]
+    pub fn revise(&self, tp: TopicPartition, bounds: Bounds) -> Bounds {
+        self.logs.get(&tp).map_or(bounds, |partition| Bounds {
+            committed: partition.void.trim(bounds.committed),
+            deleted: if bounds.deleted > partition.undeleted_end {
+                bounds.deleted
+            } else {
+                0
+            },
+        })
+    }
+
+    /// Whether a permitted rollback may have reused this offset.
+    #[must_use]
+    pub fn is_void(&self, tp: TopicPartition, offset: i64) -> bool {
         self.logs
             .get(&tp)
-            .map_or(0, |partition| partition.rollbacks)
+            .is_some_and(|partition| partition.void.contains(offset))
     }
 
     /// A fault corrupted a checkpoint of log start offsets, so deleted records may reappear.

@@ -1,6 +1,7 @@
 //! Every record that a producer has sent, and its outcome.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use trialog_core::wire::batch::Compression;
 use trialog_sim_base::ids::TopicPartition;
@@ -137,14 +138,25 @@ impl Producers {
         self.ids.insert(id)
     }
 
-    /// Any record that was sent to `tp` may be lost.
-    pub(super) fn forget_outcomes(&mut self, tp: TopicPartition) {
+    /// The records at these offsets of `tp` may be lost, and so may those at unknown offsets.
+    pub(super) fn forget_outcomes(&mut self, tp: TopicPartition, void: &Range<i64>) {
         let sends = self
             .by_number
             .iter_mut()
             .flat_map(|producer| &mut producer.sends);
         for send in sends.filter(|send| send.to == tp) {
-            send.state = SendState::Unknown;
+            if let SendState::Acked { offset, .. } = send.state
+                && offset.is_none_or(|offset| void.contains(&offset))
+            {
+                send.state = SendState::Unknown;
+            }
+            if send
+                .first_offset
+                .take_if(|offset| void.contains(offset))
+                .is_some()
+            {
+                send.stamped = None;
+            }
         }
     }
 }

@@ -2,15 +2,22 @@
 //!
 //! Kafka elects a replica that lacks committed records if `unclean.leader.election.enable` is set (`PartitionChangeBuilder.electAnyLeader`),
 //! and loses unflushed ones when all replicas lose power (`LogManager.flushDirtyLogs`). The disk of the only electable replica takes
-//! its records with it. Offsets are then reused. From that event on,
-//! the partition's history is exempt from checks, and `risk` counts what was lost. Seeds with default options never get here.
+//! its records with it.
+//!
+//! A rollback makes a range of offsets *void*. Suppose that a leader has written 100 records, and a
+//! replica that is known to have 60 of them wins an unclean election. Then 60 to 99 are void: a
+//! response may show the old record there, a new one, or none. The model keeps nothing about them,
+//! and an end offset among them proves only that the log reaches 60. All rules still hold below 60,
+//! and from 100 on. If the deposed leader commits more, the range grows. `risk` counts the losses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use trialog_core::metadata::OFFSETS_TOPIC;
-use trialog_sim_base::ids::{TopicNo, TopicPartition};
+use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::{Invariant, Subject};
 
+use super::exemptions::Exemption;
 use crate::Model;
 
 /// The setting that permits a loss.
@@ -48,8 +55,10 @@ pub struct Rollbacks {
     partitions: BTreeMap<TopicPartition, Cause>,
     /// When each partition last lost its only replica.
     emptied: BTreeMap<TopicPartition, u64>,
-    /// A partition of the offsets topic was rolled back, and with it the state of groups.
-    has_offsets: bool,
+    /// When each partition of the offsets topic was last rolled back, by its index.
+    offsets_rolled_back_at: BTreeMap<i32, u64>,
+    /// The last offset that was acknowledged to each producer in each partition.
+    pub(super) last_acks: BTreeMap<(TopicPartition, u32), i64>,
     /// Topics without consumers and idempotent producers. No client notices when they lose unflushed records, so they need no exemption.
     unobserved: BTreeSet<TopicNo>,
 }
@@ -75,48 +84,24 @@ impl Rollbacks {
     pub fn includes(&self, tp: TopicPartition) -> bool {
         self.partitions.contains_key(&tp)
     }
-
-    pub(super) fn exempt(&self, subject: Subject, invariant: Invariant) -> bool {
-        use Invariant::*;
-        match (subject, invariant) {
-            (
-                Subject::Partition(tp, _),
-                Lost
-                | Undeleted
-                | InconsistentOffset
-                | Duplicate
-                | Order
-                | HighWatermarkRegressed
-                | LeaderEpoch
-                | TimestampLookup,
-            ) => self.partitions.contains_key(&tp),
-            (_, GroupModel | GroupOwner | GroupFenced | CommittedOffset) => self.has_offsets,
-            _ => false,
-        }
-    }
 }
 
 impl Model {
-    /// The partition called `name` may have lost committed records.
-    pub fn roll_back(&mut self, name: &str, cause: Cause) {
-        self.rollbacks.has_offsets |= name.starts_with(OFFSETS_TOPIC);
-        if let Subject::Partition(tp, _) = self.topics.subject_of_dir(name, None) {
-            self.roll_back_partition(tp, cause);
+    /// The log with this name may have lost these offsets. None of its replicas has written beyond.
+    pub fn roll_back(&mut self, name: &str, cause: Cause, offsets: Range<i64>) {
+        if !offsets.is_empty() {
+            self.exempt_in_log(Exemption::Rollback, name, offsets.clone());
+            if let Some((OFFSETS_TOPIC, index)) = name.rsplit_once('-')
+                && let Ok(index) = index.parse()
+            {
+                self.rollbacks
+                    .offsets_rolled_back_at
+                    .insert(index, self.now);
+            }
         }
-    }
-
-    /// A node loses power. In a cluster, the checker of replicas decides what that may roll back.
-    pub(super) fn roll_back_single_node(&mut self) {
-        if self.is_cluster() {
+        let Subject::Partition(tp, _) = self.topics.subject_of_dir(name, None) else {
             return;
-        }
-        self.rollbacks.has_offsets |= self.topics.rules_with(&BTreeMap::new()).loose_flush;
-        for tp in self.topics.with_loose_flush() {
-            self.roll_back_partition(tp, Cause::Flush);
-        }
-    }
-
-    fn roll_back_partition(&mut self, tp: TopicPartition, cause: Cause) {
+        };
         if cause == Cause::Flush && self.rollbacks.unobserved.contains(&tp.topic) {
             return;
         }
@@ -124,7 +109,48 @@ impl Model {
         if cause == Cause::OneReplica {
             self.rollbacks.emptied.insert(tp, self.now);
         }
-        self.partitions.entry(tp).roll_back();
-        self.producers.forget_outcomes(tp);
+        self.partitions.entry(tp).roll_back(offsets.clone());
+        self.producers.forget_outcomes(tp, &offsets);
+        if self.topics.rules(tp.topic).compact {
+            // A lost record may have superseded any earlier one.
+            let history = self.compacted.entry(tp).or_default();
+            history
+                .records
+                .retain(|offset, _| !offsets.contains(offset));
+            history.complete_from = history.complete_from.max(offsets.end);
+        }
+    }
+
+    /// Whether a rollback may have taken the last batch that was acknowledged to a producer, and
+    /// with it the leader's knowledge of its sequence and epoch.
+    #[must_use]
+    pub fn is_last_ack_void(&self, tp: TopicPartition, producer: u32) -> bool {
+        let last = self.rollbacks.last_acks.get(&(tp, producer));
+        last.is_some_and(|offset| self.partitions.is_void(tp, *offset))
+    }
+
+    /// When the state of a group may last have been rolled back. On a single node, that of any.
+    #[must_use]
+    pub fn group_rolled_back_at(&self, group: GroupNo) -> Option<u64> {
+        let times = &self.rollbacks.offsets_rolled_back_at;
+        match self.offsets_partition(group) {
+            Some(index) => times.get(&index).copied(),
+            None => times.values().max().copied(),
+        }
+    }
+
+    pub(super) fn is_explained_by_rollback(&self, subject: Subject, invariant: Invariant) -> bool {
+        use Invariant::*;
+        match (subject, invariant) {
+            (
+                Subject::Partition(tp, Some([_, last])),
+                HighWatermarkRegressed | LeaderEpoch | Compaction,
+            ) => self.partitions.is_void(tp, last),
+            // The group repeats its generations and member ids.
+            (Subject::Group(group, _), GroupOwner | GroupFenced) => {
+                self.group_rolled_back_at(group).is_some()
+            }
+            _ => false,
+        }
     }
 }

@@ -97,6 +97,12 @@ impl TopicRules {
         }
     }
 
+    fn weaken(&mut self, other: TopicRules) {
+        self.compact |= other.compact;
+        self.loose_flush |= other.loose_flush;
+        self.unclean |= other.unclean;
+    }
+
     /// Whether retention may delete records.
     #[must_use]
     pub fn has_retention(self) -> bool {
@@ -146,6 +152,8 @@ pub struct Topics {
     defaults: BTreeMap<String, String>,
     /// How far the metadata has propagated in a cluster; `None` in a single-node run.
     spread: Option<Propagation>,
+    /// The weaker rules that a topic may have had at some time, by its name.
+    weakened: BTreeMap<String, TopicRules>,
     pub(super) names: Names,
     /// All topics, according to the admin requests and responses on the wire.
     pub admin: admin::Topics,
@@ -187,8 +195,22 @@ impl Topics {
             .topics
             .by_id(topic)
             .map_or_else(TopicRules::default, |topic| {
-                self.rules_with(image.config(&Resource::topic(topic.name.clone())))
+                let mut rules = self.rules_with(image.config(&Resource::topic(topic.name.clone())));
+                if let Some(former) = self.weakened.get(topic.name.as_str()) {
+                    rules.weaken(*former);
+                }
+                rules
             })
+    }
+
+    /// An admin sets a property of a topic that no client reads. Compaction, relaxed flushing and
+    /// unclean elections have effects that outlast their properties.
+    pub fn may_set(&mut self, topic: &str, property: &str, value: &str) {
+        let rules = TopicRules::from_lookup(|name| (name == property).then_some(value));
+        self.weakened
+            .entry(topic.to_owned())
+            .or_default()
+            .weaken(rules);
     }
 
     /// The image of some node of a cluster goes up to `newest`, and those of all nodes go up to `everywhere`.
@@ -408,24 +430,15 @@ impl Topics {
 
     /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
     pub fn was_compacted(&self, dir: &str) -> bool {
-        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
+        let former = dir
+            .rsplit_once('-')
+            .and_then(|(topic, _)| self.weakened.get(topic));
+        former.is_some_and(|rules| rules.compact)
+            || matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
     }
 
     pub(super) fn is_cluster(&self) -> bool {
         self.spread.is_some()
-    }
-
-    /// The partitions whose committed records a power loss may take.
-    pub(super) fn with_loose_flush(&self) -> Vec<TopicPartition> {
-        let loose = self
-            .by_number
-            .iter()
-            .filter(|(_, model)| model.rules.loose_flush);
-        loose
-            .flat_map(|(&topic, model)| {
-                (0..model.partitions).map(move |index| TopicPartition { topic, index })
-            })
-            .collect()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use trialog_sim_base::{Invariant, Subject, Violation};
 
+use super::exemptions::Exemption;
 use crate::Model;
 
 impl Model {
@@ -24,7 +25,9 @@ impl Model {
         message: String,
     ) {
         let subject = subject.into();
-        if self.violation.is_none() && !self.rollbacks.exempt(subject, invariant) {
+        if self.is_explained_by_rollback(subject, invariant) {
+            self.exempt(Exemption::Rollback);
+        } else if self.violation.is_none() {
             self.violation = Some(Violation {
                 invariant,
                 at: self.now,
@@ -45,7 +48,11 @@ impl Model {
 
     /// Discards the violation unless it is of one of these invariants. For faults after the final read, which destroy records on purpose.
     pub fn retain_violation(&mut self, invariants: &[Invariant]) {
-        self.violation
+        let discarded = self
+            .violation
             .take_if(|violation| !invariants.contains(&violation.invariant));
+        if discarded.is_some() {
+            self.exempt(Exemption::DestroyedDisks);
+        }
     }
 }

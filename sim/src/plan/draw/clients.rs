@@ -44,6 +44,7 @@ pub(in crate::plan) fn clients(
         "malformed",
         "quota_admins",
         "replication_admins",
+        "property_admins",
         "probe_interval",
         "events_per_second",
     ])?;
@@ -81,6 +82,12 @@ pub(in crate::plan) fn clients(
     )?;
     let has_throttles = cx.has_throttles(cluster);
     let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
+    // Its topic may get relaxed flushing, or a minimum ISR of 1.
+    let may_weaken = !cx.is_custom() && !cx.is_protected(cluster);
+    let property_admins = list(
+        "property_admins",
+        if may_weaken { &[0, 0, 0, 1] } else { &[0] },
+    )?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = cx.workloads.pipelines && !offsets_expire(config);
     let counts: &[usize] = if cx.is_custom() { &[1] } else { &[0, 1, 1, 1] };
@@ -105,6 +112,7 @@ pub(in crate::plan) fn clients(
             &malformed,
             &quota_admins,
             &replication_admins,
+            &property_admins,
         ]
         .into_iter()
         .flatten(),
@@ -204,6 +212,16 @@ pub(in crate::plan) fn clients(
                 id: id as usize,
                 interval: Nanos(draws.pick(&[700, 2000, 5000]) * MILLISECOND),
                 cordons: !draws.one_in(4) && cluster.metadata_version == MetadataVersion::Latest,
+                connection: connection(&mut draws, AGE_MAX),
+            };
+            item.over(drawn, &[])
+        })?,
+        property_admins: each(&property_admins, |item| {
+            let id = ids.of(item, 77);
+            let mut draws = cx.draws("client", id);
+            let drawn = admin::properties::Settings {
+                id: id as usize,
+                interval: Nanos(draws.pick(&[150, 500]) * MILLISECOND),
                 connection: connection(&mut draws, AGE_MAX),
             };
             item.over(drawn, &[])

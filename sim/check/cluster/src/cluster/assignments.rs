@@ -282,7 +282,7 @@ fn can_complete(original: &[i32], target: &[i32], isr: &[i32]) -> bool {
             && is_subset(&lagging, original))
 }
 
-fn is_reassigning(state: &Partition) -> bool {
+pub(super) fn is_reassigning(state: &Partition) -> bool {
     !(state.adding_replicas.is_empty() && state.removing_replicas.is_empty())
 }
 

@@ -15,6 +15,7 @@ use trialog_core::wire::{
 };
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::machine_of;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::traffic::{Call, Reply};
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
@@ -51,11 +52,19 @@ struct Term {
     /// For each partition whose preferred replica could lead and does not, the time of the first heartbeat since.
     imbalanced: BTreeMap<PartitionId, Option<u64>>,
     last_heartbeat_at: u64,
+    /// The exemptions that its records have used, until they are reported.
+    exemptions: Vec<Exemption>,
 }
 
 impl ControllerModel {
     pub fn admin_request_received(&mut self, call: &Call) {
         self.requests.insert(call);
+    }
+
+    pub fn take_exemptions(&mut self) -> impl Iterator<Item = Exemption> {
+        self.term
+            .iter_mut()
+            .flat_map(|term| term.exemptions.drain(..))
     }
 
     pub fn admin_response_sent(&mut self, reply: &Reply) {
@@ -164,6 +173,7 @@ impl Term {
             cleared: BTreeMap::new(),
             imbalanced: BTreeMap::new(),
             last_heartbeat_at: 0,
+            exemptions: Vec::new(),
         }
     }
 
@@ -310,6 +320,9 @@ impl Term {
         self.disqualified
             .extend(change.disqualified().into_iter().map(|broker| (broker, id)));
         self.imbalanced.remove(&id);
+        if change.is_exempt_election() {
+            self.exemptions.push(Exemption::ElectionOutsideIsr);
+        }
         let checked = change
             .check()
             .and_then(|()| cordons::check_new_replicas(metadata, &before.replicas, after))

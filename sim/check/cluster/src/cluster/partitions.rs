@@ -3,6 +3,7 @@
 use trialog_core::ids::NodeId;
 use trialog_core::metadata::Partition;
 
+use super::assignments::is_reassigning;
 use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
 use super::{Checked, ensure};
 
@@ -131,6 +132,15 @@ impl Change<'_> {
         self.proposals
             .iter()
             .any(|isr| is_same_set(&minus(isr, &removed), &self.after.isr))
+    }
+
+    /// Whether it elects the last known leader despite an ELR, or a leader from outside the ISR
+    /// without completing a reassignment.
+    pub fn is_exempt_election(&self) -> bool {
+        let Change { before, after, .. } = self;
+        let is_from_outside = after.leader != NodeId::NONE && !before.isr.contains(&after.leader.0);
+        let skips_elr = self.is_unclean() && !self.allows_unclean && !before.elr.is_empty();
+        skips_elr || (is_from_outside && is_reassigning(after))
     }
 
     fn is_unclean(&self) -> bool {

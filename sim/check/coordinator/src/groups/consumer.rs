@@ -8,6 +8,7 @@ use trialog_core::group::RequestContext;
 use trialog_core::ids::Uuid;
 use trialog_core::time::Instant;
 use trialog_core::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, OffsetCommitRequest, Str};
+use trialog_sim_model::exemptions::Exemption;
 
 use super::assignment::{self, Subscriber};
 use super::context::{Context, require};
@@ -374,6 +375,8 @@ impl Consumer {
         let counts = self.partition_counts(cx);
         self.racks.observe(cx.image, counts.keys());
         let new_racks = self.racks.allow_epoch() && cx.started_epoch(self.epoch + 1);
+        cx.exemptions
+            .extend(new_racks.then_some(Exemption::ChangedRacks));
         if new_topics
             || new_racks
             || new_matches

@@ -12,6 +12,7 @@ use trialog_core::group::Response;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
+use trialog_sim_model::exemptions::Exemption;
 
 use super::outcome::{Outcome, Partitions, described_partitions};
 
@@ -40,6 +41,8 @@ pub(super) struct Context<'a> {
     pub must_write: bool,
     /// Why a choice of the coordinator is invalid.
     pub invalid_choice: Option<String>,
+    /// The exemptions by which the model has followed the coordinator.
+    pub exemptions: Vec<Exemption>,
 }
 
 impl<'a> Context<'a> {
@@ -54,6 +57,7 @@ impl<'a> Context<'a> {
             expected: BTreeMap::new(),
             must_write: false,
             invalid_choice: None,
+            exemptions: Vec::new(),
         }
     }
 

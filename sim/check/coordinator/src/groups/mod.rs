@@ -38,6 +38,7 @@ use trialog_core::wire::{ApiKey, ErrorCode, Str};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{self, Check};
 
 use context::{Context, Decision};
@@ -82,6 +83,8 @@ struct NodeModel {
     shards: BTreeMap<PartitionIndex, Shard>,
     open: BTreeMap<Waiter, OpenRequest>,
     translations: Translations,
+    /// The exemptions that this step has used.
+    exemptions: Vec<Exemption>,
     /// The request that the next coordinator operation must handle.
     arrived: Option<(RequestContext, Request)>,
     /// The leaderships that ended in this step.
@@ -172,6 +175,9 @@ impl Coordinators {
                 translated.map_err(|why| Failure::wrong(None, why))
             })
             .and_then(|()| process.check_idle(step, node));
+        for exemption in process.exemptions.drain(..) {
+            model.exempt(exemption);
+        }
         let expired = process
             .shards
             .values_mut()
@@ -507,6 +513,7 @@ impl NodeModel {
             None if cause == Cause::Request => return Ok(()),
             None => shard.advance(&mut cx, history, cause),
         }
+        self.exemptions.append(&mut cx.exemptions);
         let fail = |group: &Str, why: String| {
             let trigger = match (&arrived, cause) {
                 (Some((from, request)), _) => format!(

@@ -10,6 +10,7 @@ use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::time::Instant;
 use trialog_core::wire::{ErrorCode, Str};
+use trialog_sim_model::exemptions::Exemption;
 
 use super::classic::Classic;
 use super::context::{Context, described_group, require};
@@ -208,6 +209,7 @@ impl Shard {
             }
         }
         if !changed.is_empty() {
+            cx.exemptions.push(Exemption::ExpiredGroup);
             self.version = history.amend(self.version, changed);
         }
     }

@@ -245,6 +245,11 @@ impl Coordinator {
             .is_some_and(|state| state.status == Status::Ongoing && state.producer.0 == producer_id)
     }
 
+    /// Whether a deposed coordinator may confirm the writes of this producer.
+    pub fn is_inherited(&self, producer: Producer) -> bool {
+        self.inherited.contains(&producer)
+    }
+
     /// Describes a marker that no committed decision calls for.
     pub fn undecided_marker(
         &self,
@@ -271,7 +276,7 @@ impl Coordinator {
         let state = owner.and_then(TransactionalId::latest);
         let is_inside = owner.is_some_and(|owner| owner.writer == producer)
             && state.is_some_and(|state| state.partitions.contains(partition));
-        (!is_inside && !self.inherited.contains(&producer)).then(|| {
+        (!is_inside).then(|| {
             let (id, epoch) = producer;
             format!("a transactional batch of epoch {epoch} of producer {id}, but the committed state of its transactional id is {}", Shown(state))
         })

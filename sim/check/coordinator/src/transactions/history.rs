@@ -26,9 +26,9 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Appends a batch that was committed at `now`. Returns the rule that its leader broke, provided that no producer has expired.
+    /// Appends a batch that was committed at `now`. Returns the rule that its leader broke, provided that it has forgotten no producer.
     pub fn push(&mut self, batch: &Batch, now: u64) -> Option<(Invariant, String)> {
-        let broken = self.admit(batch).filter(|_| !self.is_trimmed);
+        let broken = self.admit(batch);
         self.markers
             .extend(batch.marker.map(|marker| (now, batch.producer(), marker)));
         self.replay.push(batch.clone());

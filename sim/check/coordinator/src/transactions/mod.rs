@@ -11,6 +11,7 @@ mod responses;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::coordinator::TraceEvent;
@@ -27,6 +28,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
 use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body};
@@ -35,7 +37,7 @@ use coordinator::{Context, Coordinator};
 use history::{Histories, PartitionName};
 pub use replay::AbortedTransaction;
 use replay::Batch;
-use replica::{OpenReplica, ReplicaLog};
+use replica::{Difference, OpenReplica, ReplicaLog, Rule};
 use responses::{APIS, Exchange, InFlight};
 
 /// The checker of transaction coordinators, markers and transactional replicas.
@@ -48,6 +50,9 @@ pub struct TransactionModel {
     /// A process has ended, or a partition of `__transaction_state` has had a replica outside its ISR.
     is_disturbed: bool,
     logs: BTreeMap<(MachineId, LogId), ReplicaLog>,
+    /// Once a fault has hidden a committed batch: how far each partition was checked. The rules of
+    /// single replicas still apply, but none that needs the complete history.
+    checked_ends: Option<BTreeMap<PartitionName, i64>>,
     histories: Histories,
     coordinator: Coordinator,
     /// By connection and correlation id.
@@ -59,7 +64,10 @@ impl Check for TransactionModel {
         let Input::Frame { conn, frame } = input else {
             return;
         };
-        if self.topics.is_empty() || conn_role(*conn) == ConnRole::Outbound {
+        if self.topics.is_empty()
+            || self.checked_ends.is_some()
+            || conn_role(*conn) == ConnRole::Outbound
+        {
             return;
         }
         let is_api = |api: &ApiKey| frame.starts_with(&api.code().to_be_bytes());
@@ -162,12 +170,16 @@ fn check_replica(
     machine: MachineId,
     log: &mut ReplicaLog,
     open: &OpenReplica<'_>,
-    rule: fn(&ReplicaLog, &OpenReplica<'_>) -> Option<String>,
+    rule: Rule,
     model: &mut Model,
 ) {
-    if let Some(wrong) = log.check(open, rule) {
-        let message = format!("{}: node {} {wrong}", open.name(), node_id(machine));
-        model.violate(Invariant::Atomicity, message);
+    match log.check(open, rule) {
+        Some(Difference::Wrong(wrong)) => {
+            let message = format!("{}: node {} {wrong}", open.name(), node_id(machine));
+            model.violate(Invariant::Atomicity, message);
+        }
+        Some(Difference::Exempt(exemption)) => model.exempt(exemption),
+        None => {}
     }
 }
 
@@ -361,6 +373,10 @@ impl TransactionModel {
         check_replica(machine, log, &open, ReplicaLog::wrong_stable_offset, model);
 
         let partition = (replica.topic.clone(), replica.index.0);
+        if let Some(ends) = &self.checked_ends {
+            let unchecked = ends.get(&partition).copied().unwrap_or(0)..offsets.1.0;
+            return model.exempt_in_log(Exemption::UnreadableBatches, &open.name(), unchecked);
+        }
         let history = self.histories.entry(partition.clone()).or_default();
         history.is_compacted |= open.view.config.compact;
         let (mut end, high_watermark) = (history.replay.end(), offsets.1.0);
@@ -380,10 +396,34 @@ impl TransactionModel {
                 );
             }
         }
-        // A corrupt file of an internal topic hides committed batches, and no rule holds without them.
         if end < high_watermark {
-            *self = TransactionModel::default();
+            self.on_unreadable(machine, &open, end..high_watermark, model);
         }
+    }
+
+    /// The first replica that has committed these offsets has no intact batch at their start.
+    fn on_unreadable(
+        &mut self,
+        machine: MachineId,
+        open: &OpenReplica<'_>,
+        offsets: Range<i64>,
+        model: &mut Model,
+    ) {
+        let log = open.name();
+        if open.disk.needs_repair() || model.is_dir_corrupt(machine, &log) {
+            model.exempt_in_log(Exemption::UnreadableBatches, &log, offsets);
+        } else {
+            let message = format!(
+                "{log}: node {} has committed offset {}, but has no intact batch there",
+                node_id(machine),
+                offsets.start
+            );
+            model.violate(Invariant::Damaged, message);
+        }
+        let histories = std::mem::take(&mut self.histories).into_iter();
+        let ends = histories.map(|(partition, history)| (partition, history.replay.end()));
+        self.checked_ends = Some(ends.collect());
+        self.requests.clear();
     }
 
     fn commit(
@@ -395,22 +435,37 @@ impl TransactionModel {
         model: &mut Model,
     ) -> Result<(), (Invariant, String)> {
         let history = self.histories.entry(partition.clone()).or_default();
-        if let Some(broken) = history
-            .push(batch, model.now)
-            .filter(|_| !self.producers_expire)
-        {
-            return Err(broken);
+        let exempt = |exemption, model: &mut Model| {
+            let log = format!("{}-{}", partition.0, partition.1);
+            model.exempt_in_log(exemption, &log, batch.offset()..batch.end());
+        };
+        match history.push(batch, model.now) {
+            Some(_) if self.producers_expire || history.is_trimmed => {
+                exempt(Exemption::ForgottenProducer, model)
+            }
+            Some(broken) => return Err(broken),
+            None => {}
         }
         let stray = match batch.marker {
             Some(marker) => self
                 .coordinator
                 .undecided_marker(partition, batch.producer(), marker),
-            None if batch.is_transactional_data() && !self.producers_expire => {
+            None if batch.is_transactional_data() => {
                 self.coordinator.stray_batch(partition, batch.producer())
             }
             None => None,
         };
         let checked = match stray {
+            Some(_) if batch.marker.is_none() && self.producers_expire => {
+                exempt(Exemption::ForgottenProducer, model);
+                Ok(())
+            }
+            Some(_)
+                if batch.marker.is_none() && self.coordinator.is_inherited(batch.producer()) =>
+            {
+                exempt(Exemption::InheritedTransaction, model);
+                Ok(())
+            }
             Some(what) => Err(format!("is {what}")),
             None if partition.0 == TRANSACTIONS_TOPIC && batch.marker.is_none() => {
                 let cx = Context {

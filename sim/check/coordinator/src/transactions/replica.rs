@@ -7,6 +7,7 @@ use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_core::wire::batch;
 use trialog_sim_base::disk::Disk;
+use trialog_sim_model::exemptions::Exemption;
 
 use super::replay::{Batch, Replay, Span};
 
@@ -33,6 +34,14 @@ pub(super) struct ReplicaLog {
     /// False if a file was corrupt or missing.
     is_complete: bool,
 }
+
+/// How a replica differs from its batches.
+pub(super) enum Difference {
+    Wrong(String),
+    Exempt(Exemption),
+}
+
+pub(super) type Rule = fn(&ReplicaLog, &OpenReplica<'_>) -> Option<Difference>;
 
 impl<'a> OpenReplica<'a> {
     pub fn new(disk: &'a Disk, node: &'a Node, replica: &'a Partition) -> Option<OpenReplica<'a>> {
@@ -142,17 +151,24 @@ impl ReplicaLog {
     }
 
     /// Applies `rule`. Only a difference from the current files counts.
-    pub fn check(
-        &mut self,
-        open: &OpenReplica<'_>,
-        rule: fn(&ReplicaLog, &OpenReplica<'_>) -> Option<String>,
-    ) -> Option<String> {
-        self.is_complete.then(|| rule(self, open))??;
-        self.reload(open);
-        self.is_complete.then(|| rule(self, open))?
+    pub fn check(&mut self, open: &OpenReplica<'_>, rule: Rule) -> Option<Difference> {
+        if self.is_complete
+            && let exempt @ Difference::Exempt(_) = rule(self, open)?
+        {
+            return Some(exempt);
+        }
+        // While a file is corrupt, reading it again would not help.
+        if self.is_complete || !open.disk.needs_repair() {
+            self.reload(open);
+        }
+        if self.is_complete {
+            rule(self, open)
+        } else {
+            Some(Difference::Exempt(Exemption::UnreadableBatches))
+        }
     }
 
-    pub fn wrong_stable_offset(&self, open: &OpenReplica<'_>) -> Option<String> {
+    pub fn wrong_stable_offset(&self, open: &OpenReplica<'_>) -> Option<Difference> {
         let (start, committed) = (open.view.start.0, open.replica.high_watermark());
         let actual = open
             .node
@@ -185,22 +201,24 @@ impl ReplicaLog {
                     .end
                     .is_some_and(|(marker, _)| (committed.0..self.recovered_end).contains(&marker))
         };
-        if actual < min
+        let is_cleaned = actual < min
             && next.is_some_and(|batch| batch.offset() > actual)
-            && self.replay.spans().iter().any(has_uncommitted_marker)
-        {
-            return None;
+            && self.replay.spans().iter().any(has_uncommitted_marker);
+        if is_cleaned || (min..=max).contains(&actual) {
+            return Some(Difference::Exempt(Exemption::RecoveredMarkers));
         }
-        (!(min..=max).contains(&actual)).then(|| {
-            format!("has the last stable offset {actual} at high watermark {committed}, but its batches give {min}")
-        })
+        Some(Difference::Wrong(format!(
+            "has the last stable offset {actual} at high watermark {committed}, but its batches give {min}"
+        )))
     }
 
-    pub fn wrong_aborted_transactions(&self, open: &OpenReplica<'_>) -> Option<String> {
+    pub fn wrong_aborted_transactions(&self, open: &OpenReplica<'_>) -> Option<Difference> {
         let start = open.view.start.0;
         let all = open.aborted(start, i64::MAX).collect();
         if let Some(misread) = self.replay.misread(self.replay.batches_from(start), all) {
-            return Some(format!("has aborted transactions that {misread}"));
+            return Some(Difference::Wrong(format!(
+                "has aborted transactions that {misread}"
+            )));
         }
         let spans = self.replay.spans().iter();
         let mut aborted =
@@ -212,8 +230,8 @@ impl ReplicaLog {
                 .aborted(span.first, span.first + 1)
                 .any(|(producer_id, _)| producer_id == span.producer_id)
         })?;
-        Some(format!(
+        Some(Difference::Wrong(format!(
             "does not find the aborted transaction of producer {producer_id} for a read of offset {first} alone"
-        ))
+        )))
     }
 }

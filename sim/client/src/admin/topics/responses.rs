@@ -10,6 +10,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_number;
+use trialog_sim_model::exemptions::Exemption;
 
 use super::{NewTopic, SentTask, Task, Topics};
 use crate::Cx;
@@ -161,7 +162,7 @@ impl Topics {
                     }
                     Some(_)
                         if cx.checker.corruption.is_corrupt(*tp)
-                            || cx.checker.rollbacks.includes(*tp) =>
+                            || cx.checker.partitions.is_void(*tp, *offset - 1) =>
                     {
                         self.done(cx)
                     }
@@ -170,6 +171,7 @@ impl Topics {
                         if result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
                             && !cx.checker.leads(*tp, sender.session.node()) =>
                     {
+                        cx.checker.exempt(Exemption::DeposedLeader);
                         self.on_error(cx, sender, &sent.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     }
                     Some(result) => self.on_error(cx, sender, &sent.task, result.error_code),

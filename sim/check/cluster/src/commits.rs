@@ -1,0 +1,171 @@
+//! Checks that a controller reports success only when the records of that request are committed.
+//!
+//! A client would notice an early response only if the controller failed just then. The records of
+//! a request are those of its kind that the controller appends in the step that receives it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::ids::{ConnId, LeaderEpoch, Offset};
+use trialog_core::io::{Effect, Input};
+use trialog_core::node::Node;
+use trialog_core::quorum::records::Content;
+use trialog_core::wire::{
+    ApiKey, EnvelopeRequest, MetadataRecord as Record, decode_response, response_correlation_id,
+};
+use trialog_sim_base::Invariant;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_model::Model;
+use trialog_sim_model::coverage::error_codes;
+use trialog_sim_model::observation::{Check, Step};
+use trialog_sim_model::traffic::{Call, LENGTH};
+
+/// The checker of the controllers' responses.
+#[derive(Clone, Debug, Default)]
+pub struct Commits {
+    /// The request that the current step passes to a quorum leader, and the end of its log before.
+    arriving: Option<(ConnId, Bytes, Offset)>,
+    /// The requests that have records and no response, oldest first.
+    waiting: BTreeMap<(MachineId, ConnId), Vec<Write>>,
+}
+
+#[derive(Clone, Debug)]
+struct Write {
+    call: Call,
+    /// The request's own API, also inside an Envelope.
+    api: ApiKey,
+    /// The last offset of its first batch.
+    last: Offset,
+    epoch: LeaderEpoch,
+}
+
+impl Check for Commits {
+    fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
+        self.arriving = None;
+        if let Input::Frame { conn, frame } = input
+            && conn_role(*conn) != ConnRole::Outbound
+            && let Some(node) = step.machines[step.machine].node()
+            && node.quorum().is_leading()
+        {
+            self.arriving = Some((*conn, frame.clone(), node.quorum().next_offset()));
+        }
+    }
+
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        let Some(node) = step.machines[step.machine].node() else {
+            return;
+        };
+        if let Some((conn, frame, from)) = self.arriving.take()
+            && from < node.quorum().next_offset()
+            && let Some(call) = Call::parse(conn, frame, step.now)
+            && let Some(write) = Write::of(call, from, node)
+        {
+            self.waiting
+                .entry((step.machine, conn))
+                .or_default()
+                .push(write);
+        }
+        for effect in effects {
+            if let Effect::Send { conn, parts } = effect
+                && let Some(writes) = self.waiting.get_mut(&(step.machine, *conn))
+                && let Some(first) = writes.first()
+                && let frame = parts.to_bytes().slice(LENGTH..)
+                && response_correlation_id(&frame).ok() == Some(first.call.correlation_id)
+                && let write = writes.remove(0)
+                && !write.is_committed(node)
+                && is_success(&write.call, frame)
+            {
+                let message = format!(
+                    "controller {} reported the success of {}, but its record at offset {} of the metadata log is not committed",
+                    node_id(step.machine),
+                    write.api.name(),
+                    write.last
+                );
+                model.violate(Invariant::Unsynced, message);
+            }
+        }
+    }
+
+    fn on_close(&mut self, conn: ConnId, _: &mut Model) {
+        self.waiting.retain(|(_, of), _| *of != conn);
+    }
+
+    fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
+        self.waiting.retain(|(of, _), _| *of != machine);
+    }
+}
+
+impl Write {
+    fn of(call: Call, from: Offset, node: &Node) -> Option<Write> {
+        let api = call.forwarded().map_or(call.api, |inner| inner.api);
+        let batch = node.quorum().uncommitted().find(|batch| {
+            batch.last >= from
+                && matches!(&batch.content, Content::Records(records) if records.iter().any(|record| writes(api, record)))
+        })?;
+        Some(Write {
+            call,
+            api,
+            last: batch.last,
+            epoch: node.quorum().epoch(),
+        })
+    }
+
+    /// A later leader may have committed another record at the same offset.
+    fn is_committed(&self, node: &Node) -> bool {
+        let quorum = node.quorum();
+        let stored = quorum
+            .log()
+            .map(|log| node.store().epoch_at(log, self.last));
+        self.last < quorum.high_watermark()
+            && stored.is_none_or(|epoch| epoch == self.epoch || epoch == LeaderEpoch::NONE)
+    }
+}
+
+fn is_success(call: &Call, frame: Bytes) -> bool {
+    match call.forwarded() {
+        Some(inner) => decode_response::<EnvelopeRequest>(frame, call.version)
+            .ok()
+            .and_then(|(_, envelope)| envelope.response_data)
+            .is_some_and(|frame| is_success(&inner, frame)),
+        None => error_codes(call.api, call.version, &frame).is_some_and(|codes| codes.is_empty()),
+    }
+}
+
+/// Whether a request writes this kind of record. A heartbeat's response does not wait for its own.
+fn writes(api: ApiKey, record: &Record) -> bool {
+    let apis: &[ApiKey] = match record {
+        Record::Topic(_) => &[ApiKey::CreateTopics],
+        Record::RemoveTopic(_) => &[ApiKey::DeleteTopics],
+        Record::Partition(_) => &[ApiKey::CreatePartitions],
+        Record::PartitionChange(_) => &[
+            ApiKey::AlterPartition,
+            ApiKey::AlterPartitionReassignments,
+            ApiKey::AssignReplicasToDirs,
+            ApiKey::ElectLeaders,
+        ],
+        Record::Config(_) => &[ApiKey::AlterConfigs, ApiKey::IncrementalAlterConfigs],
+        Record::ClientQuota(_) => &[ApiKey::AlterClientQuotas],
+        Record::AccessControlEntry(_) => &[ApiKey::CreateAcls],
+        Record::RemoveAccessControlEntry(_) => &[ApiKey::DeleteAcls],
+        Record::UserScramCredential(_) | Record::RemoveUserScramCredential(_) => {
+            &[ApiKey::AlterUserScramCredentials]
+        }
+        Record::FeatureLevel(_) => &[ApiKey::UpdateFeatures],
+        Record::ProducerIds(_) => &[ApiKey::AllocateProducerIds],
+        Record::RegisterBroker(_) => &[ApiKey::BrokerRegistration],
+        Record::UnregisterBroker(_) => &[ApiKey::UnregisterBroker],
+        Record::RegisterController(_) => &[ApiKey::ControllerRegistration],
+        Record::UnregisterController(_) => &[ApiKey::UnregisterController],
+        _ => &[],
+    };
+    apis.contains(&api)
+}
