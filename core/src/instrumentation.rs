@@ -19,6 +19,8 @@ trialog_base::mutants! {
     ListOffsetsBeforeSync = 79,
     DeleteRecordsBeforeSync = 80,
     AwaitProducerIdsForever = 81,
+    RetryProducerIdsForever = 560,
+    ForwardOnlyWithAllBrokers = 561,
     OmitCoordinatorMessage = 103,
     IgnoreBatchedRequireStable = 370,
     TrustEarlierStability = 119,

@@ -10,12 +10,13 @@ use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::{Check, NodeAudit};
 use trialog_sim_model::{Model, NodeView, medium};
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
-/// Within this time a partition applies its new configuration and syncs its earlier appends, even on the slowest node.
-const SETTLE_TIME: u64 = 8 * SECOND;
+/// Within this time a partition applies its new configuration and syncs its earlier appends.
+const SETTLE_TIME: u64 = 6 * SECOND;
 
 /// The segment size limit of a log.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +80,8 @@ impl SegmentSizes {
                     format!("a batch appended at {last} grew segment {base} of {dir} to {} bytes, but internal.segment.bytes is {segment_bytes}", content.len()),
                 );
             }
-            if limit.since + SETTLE_TIME < model.now {
+            let change = Debtor::Node(node_view.machine).owes_since(limit.since);
+            if model.overdue(change.within(SETTLE_TIME)).is_some() {
                 limit.known_from.get_or_insert(end);
             }
             let limits = self.limits.entry(node_view.machine).or_default();

@@ -8,6 +8,7 @@ use trialog_core::node::Node;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Obligation;
 use trialog_sim_model::medium::Cursor;
 use trialog_sim_model::observation::{Check, NodeAudit};
 use trialog_sim_model::{Model, NodeView};
@@ -45,16 +46,20 @@ impl Flushes {
             );
             let now = (model.now, replica.high_watermark().0);
             let (since, end) = *self.unflushed.entry(key).or_insert(now);
-            let is_fault_free = since >= node_view.fault_free_since;
-            if is_fault_free
-                && model.now < since + u64::from(ms) * MILLISECOND + node_view.response_timeout
-            {
+            // The broker may have yet to learn of the setting.
+            let flush = Obligation::metadata_commit(node_view.machines.len(), since)
+                .within(u64::from(ms) * MILLISECOND);
+            let overdue = model.overdue(flush);
+            // After a fault, the log may have other records.
+            let is_fault_free = since >= model.ledger.fault_free_since();
+            if is_fault_free && overdue.is_none() {
                 continue;
             }
             self.unflushed.insert(key, now);
             let dir = format!("{}-{}", replica.topic, replica.index);
             let due = end.min(now.1) - i64::from(records);
-            if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
+            if let Some(overdue) = overdue.filter(|_| is_fault_free)
+                && let Some(view) = node.store().view(replica.log)
                 && !model.is_dir_corrupt(node_view.machine, &dir)
                 && let Err(why) = match view.config.compact || model.topics.was_compacted(&dir) {
                     true => {
@@ -63,11 +68,12 @@ impl Flushes {
                     false => Cursor::default().reach(node_view.disk, (view.dir, &dir), due),
                 }
             {
-                let ago = (model.now - since) / MILLISECOND;
                 model.violate_of(
                     model.topics.subject_of_dir(&dir, Some(due - 1)),
                     Invariant::Unsynced,
-                    format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
+                    format!(
+                        "a flush is overdue: {dir} was committed up to {end}, but {why}: {overdue}"
+                    ),
                 );
             }
         }

@@ -351,11 +351,6 @@ impl Checker {
         self.responses.awaits_response(conn)
     }
 
-    /// The node of `machine` has switched the partition directory `dir` to its copy in another log directory.
-    pub fn log_moved(&mut self, machine: MachineId, dir: &str) {
-        self.responses.log_moved(self.model.now, machine, dir);
-    }
-
     /// The run has a client that sets quotas.
     pub fn expect_quotas(&mut self) {
         self.responses.expect_quotas();
@@ -396,8 +391,8 @@ impl Checker {
     }
 
     /// Whether a replica outside the ISR may be waiting for a replication throttle.
-    pub fn is_throttling(&mut self, machines: &[Machine], now: u64) -> bool {
-        self.cluster.is_throttling(machines, now)
+    pub fn is_throttling(&mut self, machines: &[Machine]) -> bool {
+        self.cluster.is_throttling(machines, &self.model)
     }
 
     /// Checks only the voter sets in the nodes' snapshots.

@@ -92,8 +92,6 @@ pub(crate) struct Responses {
     silent_drop: Option<u64>,
     /// When the last response on each connection was sent. The next one cannot be sent earlier.
     last_response_at: BTreeMap<ConnId, u64>,
-    /// When each node last completed a move to another log directory, by the name of the partition's directory.
-    moved_at: BTreeMap<(MachineId, String), u64>,
     /// When each node first saw each topic, and the offset of its last observed image.
     first_seen: BTreeMap<(MachineId, Uuid), u64>,
     image_offsets: BTreeMap<MachineId, Offset>,
@@ -382,7 +380,6 @@ impl Responses {
         let Some(request) = waiting.and_then(VecDeque::pop_front) else {
             return;
         };
-        let node_view = &self.after_throttling(conn, node_view);
         self.check_deadline(&request, node_view, model);
         let version = request.version;
         match &request.kind {
@@ -435,7 +432,10 @@ impl Responses {
         if let Some(difference) = model.topics.admin.difference(node_view.image, &changing) {
             return model.violate(Invariant::Replay, difference);
         }
-        model.topics.admin.settle(node_view, &changing, model.now);
+        model
+            .topics
+            .admin
+            .settle(node_view, &changing, &model.ledger, model.now);
         model.topics.settle_deleted(node_view.image);
     }
 

@@ -5,25 +5,60 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::PartitionIndex;
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::ids::{DirId, PartitionIndex};
+use trialog_core::io::{DiskOp, Effect, Name};
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::observation::{Check, Checks, NodeAudit};
+use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
+use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
 use trialog_sim_model::{Model, NodeView, medium};
+
+/// A cleaning pass opens a segment to map it and to clean it. A second pass may begin before the
+/// next retention check.
+const CLEANER_OPENS_PER_SEGMENT: u64 = 4;
 
 /// The checker of retention.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Retention {
-    /// For each machine and log: its first segment, and since when that has been expired.
-    segments: BTreeMap<MachineId, BTreeMap<String, (i64, u64)>>,
+    /// For each machine and log: its first segment, if that has expired.
+    segments: BTreeMap<MachineId, BTreeMap<String, Expired>>,
+    /// The names with which each process has opened its directories.
+    dirs: BTreeMap<MachineId, BTreeMap<DirId, Name>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Expired {
+    base: i64,
+    since: u64,
+    /// Retention waits for a cleaning pass in its log, as in Kafka
+    /// (`LogCleanerManager.deletableLogs`).
+    cleaning: Backlog,
+    /// It is below the start of a tiered log, and goes once that start is checkpointed.
+    awaits_checkpoint: bool,
 }
 
 impl Check for Retention {
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        _: &mut Model,
+    ) {
+        for effect in effects {
+            if let Effect::Disk { op, .. } = effect {
+                self.disk_op_issued(step.machine, op, step.now);
+            }
+        }
+    }
+
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.segments.remove(&machine);
+        self.dirs.remove(&machine);
     }
 
     fn on_clock_jump(&mut self, _: &mut Model) {
@@ -35,7 +70,46 @@ impl Check for Retention {
     }
 }
 
+impl Expired {
+    fn deletion(&self, machine: MachineId, dir: &str, checks: Checks, model: &Model) -> Obligation {
+        let mut deletion = Debtor::Cluster
+            .owes_since(self.since)
+            .within(checks.initial_delay)
+            .within(checks.every.saturating_mul(3))
+            .excused_until(self.cleaning.fell_at(), "a cleaning pass");
+        if self.awaits_checkpoint {
+            deletion = deletion.needing_space_on(machine);
+        }
+        // A replica first looks for the segment's copy, and replaces a lost one, which takes
+        // commits of the remote metadata.
+        if self.base < model.tiers.copied_end(dir) {
+            deletion = deletion.needing_store().excused_until(
+                model.tiers.metadata_backlog_at,
+                "a backlog of remote metadata",
+            );
+        }
+        deletion
+    }
+}
+
 impl Retention {
+    /// Follows the cleaner, which alone opens files in the background.
+    pub(crate) fn disk_op_issued(&mut self, machine: MachineId, op: &DiskOp, now: u64) {
+        if let DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } = op {
+            self.dirs
+                .entry(machine)
+                .or_default()
+                .insert(*dir, name.clone());
+        } else if let DiskOp::Open { dir, file, .. } = op
+            && file.is_background()
+            && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
+            && let Some(segments) = self.segments.get_mut(&machine)
+            && let Some(expired) = segments.get_mut(log_of(name.as_str()))
+        {
+            expired.cleaning.decrement(now);
+        }
+    }
+
     /// Checks that no first segment has been due for deletion for more than three retention checks.
     fn audit_retention(
         &mut self,
@@ -47,32 +121,24 @@ impl Retention {
         let before = self.segments.remove(&node_view.machine).unwrap_or_default();
         let mut due = BTreeMap::new();
         for (root, dir) in dirs {
-            let Some(base) = self.due_segment((*root, dir), checks, node_view, model) else {
+            let Some(mut expired) = self.due_segment((*root, dir), checks, node_view, model) else {
                 continue;
             };
-            let known = before.get(dir).filter(|(known, _)| *known == base);
-            let since = known.map_or(model.now, |(_, since)| {
-                (*since).max(node_view.fault_free_since)
-            });
-            // A replica looks for a segment's copy before it deletes the segment.
-            let has_copy = base < model.tiers.copied_end(dir);
-            let since = since.max(if has_copy {
-                model.tiers.disturbed_until
-            } else {
-                0
-            });
-            due.insert(dir.clone(), (base, since));
-            if model.now.saturating_sub(since)
-                > checks
-                    .every
-                    .saturating_mul(3)
-                    .saturating_add(checks.initial_delay)
-                    .saturating_add(4 * SECOND + node_view.latency_max)
+            if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
+                expired.since = known.since;
+                expired.cleaning = known.cleaning;
+            }
+            due.insert(dir.clone(), expired);
+            if let Some(overdue) =
+                model.overdue(expired.deletion(node_view.machine, dir, checks, model))
             {
+                let (node, base) = (node_view.machine + 1, expired.base);
                 model.violate_of(
                     model.topics.subject_of_dir(dir, None),
                     Invariant::Retained,
-                    format!("the first segment of {dir}, {base}, has been past its retention for {} s, and it is still there", (model.now - since) / SECOND),
+                    format!(
+                        "node {node} has not deleted the expired segment {base} of {dir}: {overdue}"
+                    ),
                 );
             }
         }
@@ -85,7 +151,7 @@ impl Retention {
         checks: Checks,
         node_view: &NodeView<'_>,
         model: &Model,
-    ) -> Option<i64> {
+    ) -> Option<Expired> {
         let (name, index) = dir.rsplit_once('-')?;
         let topic = node_view.image.topics.id(name)?;
         let properties = if model.tiers.toggled.contains(name) {
@@ -116,14 +182,10 @@ impl Retention {
         if replica.is_some_and(|replica| replica.high_watermark().0 < *end) {
             return None;
         }
+        let mut awaits_checkpoint = false;
         if is_tiered {
             let view = node_view.node()?.store().view(replica?.log)?;
-            // The segment goes once the new log start is checkpointed, which needs free space. Kafka
-            // takes the directory offline instead: `CheckpointFileWithFailureHandler.write`.
-            let contended_until = node_view.machines[node_view.machine].contended_until;
-            if *end <= view.log_start.0 && model.now < contended_until {
-                return None;
-            }
+            awaits_checkpoint = *end <= view.log_start.0;
             let local = |name: &str| {
                 value(name)
                     .or_else(|| model.topics.default_of(name)?.parse().ok())
@@ -145,8 +207,21 @@ impl Retention {
             let newest = newest(first);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         });
-        (is_too_large || is_old).then_some(*base)
+        (is_too_large || is_old).then(|| Expired {
+            base: *base,
+            since: model.now,
+            cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),
+            awaits_checkpoint,
+        })
     }
+}
+
+/// The log in a directory. One that has moved was opened as `<log>.<id>-future`.
+fn log_of(dir: &str) -> &str {
+    let moved = dir
+        .strip_suffix("-future")
+        .and_then(|name| name.rsplit_once('.'));
+    moved.map_or(dir, |(log, _)| log)
 }
 
 /// The greatest timestamp of a segment.

@@ -2,6 +2,7 @@
 //!
 //! It reads the broker's metadata, writes a record with `acks=all` to each target partition and fetches it back. For a partition of the
 //! offsets topic it commits an offset instead. It never changes brokers, so its progress does not depend on a client's timeouts.
+//! It can also test the requests for which the broker needs the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +10,15 @@ use bytes::Bytes;
 use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::batch::Compression;
+use trialog_core::wire::create_topics_request::CreatableTopic;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_core::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::{
-    ErrorCode, FetchRequest, MetadataRequest, MetadataResponse, OffsetCommitRequest, ProduceRequest,
+    ApiKey, CreateTopicsRequest, ErrorCode, FetchRequest, InitProducerIdRequest, MetadataRequest,
+    MetadataResponse, OffsetCommitRequest, ProduceRequest,
 };
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::TopicPartition;
@@ -42,6 +45,8 @@ enum Sent {
     Produce(BTreeMap<PartitionId, (TopicPartition, RecordId)>),
     Fetch(PartitionId, i64),
     Commit(PartitionId),
+    CreateTopics,
+    InitProducerId,
 }
 
 /// The probe of one broker.
@@ -51,11 +56,15 @@ pub struct Probe {
     /// Its number as a producer.
     producer: u32,
     session: Session<Sent>,
-    /// The probe is idle while this is empty.
+    /// The probe is idle without these and `controller_requests`.
     targets: Targets,
     served: BTreeSet<PartitionId>,
     /// The last failed request for each target.
     failures: BTreeMap<PartitionId, (&'static str, ErrorCode)>,
+    /// The requests for the controller that have yet to succeed, each with its last error.
+    controller_requests: BTreeMap<ApiKey, Option<ErrorCode>>,
+    /// That of the topic whose creation it validates.
+    replication_factor: i16,
     /// The timeout of a Produce, in nanoseconds.
     timeout: u64,
     next_round_at: u64,
@@ -76,6 +85,8 @@ impl Probe {
             targets: Targets::new(),
             served: BTreeSet::new(),
             failures: BTreeMap::new(),
+            controller_requests: BTreeMap::new(),
+            replication_factor: 1,
             timeout: 0,
             next_round_at: 0,
         }
@@ -87,6 +98,32 @@ impl Probe {
         self.served.clear();
         self.failures.clear();
         (self.targets, self.timeout) = (targets, timeout);
+    }
+
+    /// Requests a producer id, and validates the creation of a topic, until both have succeeded.
+    pub fn test_controller(&mut self) {
+        self.controller_requests =
+            BTreeMap::from([(ApiKey::CreateTopics, None), (ApiKey::InitProducerId, None)]);
+    }
+
+    /// Sets how many replicas the controller can place. With 0, no creation has to succeed.
+    pub fn set_replication_factor(&mut self, factor: i16) {
+        self.replication_factor = factor;
+        if factor == 0 {
+            self.controller_requests.remove(&ApiKey::CreateTopics);
+        }
+    }
+
+    /// Describes a request for the controller that has not succeeded.
+    #[must_use]
+    pub fn unserved_controller_request(&self) -> Option<String> {
+        let (api, error) = self.controller_requests.first_key_value()?;
+        let result = error.map_or("no response".to_owned(), |error| error.to_string());
+        Some(format!(
+            "broker {} has not served {} ({result})",
+            self.broker,
+            api.name()
+        ))
     }
 
     /// Stops testing a partition.
@@ -121,6 +158,22 @@ impl Probe {
             Sent::Metadata => {
                 let metadata = Session::<Sent>::decode::<MetadataRequest>(cx, version, frame)?;
                 self.write(cx, &metadata);
+                self.send_controller_requests(cx);
+            }
+            Sent::CreateTopics => {
+                let response = Session::<Sent>::decode::<CreateTopicsRequest>(cx, version, frame)?;
+                self.record_controller_response(
+                    ApiKey::CreateTopics,
+                    response.topics.first()?.error_code,
+                );
+            }
+            Sent::InitProducerId => {
+                let response =
+                    Session::<Sent>::decode::<InitProducerIdRequest>(cx, version, frame)?;
+                if response.error_code == ErrorCode::NONE {
+                    cx.checker.producer_id(response.producer_id);
+                }
+                self.record_controller_response(ApiKey::InitProducerId, response.error_code);
             }
             Sent::Produce(records) => {
                 let response = Session::<Sent>::decode::<ProduceRequest>(cx, version, frame)?;
@@ -176,6 +229,40 @@ impl Probe {
             self.remove(partition);
         } else {
             self.failures.insert(partition, (api, code));
+        }
+    }
+
+    fn record_controller_response(&mut self, api: ApiKey, code: ErrorCode) {
+        if code == ErrorCode::NONE {
+            self.controller_requests.remove(&api);
+        } else if let Some(error) = self.controller_requests.get_mut(&api) {
+            *error = Some(code);
+        }
+    }
+
+    fn send_controller_requests(&mut self, cx: &mut Cx<'_>) {
+        if self
+            .controller_requests
+            .contains_key(&ApiKey::InitProducerId)
+        {
+            let request = InitProducerIdRequest {
+                transactional_id: None,
+                ..Default::default()
+            };
+            self.session.request(cx, &request, Sent::InitProducerId);
+        }
+        if self.controller_requests.contains_key(&ApiKey::CreateTopics) {
+            let request = CreateTopicsRequest {
+                topics: vec![CreatableTopic {
+                    name: "availability-probe".into(),
+                    num_partitions: 1,
+                    replication_factor: self.replication_factor,
+                    ..Default::default()
+                }],
+                validate_only: true,
+                ..Default::default()
+            };
+            self.session.request(cx, &request, Sent::CreateTopics);
         }
     }
 
@@ -316,7 +403,7 @@ impl Client for Probe {
 
     fn next_wake(&self) -> u64 {
         match self.session.is_free() {
-            _ if self.targets.is_empty() => u64::MAX,
+            _ if self.targets.is_empty() && self.controller_requests.is_empty() => u64::MAX,
             true => self.next_round_at,
             false => self.session.next_wake(),
         }

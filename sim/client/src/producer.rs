@@ -322,6 +322,9 @@ impl Producer {
         }
         let spread = cx.below(self.settings.interval, 1);
         self.next_batch = cx.now + cx.paced(self.settings.interval / 2 + spread);
+        if cx.is_load_paused {
+            return;
+        }
         if self.settings.bumps_epoch && cx.below(30, 6) == 0 {
             self.bump_epoch();
         }

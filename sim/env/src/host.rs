@@ -13,6 +13,15 @@ use trialog_sim_base::net::{ClientId, MachineId, ToClient};
 
 use crate::Env;
 
+/// Whether a fault has lengthened an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Speed {
+    /// It has the machine's usual latency.
+    Usual,
+    /// A fault makes it slow.
+    Slow,
+}
+
 /// Owns the clients of a cluster, and observes its nodes.
 ///
 /// A simulated run has simulated clients and checks every step. A hosted cluster passes the bytes
@@ -35,8 +44,11 @@ pub trait Host: Sized + Debug + 'static {
     /// The timer that the host has scheduled for a client expires.
     fn on_client_timer(env: &mut Env<Self>, client: ClientId, at: u64) {}
 
-    /// The next event happens at `now`.
-    fn on_time(&mut self, now: u64) {}
+    /// Time is about to advance to the `next` event.
+    fn on_time(env: &mut Env<Self>, next: u64) {}
+
+    /// A disk operation, a job or a gap between chunks of work begins, and takes `duration`.
+    fn on_operation(&mut self, machine: MachineId, duration: u64, speed: Speed) {}
 
     /// A node is about to receive `input`. Returns the API if the host has decoded a request of
     /// another node.

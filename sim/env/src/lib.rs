@@ -34,15 +34,15 @@ use trialog_sim_trace::Tracer;
 
 use actor::Actors;
 pub use actor::{Actor, Hook, Signal};
-pub use host::Host;
+pub use host::{Host, Speed};
 pub use queue::{Event, Queue, SPIN_LIMIT};
-pub use view::{CHAIN, STARVED, newest};
+pub use view::{CHAIN, LINK_LATENCY, newest};
 
 /// The phase that a run is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     missing_docs,
-    reason = "each field is the time at which the phase ends"
+    reason = "each field is a time at which the phase begins or ends"
 )]
 pub enum Stage {
     /// Timed faults are injected.
@@ -53,9 +53,9 @@ pub enum Stage {
     /// Clients continue until the run has enough operations to count.
     FaultFree { until: u64 },
     /// Clients finish their pending requests.
-    Drain { deadline: u64 },
+    Drain { since: u64 },
     /// A new consumer reads everything.
-    LastRead { deadline: u64 },
+    LastRead { since: u64 },
     /// The final checks are done.
     Over,
 }
@@ -189,8 +189,8 @@ impl<H: Host> Env<H> {
             );
             return self.host.violate(Invariant::Progress, message);
         }
+        H::on_time(self, at);
         self.now = at;
-        self.host.on_time(at);
         self.roll.word(at);
         match event
             .process()

@@ -16,7 +16,7 @@ use trialog_sim_base::machine::{CHUNK, Target, root_at};
 use trialog_sim_base::net::{ConnRole, MachineId, Outcome, conn_role, is_probe};
 
 use crate::view::STARVED;
-use crate::{Env, Event, Host, Signal};
+use crate::{Env, Event, Host, Signal, Speed};
 
 impl<H: Host> Env<H> {
     /// Steps a node and carries out its effects.
@@ -112,19 +112,25 @@ impl<H: Host> Env<H> {
     }
 
     /// When the node runs its next chunk of long work. The gap lets other inputs arrive first.
-    fn next_chunk(&mut self, machine: MachineId) -> u64 {
-        let machine = &mut self.machines[machine];
+    fn next_chunk(&mut self, id: MachineId) -> u64 {
+        let machine = &mut self.machines[id];
         if let Some(at) = machine.chunk {
             return at.max(self.now);
         }
         let mut delay = machine
             .choices
             .delay(machine.pace.chunk, Subsystem::WorkLatency, 2);
+        let mut speed = Speed::Usual;
         if machine.starved_until > self.now {
+            speed = Speed::Slow;
             delay += machine.choices.below(STARVED, Subsystem::WorkLatency, 3);
         }
-        let held = machine.held.take_if(|held| held.what == CHUNK);
-        let at = self.now + delay + held.map_or(0, |_| SECOND);
+        if machine.held.take_if(|held| held.what == CHUNK).is_some() {
+            speed = Speed::Slow;
+            delay += SECOND;
+        }
+        self.host.on_operation(id, delay, speed);
+        let at = self.now + delay;
         machine.chunk = Some(at);
         at
     }
@@ -177,11 +183,14 @@ impl<H: Host> Env<H> {
                 let worker = &mut self.machines[machine];
                 let (incarnation, choices) = (worker.incarnation, &mut worker.choices);
                 let mut delay = choices.delay(worker.pace.work, Subsystem::WorkLatency, 0);
+                let mut speed = Speed::Usual;
                 if worker.starved_until > now {
+                    speed = Speed::Slow;
                     delay = delay.saturating_mul(20)
                         + choices.below(STARVED, Subsystem::WorkLatency, 1);
                     self.count("slow-work");
                 }
+                self.host.on_operation(machine, delay, speed);
                 let job = Box::new(job);
                 self.schedule(
                     now + delay,
@@ -281,7 +290,9 @@ impl<H: Host> Env<H> {
             false => host.pace.disk + info.bytes / 2,
         };
         let mut delay = host.choices.delay(typical, Subsystem::DiskLatency, key);
+        let mut speed = Speed::Usual;
         if host.slow_until > self.now {
+            speed = Speed::Slow;
             delay = delay.saturating_mul(20) + 5 * MILLISECOND;
             self.count("slow-disk");
         }
@@ -305,8 +316,10 @@ impl<H: Host> Env<H> {
             None => None,
         };
         if host.held.take_if(|held| is_meant(held)).is_some() {
+            speed = Speed::Slow;
             delay += SECOND;
         }
+        self.host.on_operation(machine, delay, speed);
         let mut error = None;
         if let Some(failing) = failing {
             host.has_disk_failure |= failing.error == DiskError::Failed;

@@ -9,7 +9,7 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::{MachineId, Outcome};
 use trialog_sim_trace::Injection;
 
-use crate::{Env, Event, Host};
+use crate::{Env, Event, Host, Speed};
 
 /// The deadline of a clean shutdown.
 const STOP_WITHIN: u64 = 30 * SECOND;
@@ -125,13 +125,10 @@ impl<H: Host> Env<H> {
 
     /// Ends the stall of a disk, if it has one.
     pub fn resume_disk(&mut self, machine: MachineId) {
-        let host = &mut self.machines[machine];
-        if host.stall.take().is_some() {
-            // The checkers allow for the operations that have piled up, as after a slow disk.
-            host.slow_until = host.slow_until.max(self.now);
-        }
+        self.machines[machine].stall = None;
         let blocked = self.blocked.extract_if(.., |(on, ..)| *on == machine);
         for (_, delay, completion) in Vec::from_iter(blocked) {
+            self.host.on_operation(machine, delay, Speed::Slow);
             self.schedule(self.now + delay, completion);
         }
     }

@@ -12,12 +12,12 @@ use trialog_sim_base::net::MachineId;
 use crate::{Env, Host};
 
 /// A job waits up to so many nanoseconds for a thread while they are starved.
-pub const STARVED: u64 = 300 * MILLISECOND;
+pub(crate) const STARVED: u64 = 300 * MILLISECOND;
 
 /// A chain of operations takes at most this many typical latencies. One operation in 64 takes up to 45 of them.
 pub const CHAIN: u64 = 100;
 /// The typical latency of the slowest link that a seed draws.
-const LINK_LATENCY: u64 = 8 * MILLISECOND;
+pub const LINK_LATENCY: u64 = 8 * MILLISECOND;
 
 impl<H: Host> Env<H> {
     /// The quorum leader of the highest epoch.

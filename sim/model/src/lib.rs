@@ -6,6 +6,7 @@ pub mod coverage;
 pub mod derived;
 pub mod image;
 mod leadership;
+pub mod ledger;
 pub mod lookup;
 pub mod medium;
 mod model;

@@ -1,4 +1,4 @@
-//! The state of a node that checkers read, with the bounds on its delays.
+//! The state of a node that checkers read.
 
 use trialog_core::config::BrokerKey;
 use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
@@ -6,7 +6,6 @@ use trialog_core::log::LogView;
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
@@ -24,14 +23,6 @@ pub struct NodeView<'a> {
     pub machine: MachineId,
     /// All machines.
     pub machines: &'a [Machine],
-    /// No fault of this node's own process or disk has delayed it since this time.
-    pub local_fault_free_since: u64,
-    /// No fault on any node has delayed this node since this time.
-    pub fault_free_since: u64,
-    /// The most nanoseconds that the node needs for work without a sync.
-    pub latency_max: u64,
-    /// The most nanoseconds that the node needs for a request that waits for no other client.
-    pub response_timeout: u64,
     /// `fetch.max.bytes`: no Fetch response has more bytes, apart from its first batch.
     pub fetch_max_bytes: i64,
 }
@@ -68,21 +59,6 @@ impl<'a> NodeView<'a> {
         self.machines
             .get(self.machine)
             .map_or(0, |machine| machine.property(key))
-    }
-
-    /// The most nanoseconds that this node needs for work without a sync.
-    pub fn local_latency_max(&self) -> u64 {
-        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
-        30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.chunk))
-    }
-
-    /// The most nanoseconds that this node needs for a request that waits for no other node or client.
-    pub fn local_slack(&self) -> u64 {
-        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
-        2 * SECOND
-            + pace.map_or(0, |pace| {
-                100 * (pace.disk + pace.sync + pace.work + pace.chunk)
-            })
     }
 
     /// A partition as violation messages name it.

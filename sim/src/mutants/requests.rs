@@ -63,6 +63,13 @@ bank! {
     AwaitProducerIdsForever: on 3 [Late]
         missed "producers get their ids before the first fault; the scenario cluster_producer_ids covers it",
 
+    /// A broker discards each block of producer ids and requests another. InitProducerId waits
+    /// forever, while a message or a write is always in flight.
+    RetryProducerIdsForever: on 3 [Late, Progress],
+
+    /// A broker forwards no request to the controller while any broker is fenced.
+    ForwardOnlyWithAllBrokers: on 3 [Progress],
+
     /// DeleteRecords above the high watermark deletes all records, instead of failing.
     ClampDeletion: on 1 [Protocol],
 

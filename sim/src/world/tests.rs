@@ -26,6 +26,7 @@ use crate::world::actors::audit::audit;
 use crate::world::actors::ending::Ending;
 use crate::world::host::{clients, partition_dirs};
 
+mod deadlines;
 mod several;
 
 const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
@@ -195,12 +196,11 @@ fn clients_must_finish_in_time() {
         if let Some(client) = client {
             clients::add(&mut world.env, 2, client);
         }
-        let deadline = if late {
-            world.env.now
-        } else {
-            world.env.now + 1
+        world.env.stage = Stage::Drain {
+            since: world.env.now,
         };
-        world.env.stage = Stage::Drain { deadline };
+        world.env.now += if late { 62 * SECOND } else { 60 * SECOND };
+        world.env.host.checker.at(world.env.now);
         world
             .env
             .with(|ending: &mut Ending, env| ending.check_progress(env));
@@ -273,7 +273,7 @@ fn final_read(there: bool) -> Option<trialog_sim_base::Violation> {
     }
     world.env.host.checker.acked(&[id], T, Some(0), 1);
     world.env.stage = Stage::Drain {
-        deadline: world.env.now + SECOND,
+        since: world.env.now,
     };
     world
         .env

@@ -139,7 +139,7 @@ pub enum Injection {
 pub enum Phase {
     Heal,
     Liveness { goal: String, situation: String },
-    Undecided { unmet: String },
+    Backlog,
     Drain,
     FinalRead,
 }
@@ -286,15 +286,13 @@ impl fmt::Display for Phase {
                 let expectation = match goal.as_str() {
                     "Converge" => "the controller, leaders and ISRs must settle",
                     "Serve" => "every partition must serve a write and a read",
+                    "Administer" => "every broker must serve the requests for the controller",
                     other => other,
                 };
                 write!(f, "liveness check {situation}: {expectation}")
             }
-            Self::Undecided { unmet } => {
-                write!(
-                    f,
-                    "the liveness check is undecided under this load: {unmet}"
-                )
+            Self::Backlog => {
+                f.write_str("the producers pause, and the followers' backlog must fall")
             }
             Self::Drain => f.write_str("clients finish their pending requests"),
             Self::FinalRead => f.write_str("a fresh consumer reads everything"),

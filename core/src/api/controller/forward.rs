@@ -60,7 +60,14 @@ pub fn send(
     remainder: Option<Remainder>,
 ) {
     let ctx = &request.ctx;
-    if env.conns.is_gone(ctx) || env.handlers.forwards.pending >= PENDING_MAX {
+    let is_dropped = env.conns.is_gone(ctx) || env.handlers.forwards.pending >= PENDING_MAX;
+    let mut brokers = env.logs.image.brokers.values();
+    if cx
+        .mutants
+        .instead(Mutant::ForwardOnlyWithAllBrokers, is_dropped, || {
+            is_dropped || brokers.any(|broker| broker.fenced)
+        })
+    {
         return env
             .conns
             .complete(cx, ctx, Response::Close(CloseWhy::NewController));

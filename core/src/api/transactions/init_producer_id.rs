@@ -165,7 +165,12 @@ impl ProducerIds {
             let start = block.producer_id_start;
             self.block = start..start.saturating_add(block.producer_id_len.into());
         }
-        if self.block.is_empty() {
+        if cx.mutants.has(Mutant::RetryProducerIdsForever) {
+            self.block = 0..0;
+            for (deadline, _) in &mut self.waiting {
+                *deadline = cx.now.mono + WAIT_TIMEOUT;
+            }
+        } else if self.block.is_empty() {
             self.retry_at = cx.now.mono + RETRY_BACKOFF;
         }
         while !self.block.is_empty()

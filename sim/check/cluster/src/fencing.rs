@@ -17,19 +17,17 @@ use trialog_core::wire::{
     Reader, RequestHeader, Str, VoteRequest, WriteTxnMarkersRequest, response_correlation_id,
 };
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::voter_set::Replica;
 use trialog_sim_model::Model;
 use trialog_sim_model::image::METADATA_LOG;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::{Check, PeerRequest};
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::voters::State;
-
-/// A quorum leader that no majority fetches from must resign within three fetch timeouts. This is their default, in nanoseconds.
-const RESIGN_TIMEOUT: u64 = 6 * SECOND;
 
 /// Partitions that a response must reject, each with the reason.
 type Outdated = BTreeMap<(Uuid, i32), String>;
@@ -291,10 +289,9 @@ impl Fencing {
 
     /// Checks that no quorum leader keeps leading after it has lost its majority, or after its removal is committed.
     fn audit(&self, machines: &[Machine], model: &mut Model) {
-        let now = model.now;
         let fetch_timeout_ms = machines[0].config().controller_quorum_fetch_timeout_ms();
-        let timeout = RESIGN_TIMEOUT.max(3 * fetch_timeout_ms.unsigned_abs() * MILLISECOND);
-        let is_recent = |at: &u64| at + timeout > now;
+        // A leader resigns at its first check after 1.5 fetch timeouts of silence.
+        let timeout = 2 * fetch_timeout_ms.unsigned_abs() * MILLISECOND;
         for (at, machine) in machines.iter().enumerate() {
             let quorum = machine
                 .node()
@@ -306,31 +303,39 @@ impl Fencing {
             };
             let voters = model.voters.in_force(machine).clone();
             let record = model.voters.record_in_force(machine);
-            let fetches = self
-                .fetched
-                .iter()
-                .filter(|((to, _), time)| *to == at && is_recent(time));
-            let following = fetches
-                .map(|((_, from), _)| *from)
-                .chain([machine.replica()]);
-            let changed_at = record.map_or(0, |record| record.appended_at);
+            let resignation = |from: u64| {
+                model.overdue(
+                    Debtor::Timer(at)
+                        .owes_since(from.max(*since))
+                        .within(timeout),
+                )
+            };
             if let Some(State::Committed { at: removed_at }) = record.map(|record| record.state)
                 && !voters.contains(machine.replica())
-                && !is_recent(&removed_at.max(machine.paused_until).max(*since))
+                && let Some(overdue) = resignation(removed_at)
             {
                 let message = format!(
-                    "node {} still leads the quorum, though its removal is committed",
+                    "node {} has not resigned, though its removal is committed: {overdue}",
                     at + 1
                 );
-                model.violate(Invariant::VoterSet, message);
+                return model.violate(Invariant::VoterSet, message);
             }
-            if !voters.is_majority(following)
-                && !is_recent(&changed_at.max(*since).max(machine.paused_until))
-            {
+            let fetches = self.fetched.iter().filter(|((to, _), _)| *to == at);
+            let has_majority_since = |start: &u64| {
+                let recent = fetches.clone().filter(|(_, time)| *time >= start);
+                voters.is_majority(
+                    recent
+                        .map(|((_, from), _)| *from)
+                        .chain([machine.replica()]),
+                )
+            };
+            let times = fetches.clone().map(|(_, time)| *time).chain([model.now]);
+            let followed_at = times.filter(has_majority_since).max().unwrap_or(0);
+            let changed_at = record.map_or(0, |record| record.appended_at);
+            if let Some(overdue) = resignation(followed_at.max(changed_at)) {
                 let message = format!(
-                    "node {} still leads the quorum, though no majority has fetched for {} s",
-                    at + 1,
-                    timeout / SECOND
+                    "node {} has not resigned, though no majority fetches from it: {overdue}",
+                    at + 1
                 );
                 model.violate(Invariant::Progress, message);
             }

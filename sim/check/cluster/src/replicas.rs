@@ -18,13 +18,14 @@ use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::machine::{Machine, machine_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::Check;
 use trialog_sim_model::replica_changes::{ReplicaChange, ReplicaState};
 use trialog_sim_model::rollback::Cause;
 use trialog_sim_model::{Model, Offsets};
 
 /// A broker must remove a replica within this many nanoseconds after its image reassigns it.
-const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
+pub(crate) const REMOVAL_TIMEOUT: u64 = 10 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
 
@@ -283,8 +284,12 @@ impl Replicas {
                 let key = (at, (replica.topic_id, replica.index));
                 let since = before.get(&key).copied().unwrap_or(model.now);
                 self.moved.insert(key, since);
-                if since + REMOVAL_TIMEOUT <= model.now {
-                    let what = format!("node {} keeps a replica that was reassigned", at + 1);
+                let removal = Debtor::Timer(at).owes_since(since).within(REMOVAL_TIMEOUT);
+                if let Some(overdue) = model.overdue(removal) {
+                    let what = format!(
+                        "node {} keeps a replica that was reassigned: {overdue}",
+                        at + 1
+                    );
                     violate(
                         model,
                         replica,

@@ -5,14 +5,13 @@ use trialog_core::wire::ApiKey;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::admin::FORWARDED;
+use trialog_sim_model::ledger::{Debtor, Obligation, Overdue};
 use trialog_sim_model::{Model, NodeView};
 
 use super::{InFlight, RequestKind, Responses};
 
 /// A request waits this long for a new log or a checkpoint, which a full disk holds up.
 const DISK_TIMEOUT: u64 = 5 * SECOND;
-/// A node retries a write that has found the disk full at this interval.
-const FULL_DISK_RETRY: u64 = SECOND;
 /// A broker forwards a request again if the controller has not responded for this long.
 const FORWARD_ATTEMPT: u64 = 10 * SECOND;
 /// InitProducerId waits this long for a block of producer ids.
@@ -136,29 +135,18 @@ fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>, model
     }
 }
 
-/// Until when a single node may wait for a coordinator's or the controller's write, because not even the reserve has space. Their timeouts
-/// apply as in a cluster. A Produce never waits for its own batch, or beyond its own timeout.
-/// Kafka sends no response at all: `LogManager.handleLogDirFailure` halts a broker whose only directory has failed a write.
-fn awaits_space_until(
-    request: &InFlight,
-    since: u64,
-    node_view: &NodeView<'_>,
-    model: &Model,
-) -> Option<u64> {
-    let [machine] = node_view.machines else {
-        return None;
-    };
-    let retried_at =
-        (machine.contended_until > 0).then_some(machine.contended_until + FULL_DISK_RETRY)?;
-    let timeout = match (&request.kind, wait_of(request, true, node_view, model)) {
+/// How long a single node may wait for the write of a coordinator or the controller, while not even
+/// the reserve has space. Their timeouts apply as in a cluster. A Produce never waits for its own
+/// batch, or beyond its own timeout.
+fn space_timeout(request: &InFlight, node_view: &NodeView<'_>, model: &Model) -> u64 {
+    match (&request.kind, wait_of(request, true, node_view, model)) {
         (RequestKind::Produce(produce), _) if produce.is_transactional => {
             verification(node_view).min(produce.timeout)
         }
-        (RequestKind::Produce(_), _) => return None,
+        (RequestKind::Produce(_), _) => 0,
         (_, Wait::Timeout(timeout)) => timeout,
         (_, Wait::Controller(_) | Wait::Rebalance) => u64::MAX,
-    };
-    Some(retried_at.min(since.saturating_add(timeout)))
+    }
 }
 
 impl Responses {
@@ -171,71 +159,64 @@ impl Responses {
     pub(super) fn audit_waiting(&mut self, node_view: &NodeView<'_>, model: &mut Model) {
         let firsts = self.waiting.values().filter_map(|waiting| waiting.front());
         let firsts = firsts.filter(|request| request.machine == node_view.machine);
-        for request in firsts.cloned().collect::<Vec<_>>() {
-            self.check_deadline(
-                &request,
-                &self.after_throttling(request.conn, node_view),
-                model,
-            );
+        for request in firsts {
+            self.check_deadline(request, node_view, model);
         }
     }
 
-    /// Since when the node has been able to work on `request` and to respond to it.
-    pub(super) fn unblocked_since(&self, request: &InFlight, node_view: &NodeView<'_>) -> u64 {
-        let previous_response = self
-            .last_response_at
-            .get(&request.conn)
-            .copied()
-            .unwrap_or(0);
-        previous_response
-            .max(request.arrived)
-            .max(node_view.local_fault_free_since)
+    /// Excuses the time in which the connection of `request` could not carry its response.
+    pub(super) fn once_unblocked(&self, request: &InFlight, obligation: Obligation) -> Obligation {
+        let previous = self.last_response_at.get(&request.conn).copied();
+        self.after_throttling(request.conn, obligation)
+            .excused_until(previous.unwrap_or(0), "the previous request")
     }
 
     pub(super) fn check_deadline(
-        &mut self,
+        &self,
         request: &InFlight,
         node_view: &NodeView<'_>,
         model: &mut Model,
     ) {
-        let since = self.unblocked_since(request, node_view);
-        let after = |timeout: u64| {
-            since
-                .saturating_add(timeout)
-                .saturating_add(node_view.local_slack())
-        };
-        let deadline = match wait_of(request, model.is_cluster(), node_view, model) {
-            Wait::Rebalance => return,
-            Wait::Timeout(timeout) => after(timeout),
-            Wait::Controller(timeout) => {
-                let fault_free_since = since.max(node_view.fault_free_since);
-                let reachable = self.silent_drop.map_or(fault_free_since, |dropped| {
-                    fault_free_since.max(dropped) + FORWARD_ATTEMPT
-                });
-                let committed = reachable.saturating_add(node_view.response_timeout);
-                match node_view
-                    .node()
-                    .is_some_and(|node| node.quorum().is_leading())
-                {
-                    true => committed,
-                    false => committed.min(after(timeout)),
-                }
-            }
-        };
-        let deadline = awaits_space_until(request, since, node_view, model)
-            .map_or(deadline, |until| {
-                deadline.max(until + node_view.local_slack())
-            });
-        if model.now > deadline {
-            let (api, conn) = (request.api.name(), request.conn);
-            let (waited, allowed) = (
-                (model.now - since) / MILLISECOND,
-                (deadline - since) / MILLISECOND,
-            );
+        if let Some(overdue) = self.overdue_response(request, node_view, model) {
+            let (node, api, conn) = (request.machine + 1, request.api.name(), request.conn);
             let message = format!(
-                "{api} on {conn:?} had no response for {waited} ms; it was due within {allowed} ms"
+                "the response of node {node} to {api} on connection {} is late: {overdue}",
+                conn.0
             );
             model.violate_of(Subject::Conn(conn), Invariant::Late, message);
+        }
+    }
+
+    fn overdue_response(
+        &self,
+        request: &InFlight,
+        node_view: &NodeView<'_>,
+        model: &Model,
+    ) -> Option<Overdue> {
+        let overdue = |obligation| model.overdue(self.once_unblocked(request, obligation));
+        let response = Debtor::Node(request.machine).owes_since(request.arrived);
+        match wait_of(request, model.is_cluster(), node_view, model) {
+            Wait::Rebalance => None,
+            Wait::Timeout(timeout) if node_view.machines.len() == 1 => {
+                let late = overdue(response.within(timeout))?;
+                overdue(response.needing_space_on(request.machine))
+                    .or_else(|| overdue(response.within(space_timeout(request, node_view, model))))
+                    .and(Some(late))
+            }
+            Wait::Timeout(timeout) => overdue(response.within(timeout)),
+            Wait::Controller(timeout) => {
+                let mut commit =
+                    Obligation::metadata_commit(node_view.machines.len(), request.arrived);
+                if let Some(dropped) = self.silent_drop {
+                    commit = commit
+                        .excused_until(dropped, "a dropped connection")
+                        .within(FORWARD_ATTEMPT);
+                }
+                let leads = node_view
+                    .node()
+                    .is_some_and(|node| node.quorum().is_leading());
+                overdue(commit).or_else(|| overdue(response.within(timeout)).filter(|_| !leads))
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use trialog_core::ids::NodeId;
 use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
 
 use super::followers::Fetched;
@@ -145,12 +145,6 @@ fn first_batch(records: &Parts) -> i64 {
 }
 
 impl Responses {
-    /// The node of `machine` has switched the partition directory `dir` to its copy in another log directory.
-    pub fn log_moved(&mut self, now: u64, machine: MachineId, dir: &str) {
-        let key = (machine, dir.to_owned());
-        self.moved_at.insert(key, now);
-    }
-
     pub(super) fn check_fetch(
         &mut self,
         request: &InFlight,
@@ -168,7 +162,6 @@ impl Responses {
         let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
         let mut totals = Totals::default();
-        let moved_at = self.last_move(request, response, node_view);
         for topic in &response.responses {
             let named = (topic.topic.clone(), topic.topic_id);
             for data in &topic.partitions {
@@ -218,7 +211,7 @@ impl Responses {
                     continue;
                 };
                 if let Some(records) = records {
-                    self.check_wakeup(request, params, log, partition, moved_at, node_view, model);
+                    self.check_wakeup(request, params, log, partition, node_view, model);
                     self.check_no_redirect(
                         request,
                         log,
@@ -259,9 +252,7 @@ impl Responses {
         for (log, partition) in &all {
             let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
             if fits(partition) && !served_logs.contains(log) && topic_exists() {
-                self.check_wakeup(
-                    request, params, *log, *partition, moved_at, node_view, model,
-                );
+                self.check_wakeup(request, params, *log, *partition, node_view, model);
                 self.check_omission(request, params, *log, *partition, node_view, model);
             }
             if params.follower.is_some() {
@@ -301,45 +292,13 @@ impl Responses {
         );
     }
 
-    /// When the node last moved a log of which `response` has records; 0 if never. The whole fetch may have waited for the syncs of that
-    /// switch. In Kafka too: `Partition.maybeReplaceCurrentWithFutureReplica` syncs the renames and two checkpoint files under the write lock
-    /// of `leaderIsrUpdateLock`, and `Partition.fetchRecords` takes its read lock.
-    fn last_move(
-        &self,
-        request: &InFlight,
-        response: &FetchResponse,
-        node_view: &NodeView<'_>,
-    ) -> u64 {
-        if self.moved_at.is_empty() {
-            return 0;
-        }
-        let mut last = 0;
-        for topic in &response.responses {
-            let named = (topic.topic.clone(), topic.topic_id);
-            for data in &topic.partitions {
-                if data
-                    .records
-                    .as_ref()
-                    .is_some_and(|records| !records.is_empty())
-                    && let Some(log) =
-                        self.log(request.arrived, &named, data.partition_index, node_view)
-                    && let Some(at) = self.moved_at.get(&(node_view.machine, node_view.name(log)))
-                {
-                    last = last.max(*at);
-                }
-            }
-        }
-        last
-    }
-
-    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available, or at `moved_at` if that is later.
+    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available.
     fn check_wakeup(
         &mut self,
         request: &InFlight,
         params: &FetchParams,
         log: Log,
         partition: PartitionParams,
-        moved_at: u64,
         node_view: &NodeView<'_>,
         model: &mut Model,
     ) {
@@ -349,19 +308,16 @@ impl Responses {
         else {
             return;
         };
-        // Records that were available before the request may have to be read from disk.
-        let waited = model
-            .now
-            .saturating_sub(since.max(moved_at).max(node_view.local_fault_free_since));
-        if since > request.arrived && waited > node_view.local_latency_max() {
+        let wakeup = Debtor::Wakeup(request.machine).owes_since(since);
+        // Records that were available before the request need no wake-up.
+        if since > request.arrived
+            && let Some(overdue) = model.overdue(self.after_throttling(request.conn, wakeup))
+        {
             let (name, from) = (node_view.name(log), partition.offset);
             model.violate_of(
                 model.topics.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
-                format!(
-                    "a fetch of {name} from {from} waited another {} ms after a record became available",
-                    waited / MILLISECOND
-                ),
+                format!("a fetch of {name} from {from} did not wake for a new record: {overdue}"),
             );
         }
     }
@@ -398,7 +354,7 @@ impl Responses {
         model: &Model,
     ) -> Option<u64> {
         let (since, offset) = (
-            self.readable_since(request, params, log, partition, node_view)?,
+            self.readable_since(request, params, log, partition, node_view, model)?,
             trialog_core::ids::Offset(partition.offset),
         );
         match node_view.node().zip(node_view.replica(log)) {
@@ -425,10 +381,13 @@ impl Responses {
         log: Log,
         partition: PartitionParams,
         node_view: &NodeView<'_>,
+        model: &Model,
     ) -> Option<u64> {
         if let Some(term) = self.term(request, log, node_view) {
             return match params.follower {
-                Some(_) if self.may_be_held(request, log, partition.offset, node_view) => None,
+                Some(_) if self.may_be_held(request, log, partition.offset, node_view, model) => {
+                    None
+                }
                 Some(_) => term.written.passed(partition.offset),
                 None if params.is_isolated => term.stable.passed(partition.offset),
                 None => term.committed.passed(partition.offset),

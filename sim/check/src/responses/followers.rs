@@ -10,8 +10,9 @@ use trialog_core::ids::{ConnId, NodeId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
 
 use super::{InFlight, Log, Responses};
@@ -213,12 +214,12 @@ impl Responses {
             && let Some(last) = term.followers.get(&node)
             && last.serial + 1 == fetcher.serial
             && let Some(moved) = term.committed.passed(last.high_watermark)
-            && let since = moved.max(self.unblocked_since(request, node_view))
-            && model.now.saturating_sub(since) > node_view.local_latency_max()
+            && let wakeup = Debtor::Wakeup(request.machine).owes_since(moved.max(request.arrived))
+            && let Some(overdue) = model.overdue(self.once_unblocked(request, wakeup))
         {
-            let (from, waited) = (last.high_watermark, (model.now - since) / MILLISECOND);
+            let from = last.high_watermark;
             let message = format!(
-                "node {node} serves consumers, but learned only after {waited} ms that the high watermark has passed {from}"
+                "node {node} serves consumers, but learned late that the high watermark has passed {from}: {overdue}"
             );
             self.violate_at(log, from, Invariant::Late, &message, node_view, model);
         }
@@ -273,12 +274,9 @@ impl Responses {
                 let lacks_since = term.written.passed(leader.high_watermark().0)?;
                 let since = fetcher
                     .map_or(0, |fetcher| fetcher.arrived)
-                    .max(lacks_since)
-                    .max(node_view.local_fault_free_since);
-                // The leader reviews its followers twice a second.
-                if model.now.saturating_sub(since)
-                    > lag_max(node_view).saturating_add(SECOND + node_view.local_latency_max())
-                {
+                    .max(lacks_since);
+                let review = Debtor::Node(node_view.machine).owes_since(since);
+                if model.overdue(review.within(lag_max(node_view))).is_some() {
                     continue;
                 }
             }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
-use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, records};
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
 
 use super::deadlines::nanos;
@@ -78,7 +78,7 @@ impl Responses {
         model: &mut Model,
     ) {
         // When all batches were written or committed, if that is known.
-        let mut ready = Some(self.unblocked_since(request, node_view));
+        let mut ready = Some(request.arrived);
         let mut last = None;
         for topic in &response.responses {
             let named = (topic.name.clone(), topic.topic_id);
@@ -130,11 +130,11 @@ impl Responses {
             }
         }
         if let Some((ready, (log, base))) = ready.zip(last)
-            && model.now > ready.saturating_add(node_view.local_slack())
+            && let response = Debtor::Node(request.machine).owes_since(ready)
+            && let Some(overdue) = model.overdue(self.once_unblocked(request, response))
         {
-            let late = (model.now - ready) / MILLISECOND;
             let message = format!(
-                "the response to the Produce at offset {base} came {late} ms after its acks were satisfied"
+                "the Produce at offset {base} has its acks, but its response is late: {overdue}"
             );
             self.violate_at(log, base, Invariant::Late, &message, node_view, model);
         }

@@ -8,7 +8,8 @@ use trialog_core::metadata::Image;
 use trialog_core::wire::Str;
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::{Model, NodeView};
+use trialog_sim_model::Model;
+use trialog_sim_model::ledger::Obligation;
 
 use super::{InFlight, Responses};
 
@@ -65,15 +66,8 @@ impl Responses {
     }
 
     /// No request of a connection is late before its pause ends.
-    pub(super) fn after_throttling<'a>(
-        &self,
-        conn: ConnId,
-        node_view: &NodeView<'a>,
-    ) -> NodeView<'a> {
+    pub(super) fn after_throttling(&self, conn: ConnId, obligation: Obligation) -> Obligation {
         let end = self.quotas.pauses.get(&conn).copied().unwrap_or(0);
-        NodeView {
-            local_fault_free_since: node_view.local_fault_free_since.max(end),
-            ..*node_view
-        }
+        obligation.excused_until(end, "a client quota")
     }
 }

@@ -6,8 +6,8 @@ use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::moves::{LEADER, ThrottleConfig};
 use trialog_sim_model::{Model, NodeView};
 
@@ -52,7 +52,7 @@ impl Responses {
         model: &mut Model,
     ) {
         let is_held = |offset: &i64| {
-            self.may_be_held(request, log, *offset, node_view)
+            self.may_be_held(request, log, *offset, node_view, model)
                 && self.term(request, log, node_view).is_some()
         };
         let credit_since = model.leader_credit_since.get(&node_view.machine).copied();
@@ -63,13 +63,10 @@ impl Responses {
             return;
         };
         let omitted_since = *omitted.entry((request.conn, log)).or_insert(model.now);
-        let since = omitted_since
-            .max(credit_since)
-            .max(node_view.local_fault_free_since);
-        if model.now.saturating_sub(since) > node_view.local_slack() {
-            let waited = (model.now - since) / MILLISECOND;
+        let records = Debtor::Node(node_view.machine).owes_since(omitted_since.max(credit_since));
+        if let Some(overdue) = model.overdue(records) {
             let message = format!(
-                "a follower has waited at {offset} for {waited} ms, although the throttle has credit"
+                "a follower gets no records at {offset}, although the throttle has credit: {overdue}"
             );
             self.violate_at(log, offset, Invariant::Late, &message, node_view, model);
         }
@@ -83,16 +80,12 @@ impl Responses {
         log: Log,
         offset: i64,
         node_view: &NodeView<'_>,
+        model: &Model,
     ) -> bool {
         let throttled = self.selection.throttled_until.get(&node_view.machine);
         let until = throttled.and_then(|throttled| throttled.get(&log));
         // The leader wakes the fetches that it has throttled in the step after the change.
-        let released = |until: &u64| {
-            until
-                .max(&node_view.local_fault_free_since)
-                .saturating_add(node_view.local_latency_max())
-        };
-        until.is_some_and(|until| released(until) >= request.arrived)
+        until.is_some_and(|until| !had_reacted(*until, request, model))
             && node_view
                 .replica(log)
                 .is_none_or(|leader| offset < leader.high_watermark().0)
@@ -104,12 +97,11 @@ impl Responses {
         request: &InFlight,
         log: Log,
         node_view: &NodeView<'a>,
+        model: &Model,
     ) -> Option<&'a Partition> {
         let changed_at = *self.selection.changed_at.get(&node_view.machine)?;
         let leader = node_view.replica(log).filter(|replica| replica.leads())?;
-        let is_steady = changed_at.max(node_view.local_fault_free_since)
-            + node_view.local_latency_max()
-            < request.arrived;
+        let is_steady = had_reacted(changed_at, request, model);
         (is_steady && !node_view.node()?.is_applying_metadata()).then_some(leader)
     }
 
@@ -123,7 +115,7 @@ impl Responses {
         model: &mut Model,
     ) {
         let problem = match self
-            .steady_leader(request, log, node_view)
+            .steady_leader(request, log, node_view, model)
             .map(Partition::assignment)
         {
             _ if !node_view.selects_by_rack() => "no replica selector is set",
@@ -151,7 +143,7 @@ impl Responses {
             return;
         }
         let (Some(leader), Some(term)) = (
-            self.steady_leader(request, log, node_view),
+            self.steady_leader(request, log, node_view, model),
             self.term(request, log, node_view),
         ) else {
             return;
@@ -178,4 +170,10 @@ impl Responses {
             self.violate_at(log, offset, Invariant::Protocol, &message, node_view, model);
         }
     }
+}
+
+/// Whether the node must have acted on a change of its metadata before `request` arrived.
+fn had_reacted(changed_at: u64, request: &InFlight, model: &Model) -> bool {
+    let reaction = Debtor::Wakeup(request.machine).owes_since(changed_at);
+    model.ledger.overdue(reaction, request.arrived).is_some()
 }

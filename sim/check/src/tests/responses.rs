@@ -1,8 +1,8 @@
 //! Tests of the checks that run when a node sends a response.
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, Uuid};
-use trialog_core::io::Name;
+use trialog_core::ids::{ConnId, DirId, FileId, Uuid};
+use trialog_core::io::{DiskOp, Name};
 use trialog_core::metadata::{Delta, Image, Resource};
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_core::wire::create_topics_response::CreatableTopicResult;
@@ -25,6 +25,7 @@ use trialog_core::wire::{
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::records::{Outgoing, batch};
+use trialog_sim_model::ledger::Delay;
 
 use super::*;
 
@@ -204,10 +205,6 @@ fn view_of<'a>(disk: &'a Disk, image: &'a Image) -> NodeView<'a> {
         newest: image,
         machine: 0,
         machines: &[],
-        local_fault_free_since: 0,
-        fault_free_since: 0,
-        latency_max: 30 * MILLISECOND,
-        response_timeout: 2 * SECOND,
         fetch_max_bytes: i64::MAX,
     }
 }
@@ -294,22 +291,26 @@ fn a_delayed_fetch_returns_a_new_record_at_once() {
 }
 
 #[test]
-fn a_fetch_may_wait_only_for_the_move_of_a_log_that_it_reads() {
-    for (moved, at, good) in [
-        ("topic-0-0", 590, true),
-        ("topic-0-0", 500, false),
-        ("topic-0-1", 590, false),
-    ] {
+fn a_woken_fetch_may_wait_only_for_the_disk_of_its_node() {
+    for (machine, read_ms, good) in [(0, 390, true), (0, 300, false), (1, 390, false)] {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
         node.conn = ConnId(2);
         node.appends(200 * MILLISECOND, 1);
         node.conn = CONN;
-        node.checker.at(at * MILLISECOND);
-        node.checker.log_moved(0, moved);
+        node.checker.ledger.record(
+            machine,
+            Delay::Latency,
+            200 * MILLISECOND,
+            read_ms * MILLISECOND,
+        );
         node.fetched(600 * MILLISECOND, 2, &[record(1)]);
         let expected = (!good).then_some(Invariant::Late);
-        assert_eq!(violated(&node.checker), expected, "{moved} at {at} ms");
+        assert_eq!(
+            violated(&node.checker),
+            expected,
+            "{read_ms} ms on {machine}"
+        );
     }
 }
 
@@ -414,23 +415,73 @@ fn an_abandoned_request_excuses_only_its_change_and_only_for_a_while() {
     }
 }
 
+/// The second of the first alarm about a log of two segments, which is audited for 100 s.
+fn retention_alarm(
+    retention_ms: &'static str,
+    mut each_second: impl FnMut(&mut Checker, u64),
+) -> Option<u64> {
+    let mut node = configured("retention.ms", retention_ms);
+    let name = |name: &str| Name::new(name).expect("a name");
+    let second = name("00000000000000000002.log");
+    node.disk
+        .install(0, Some(&name("topic-0-0")), &second, &record(2));
+    (0..100).find(|seconds| {
+        node.checker.at(seconds * SECOND);
+        each_second(&mut node.checker, *seconds);
+        let dirs = [(0, "topic-0-0".to_owned())];
+        let node_view = view_of(&node.disk, &node.image);
+        node.checker.audit_node(&[], &dirs, CHECKS, &node_view);
+        violated(&node.checker) == Some(Invariant::Retained)
+    })
+}
+
 #[test]
 fn expired_segments_are_deleted() {
-    for (retention, good) in [("1000", false), ("999999", true)] {
-        let mut node = configured("retention.ms", retention);
-        let name = |name: &str| Name::new(name).expect("a name");
-        let second = name("00000000000000000002.log");
-        node.disk
-            .install(0, Some(&name("topic-0-0")), &second, &record(2));
+    assert_eq!(retention_alarm("1000", |_, _| {}), Some(8));
+    assert_eq!(retention_alarm("999999", |_, _| {}), None);
+}
 
-        for seconds in [0, 5, 10] {
-            node.checker.at(seconds * SECOND);
-            let dirs = [(0, "topic-0-0".to_owned())];
-            let node_view = view_of(&node.disk, &node.image);
-            node.checker.audit_node(&[], &dirs, CHECKS, &node_view);
-        }
-        let expected = (!good).then_some(Invariant::Retained);
-        assert_eq!(violated(&node.checker), expected, "{retention} ms");
+#[test]
+fn retention_may_wait_for_two_cleaning_passes_of_its_own_log() {
+    for (log, alarm) in [
+        ("topic-0-0", 48),
+        ("topic-0-0.1f-future", 48),
+        ("topic-0-1", 8),
+    ] {
+        let name = |name: &str| Name::new(name).expect("a name");
+        let (parent, dir, file) = (DirId(0), DirId(9), FileId(1).in_background());
+        let ops = [
+            DiskOp::OpenDir {
+                parent,
+                name: name(log),
+                dir,
+            },
+            DiskOp::Open {
+                dir,
+                name: name("00000000000000000000.log"),
+                file,
+            },
+        ];
+        let clean_forever = |checker: &mut Checker, seconds: u64| {
+            for op in ops.iter().filter(|_| seconds.is_multiple_of(5)) {
+                checker.retention.disk_op_issued(0, op, seconds * SECOND);
+            }
+        };
+        assert_eq!(retention_alarm("1000", clean_forever), Some(alarm), "{log}");
+    }
+}
+
+#[test]
+fn only_a_copied_segment_may_wait_for_a_backlog_of_remote_metadata() {
+    for (copied_end, alarm) in [(2, 38), (0, 8)] {
+        let backlog = |checker: &mut Checker, seconds: u64| {
+            checker
+                .tiers
+                .copied_ends
+                .insert("topic-0-0".to_owned(), copied_end);
+            checker.tiers.metadata_backlog_at = seconds.min(30) * SECOND;
+        };
+        assert_eq!(retention_alarm("1000", backlog), Some(alarm));
     }
 }
 

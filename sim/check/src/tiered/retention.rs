@@ -6,9 +6,10 @@ use trialog_core::ids::{LogId, Offset, PartitionIndex};
 use trialog_core::log::LogView;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_sim_base::Subject;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView, medium};
 
 use super::repairs::Condition;
@@ -57,7 +58,8 @@ impl TieredModel {
     }
 
     /// A leader with current remote metadata must move its log starts within a few periodic checks. That needs no object store.
-    pub fn audit_starts(&mut self, node_view: &NodeView<'_>, now: u64) -> Result<(), String> {
+    pub fn audit_starts(&mut self, node_view: &NodeView<'_>, model: &Model) -> Result<(), String> {
+        let now = model.now;
         let (at, machine) = (node_view.machine, &node_view.machines[node_view.machine]);
         let before = self.deadlines.starts.remove(&at).unwrap_or_default();
         let Some(remote) = node_view
@@ -86,11 +88,12 @@ impl TieredModel {
                 .remote_log_manager_task_interval_ms()
                 .unsigned_abs()
                 .saturating_mul(MILLISECOND);
-            if now.saturating_sub(since.max(node_view.local_fault_free_since) + 2 * SECOND) / 2
-                > interval
-            {
+            let new_start = Debtor::Node(at)
+                .owes_since(since)
+                .within(interval.saturating_mul(2));
+            if let Some(overdue) = model.overdue(new_start) {
                 return Err(format!(
-                    "{}-{} still starts at {} on its leader, although that offset is {reason}",
+                    "{}-{} still starts at {} on its leader, although that offset is {reason}: {overdue}",
                     view.topic, view.partition, view.log_start
                 ));
             }
@@ -176,6 +179,20 @@ impl TieredModel {
                 || segment.offsets.end <= view.log_start.0
                 || (segment.state == COPY_STARTED && is_replaced())
         })
+    }
+
+    /// The number of local segments of tiered logs, and that of the copies whose deletion is due.
+    pub fn backlogs(&self, machines: &[Machine]) -> [u64; 2] {
+        let views = machines.iter().flat_map(replicas).map(|(.., view)| view);
+        let tiered = views.filter(|view| view.config.tiering.is_some());
+        let obsolete = self.segments.values().filter(|segment| {
+            segment.state != DELETE_FINISHED
+                && (segment.was_obsolete || !exists(machines, segment.partition.0))
+        });
+        [
+            tiered.map(|view| view.segments as u64).sum(),
+            obsolete.count() as u64,
+        ]
     }
 
     /// An upload, a repair or a deletion that is due.

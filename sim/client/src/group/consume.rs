@@ -57,6 +57,20 @@ impl Position {
         matches!(self.offset, FetchOffset::At(at) if at >= end && self.committed == Some(at))
     }
 
+    pub(super) fn describe(&self, tp: TopicPartition) -> String {
+        match (self.offset, self.committed) {
+            (FetchOffset::Unknown, _) => format!("needs the committed offset of {tp}"),
+            (FetchOffset::Earliest, _) => format!("needs the earliest offset of {tp}"),
+            (FetchOffset::At(at), None) => format!("has read {tp} up to {at} without a commit"),
+            (FetchOffset::At(at), Some(committed)) if committed == at => {
+                format!("has committed {tp} at {at}")
+            }
+            (FetchOffset::At(at), Some(committed)) => {
+                format!("has read {tp} up to {at} but committed {committed}")
+            }
+        }
+    }
+
     /// Makes the next commit include this position again.
     pub(super) fn forget_committed(&mut self) {
         self.committed = None;

@@ -605,13 +605,21 @@ impl Client for GroupConsumer {
     }
 
     fn describe_wait(&self) -> String {
-        format!(
-            "connected: {}, {:?} in generation {}, last error: {:?}, has {:?}",
-            self.session.is_up(),
-            self.phase,
-            self.epoch,
-            self.error,
+        let (group, epoch) = (self.group_id(), self.epoch);
+        let mut parts = vec![match self.phase {
+            Phase::Outside => format!("has yet to join {group}"),
+            Phase::Joined(_) => format!("awaits its assignment in generation {epoch} of {group}"),
+            Phase::Stable => format!("is in generation {epoch} of {group}"),
+        }];
+        if !self.session.is_up() {
+            parts.push("is disconnected".to_owned());
+        }
+        parts.extend(
             self.owned
-        )
+                .iter()
+                .map(|(tp, position)| position.describe(*tp)),
+        );
+        parts.extend(self.error.map(|error| format!("last failed with {error}")));
+        parts.join("; ")
     }
 }

@@ -15,6 +15,7 @@ use trialog_core::wire::{
 use trialog_sim_base::clock::SECOND;
 
 use crate::NodeView;
+use crate::ledger::{Ledger, Obligation};
 use crate::traffic::{body, response_body};
 
 /// A broker keeps forwarding a client's request to the controller for this many nanoseconds.
@@ -414,7 +415,13 @@ let is_explained = found == expected || unresolved().any(|change| change.may_set
     }
 
     /// Takes the outcome of unresolved changes from the newest image, which has no [`Topics::difference`]. Drops those that can no longer take effect.
-    pub fn settle(&mut self, node_view: &NodeView<'_>, changing: &BTreeSet<&str>, now: u64) {
+    pub fn settle(
+        &mut self,
+        node_view: &NodeView<'_>,
+        changing: &BTreeSet<&str>,
+        ledger: &Ledger,
+        now: u64,
+    ) {
         let image = node_view.image;
         let names = self.unresolved.iter().map(|entry| entry.change.topic());
         for name in names.filter(|name| !changing.contains(name)) {
@@ -436,17 +443,14 @@ let is_explained = found == expected || unresolved().any(|change| change.may_set
             }
         }
         // Without faults the last attempt arrives, and its records are then committed or truncated.
-        let expiry = |abandoned: u64| {
-            (abandoned + LAST_ATTEMPT)
-                .max(node_view.fault_free_since)
-                .saturating_add(node_view.response_timeout)
-                .min(abandoned + FORWARDED)
+        let may_take_effect = |abandoned: u64| {
+            let commit =
+                Obligation::metadata_commit(node_view.machines.len(), abandoned + LAST_ATTEMPT);
+            now < abandoned + FORWARDED && ledger.overdue(commit, now).is_none()
         };
         self.unresolved.retain(|entry| {
             changing.contains(entry.change.topic())
-                || entry
-                    .abandoned_at
-                    .is_some_and(|abandoned| now < expiry(abandoned))
+                || entry.abandoned_at.is_some_and(may_take_effect)
         });
         self.update_certain();
     }

@@ -28,6 +28,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
 
 use crate::Names;
+use crate::ledger::{Ledger, Obligation, Overdue};
 use crate::voters::VoterHistory;
 
 /// Everything that was acknowledged and observed in one run.
@@ -62,6 +63,8 @@ pub struct Model {
 
     /// How many processes of each machine have ended.
     ended: BTreeMap<MachineId, u64>,
+    /// The delays that the environment has injected.
+    pub ledger: Ledger,
     /// The brokers' wall clocks.
     pub clocks: clocks::Clocks,
     /// How often each group has expired.
@@ -78,6 +81,12 @@ impl Model {
     /// Sets the simulated time of the events that are reported next.
     pub fn at(&mut self, now: u64) {
         self.now = now;
+    }
+
+    /// `None` if the debtor still has time.
+    #[must_use]
+    pub fn overdue(&self, obligation: Obligation) -> Option<Overdue> {
+        self.ledger.overdue(obligation, self.now)
     }
 
     /// The number of successful operations: produced batches, polls that returned records, lookups and admin requests.

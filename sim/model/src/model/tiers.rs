@@ -15,8 +15,8 @@ pub struct Tiers {
     pub copied_ends: BTreeMap<String, i64>,
     /// When each node last added a remote block to its cache.
     pub loaded_at: BTreeMap<MachineId, u64>,
-    /// Until when a fault may have kept the nodes from verifying copies.
-    pub disturbed_until: u64,
+    /// When a follower of `__remote_log_metadata` last fetched a part of a backlog.
+    pub metadata_backlog_at: u64,
     /// The topics whose tiering properties an operator has changed.
     pub toggled: BTreeSet<String>,
     /// Those of them whose remote records the operator has given up.
@@ -24,11 +24,6 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    /// A fault may keep the nodes from verifying copies until then.
-    pub fn store_disturbed(&mut self, until: u64) {
-        self.disturbed_until = self.disturbed_until.max(until);
-    }
-
     pub fn copied_end(&self, partition: &str) -> i64 {
         self.copied_ends.get(partition).copied().unwrap_or(0)
     }

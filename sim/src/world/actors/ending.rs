@@ -12,6 +12,7 @@ use trialog_sim_client::consumer::Consumer;
 use trialog_sim_client::pipeline::reader::Reader;
 use trialog_sim_env::inject::inject;
 use trialog_sim_env::{Actor, Stage, newest};
+use trialog_sim_model::ledger::{Backlog, Debtor, Obligation, Overdue};
 use trialog_sim_trace::Phase;
 
 use super::audit::audit;
@@ -37,6 +38,8 @@ pub struct Ending {
     faults: Vec<PlannedFault>,
     operations_min: u64,
     expect: Option<Expect>,
+    /// The uploads and deletions of tiered storage that remain in this phase.
+    tiering: Option<[Backlog; 2]>,
 }
 
 impl Actor<Simulation> for Ending {
@@ -61,11 +64,11 @@ impl Ending {
         Some(self.faults.remove(index))
     }
 
-    /// The failovers are over. Unless the cluster has `recovered`, restarts wait until the clients have finished.
-    pub fn end_liveness(&mut self, env: &mut Env, recovered: bool) {
-        while let Some(fault) = self.next_fault(|fault| {
-            fault.kind == Fault::ControllerLoss || recovered && fault.at == When::Recovered
-        }) {
+    /// The failovers are over.
+    pub fn end_liveness(&mut self, env: &mut Env) {
+        while let Some(fault) = self
+            .next_fault(|fault| fault.kind == Fault::ControllerLoss || fault.at == When::Recovered)
+        {
             inject(env, &fault);
         }
         env.stage = Stage::FaultFree {
@@ -84,16 +87,15 @@ impl Ending {
     }
 
     fn drain(&mut self, env: &mut Env) {
-        env.stage = Stage::Drain {
-            deadline: env.now + progress_within(env),
-        };
+        env.host.lags.reset();
+        self.tiering = None;
+        env.stage = Stage::Drain { since: env.now };
         env.set_timer::<Self>(env.now + 20 * MILLISECOND);
     }
 
     pub fn check_progress(&mut self, env: &mut Env) {
-        if let Stage::LastRead { deadline } = env.stage
-            && deadline <= env.now
-        {
+        let overdue = self.overdue(env);
+        if overdue.is_some() && matches!(env.stage, Stage::LastRead { .. }) {
             for client in env.host.clients.iter_mut() {
                 client.on_deadline(&mut env.host.checker);
             }
@@ -129,44 +131,35 @@ impl Ending {
                     .count_losses(self.expect == Some(Expect::NoLoss));
                 env.stage = Stage::Over;
             }
-            Stage::Drain { deadline } | Stage::LastRead { deadline } => {
-                if deadline <= env.now {
-                    // Report lost data in preference to a missed deadline.
-                    env.host.checker.finish();
-
-                    let late = env.host.clients.iter().find_map(|(id, client)| {
-                        (!client.is_done(&env.host.checker)).then_some(id)
-                    });
-                    let who = late
-                        .map(|client| &env.host.clients[client])
-                        .map(|client| format!("{} ({})", client.name(), client.describe_wait()));
-                    let who = open_transaction(env, &unstable_partitions(env)).or(who);
-                    let down = down(env);
-                    let who = who.or(down.map(|machine| format!("node {}", machine + 1)));
-                    let who = who
-                        .or(under_replicated(env).map(|dir| format!("the replication of {dir}")));
-                    let who = who.or(moving_broker(env).map(|at| {
-                        format!("a move between the log directories of node {}", at + 1)
-                    }));
-                    let who = who.or_else(|| env.actor::<Tiering>().unfinished(env));
-                    let stuck = under_replicated(env).filter(|_| down.is_none());
-                    let subject = stuck.map_or(Subject::Node, |dir| {
-                        env.host.checker.topics.subject_of_dir(&dir, None)
-                    });
-                    env.host.checker.violate_of(
-                        late.map_or(subject, Subject::Client),
-                        Invariant::Progress,
-                        format!(
-                            "in {} seconds without faults {} has not finished{}",
-                            progress_within(env) / SECOND,
-                            who.unwrap_or_default(),
-                            unhealthy(env)
-                        ),
-                    );
+            Stage::Drain { .. } | Stage::LastRead { .. } => {
+                if let Some(overdue) = overdue {
+                    report_unfinished(env, overdue);
                 }
                 env.set_timer::<Self>(env.now + 20 * MILLISECOND);
             }
         }
+    }
+
+    /// The load has ended, so the phase must end, or a backlog must fall, within each timeout.
+    fn overdue(&mut self, env: &Env) -> Option<Overdue> {
+        let (Stage::Drain { since } | Stage::LastRead { since }) = env.stage else {
+            return None;
+        };
+        // Only its own timeout ends the wait of a client whose broker has lost power.
+        let mut end = env.host.lags.excuse(phase_end(env, since)).excused_until(
+            env.host.clients.dead_connection_closed_at,
+            "a client's dead connection",
+        );
+        // The last writes still add to these backlogs.
+        if env.now > since + PROGRESS_WITHIN / 2 {
+            let remaining = env.actor::<Tiering>().model().backlogs(&env.machines);
+            let backlogs = self.tiering.get_or_insert(remaining.map(Backlog::new));
+            for (backlog, remaining) in backlogs.iter_mut().zip(remaining) {
+                backlog.observe(remaining, env.now);
+                end = end.excused_until(backlog.fell_at(), "a falling backlog of tiered storage");
+            }
+        }
+        env.host.checker.overdue(end)
     }
 
     /// Injects the next fault into an idle cluster. A single node gets all at once, so that it restarts while a dead member's session runs.
@@ -182,9 +175,7 @@ impl Ending {
 
     fn read_everything(&mut self, env: &mut Env) {
         env.emit_phase(|| Phase::FinalRead);
-        env.stage = Stage::LastRead {
-            deadline: env.now + progress_within(env),
-        };
+        env.stage = Stage::LastRead { since: env.now };
         let clients = env.host.clients.iter();
         let readers = clients.filter(|(_, client)| client.is::<Reader>());
         for reader in Vec::from_iter(readers.map(|(id, _)| id)) {
@@ -208,29 +199,51 @@ impl Ending {
     }
 }
 
-/// The bound on progress. Followers that may fetch only one batch at a time need longer to catch up.
-fn progress_within(env: &Env) -> u64 {
-    let limits = [
-        broker_key::REPLICA_FETCH_MAX_BYTES,
-        broker_key::REPLICA_FETCH_RESPONSE_MAX_BYTES,
-    ];
-    // The bound covers the short group sessions that seeds draw. A longer one may have to expire twice.
-    let session = env
-        .timeout(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS)
-        .max(env.timeout(broker_key::GROUP_MIN_SESSION_TIMEOUT_MS));
-    // It also covers the defaults of these waits.
-    let beyond = |key, default| env.timeout(key).saturating_sub(default * SECOND);
-    2 * session.saturating_sub(6 * SECOND)
-        + 2 * beyond(broker_key::BROKER_SESSION_TIMEOUT_MS, 9)
-        + 2 * beyond(broker_key::GROUP_INITIAL_REBALANCE_DELAY_MS, 3)
-        + match env.is_cluster
-            && limits
-                .iter()
-                .any(|key| env.machines[0].property(*key) <= 1000)
-        {
-            true => 4 * PROGRESS_WITHIN,
-            false => PROGRESS_WITHIN,
-        }
+/// [`PROGRESS_WITHIN`] covers the timeouts that seeds draw. A longer one may have to expire twice.
+fn phase_end(env: &Env, since: u64) -> Obligation {
+    let twice_beyond = |key, seconds| 2 * env.timeout(key).saturating_sub(seconds * SECOND);
+    let group_session = twice_beyond(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS, 6)
+        .max(twice_beyond(broker_key::GROUP_MIN_SESSION_TIMEOUT_MS, 6));
+    Debtor::Survivors { chains: 1 }
+        .owes_since(since)
+        .within(PROGRESS_WITHIN)
+        .within(group_session)
+        .within(twice_beyond(broker_key::BROKER_SESSION_TIMEOUT_MS, 9))
+        .within(twice_beyond(
+            broker_key::GROUP_INITIAL_REBALANCE_DELAY_MS,
+            3,
+        ))
+}
+
+fn report_unfinished(env: &mut Env, overdue: Overdue) {
+    // Report lost data in preference to a missed deadline.
+    env.host.checker.finish();
+    let late = env
+        .host
+        .clients
+        .iter()
+        .find(|(_, client)| !client.is_done(&env.host.checker));
+    let down = down(env);
+    let who = open_transaction(env, &unstable_partitions(env))
+        .or(late.map(|(_, client)| format!("{} ({})", client.name(), client.describe_wait())))
+        .or(down.map(|machine| format!("node {}", machine + 1)))
+        .or(under_replicated(env).map(|dir| format!("the replication of {dir}")))
+        .or(moving_broker(env)
+            .map(|at| format!("a move between the log directories of node {}", at + 1)))
+        .or_else(|| env.actor::<Tiering>().unfinished(env));
+    let subject = match (late, under_replicated(env).filter(|_| down.is_none())) {
+        (Some((client, _)), _) => Subject::Client(client),
+        (None, Some(dir)) => env.host.checker.topics.subject_of_dir(&dir, None),
+        (None, None) => Subject::Node,
+    };
+    let message = format!(
+        "without faults, {} has not finished: {overdue}{}",
+        who.unwrap_or_default(),
+        unhealthy(env)
+    );
+    env.host
+        .checker
+        .violate_of(subject, Invariant::Progress, message);
 }
 
 /// A machine that should serve by the end, and does not.

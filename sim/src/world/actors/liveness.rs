@@ -1,11 +1,14 @@
 //! The liveness phases. They follow the random faults, while the clients' load continues and before any node is restarted.
 //!
 //! First the cluster must recover on its own. Then a tolerable set of nodes fails and stays that way until the others have taken over.
-//! After the repair the cluster must recover again. Each phase has two [`Goal`]s with deadlines, and ends as soon as both are reached.
+//! After the repair the cluster must recover again. A phase ends when its [`Goal`]s are reached.
+//!
+//! The load may exceed what followers can fetch. The producers then pause until the phase ends, and
+//! a goal is not overdue while the backlog falls.
 
-mod bounds;
 mod goals;
 mod outage;
+mod timeouts;
 
 use std::collections::VecDeque;
 
@@ -25,20 +28,15 @@ use trialog_sim_trace::Phase;
 use super::ending::Ending;
 use super::inject::end_timed_faults;
 use super::operator::Operator;
-use super::transactions::{
-    Unstable, can_end_transactions, open_transaction, transaction_bound, unstable_partitions,
-};
+use super::transactions::{Unstable, can_end_transactions, open_transaction, unstable_partitions};
 use crate::plan::{Plan, PlannedFault, When};
 use crate::world::host::{Env, FIRST_PROBE, Simulation, clients};
-use bounds::{bound, has_throttled_backlog, write_bound};
-use goals::unmet;
+use goals::{unmet, update_replication_factor};
 use outage::{begin_outage, end_outage, removes_node};
+use timeouts::{Timeouts, probe_timeout};
 
 /// How often the current goal is checked, in nanoseconds.
 const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
-/// The load may exceed what throttled followers can fetch. After this long with a backlog the remaining phases are skipped. The followers
-/// must then catch up when the load ends, still without a restart.
-const BACKLOG_TIME_MAX: u64 = 20 * SECOND;
 
 /// After this long behind a replication throttle in one phase, the throttles are removed: the load may exceed their rate.
 const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
@@ -53,6 +51,8 @@ enum Goal {
     /// Every partition that has enough working replicas serves a write and a read, or an offset commit. Open transactions
     /// end, unless one of the partitions that they may depend on lacks replicas.
     Serve,
+    /// Every working broker serves the requests for which it needs the controller.
+    Administer,
 }
 
 /// Ends the first phase, and runs the liveness phases.
@@ -70,13 +70,15 @@ pub struct PhaseState {
     outage: Option<Fault>,
     victims: Vec<MachineId>,
     goal: Goal,
-    next_goal: Option<Goal>,
+    next_goals: VecDeque<Goal>,
     /// When the goal's time began to count.
     since: u64,
-    /// How long throttled followers have had a backlog in this phase.
-    backlog_time: u64,
+    /// When the producers paused in this phase.
+    paused_at: Option<u64>,
     /// How long a replication throttle may have delayed this phase.
     throttled_time: u64,
+    /// The part of that time which extends the deadline of this goal.
+    goal_throttled_time: u64,
     /// The quorum epoch when the phase began.
     epoch: Option<LeaderEpoch>,
     /// The active controller's epoch, and the end of its log when it was first seen. The nodes must see that offset committed.
@@ -122,6 +124,7 @@ impl Liveness {
     }
 
     fn begin_phase(&mut self, env: &mut Env, fault: Option<PlannedFault>) {
+        env.host.lags.reset();
         let epoch = env
             .active_controller()
             .map(|(_, node)| node.quorum().epoch());
@@ -144,9 +147,10 @@ impl Liveness {
                 outage,
                 victims: victims.unwrap_or_default(),
                 goal,
-                next_goal: Some(next_goal),
+                next_goals: VecDeque::from([next_goal, Goal::Administer]),
                 since: env.now,
-                backlog_time: 0,
+                paused_at: None,
+                goal_throttled_time: 0,
                 throttled_time: 0,
                 epoch,
                 metadata_end: None,
@@ -163,11 +167,14 @@ impl Liveness {
             situation: state.situation(),
         });
         state.since = env.now;
+        state.goal_throttled_time = 0;
         state.unstable.clear();
         if state.goal == Goal::Serve {
             state.pending = all_partitions(env);
             state.unstable = unstable_partitions(env);
             assign_probes(env, &state);
+        } else if state.goal == Goal::Administer {
+            test_controller(env, &state);
         }
         self.keep_checking(env, state);
     }
@@ -196,34 +203,39 @@ impl Liveness {
         let hanging = open_transaction(env, &state.unstable);
         let hanging =
             hanging.filter(|_| unmet.is_none() && can_end_transactions(env, &state.victims));
-        let extra_time = hanging.as_ref().map_or(0, |_| transaction_bound(env));
+        let awaits_transaction = hanging.is_some();
         let hanging =
             hanging.map(|transaction| (Subject::Node, format!("{transaction} has not ended")));
         let Some((subject, unmet)) = unmet.or(hanging) else {
             return self.goal_reached(env, state);
         };
         let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
-        let has_work = !state.pending.is_empty() || extra_time > 0;
-        if needs_replication && has_work && waits_for_throttle(env, &mut state) {
-            state.since += CHECK_INTERVAL;
-        } else if needs_replication && has_work && has_throttled_backlog(env, &state) {
-            // No timeout bounds the time to catch up, so it does not count.
-            state.since += CHECK_INTERVAL;
-            state.backlog_time += CHECK_INTERVAL;
+        if needs_replication && (!state.pending.is_empty() || awaits_transaction) {
+            if waits_for_throttle(env, &mut state) {
+                state.goal_throttled_time += CHECK_INTERVAL;
+            } else if state.paused_at.is_none() && env.host.lags.is_overloaded() {
+                env.emit_phase(|| Phase::Backlog);
+                env.host.clients.is_load_paused = true;
+                env.host.lags.reset();
+                state.paused_at = Some(env.now);
+            }
         }
-        if state.backlog_time >= BACKLOG_TIME_MAX {
-            env.emit_phase(|| Phase::Undecided { unmet });
-            state.pending.clear();
-            assign_probes(env, &state);
-            end_outage(env, &state);
-            return env.with(|ending: &mut Ending, env| ending.end_liveness(env, false));
+        let mut timeouts = Timeouts::of(env, &state);
+        if awaits_transaction {
+            timeouts.add_transaction();
         }
-        let bound = bound(env, &state) + extra_time;
-        if env.now < state.since + bound {
+        let mut goal = timeouts.obligation();
+        if let Some(paused_at) = state.paused_at.filter(|_| needs_replication) {
+            goal = env
+                .host
+                .lags
+                .excuse(goal)
+                .excused_until(paused_at, "the load");
+        }
+        let Some(overdue) = env.host.checker.overdue(goal) else {
             return self.keep_checking(env, state);
-        }
-        let (ms, situation) = (bound / MILLISECOND, state.situation());
-        let message = format!("timed out after {ms} ms {situation}: {unmet}");
+        };
+        let message = format!("{}, {unmet}: {overdue} ({timeouts})", state.situation());
         env.host
             .checker
             .violate_of(subject, Invariant::Progress, message);
@@ -231,10 +243,11 @@ impl Liveness {
 
     fn goal_reached(&mut self, env: &mut Env, mut state: PhaseState) {
         assign_probes(env, &state);
-        if let Some(goal) = state.next_goal.take() {
+        if let Some(goal) = state.next_goals.pop_front() {
             state.goal = goal;
             return self.begin_goal(env, state);
         }
+        env.host.clients.is_load_paused = false;
         end_outage(env, &state);
         if state.outage.is_some() {
             return self.begin_phase(env, None);
@@ -245,14 +258,14 @@ impl Liveness {
                 self.begin_phase(env, None);
             }
             Some(outage) => self.begin_phase(env, Some(outage)),
-            None => env.with(|ending: &mut Ending, env| ending.end_liveness(env, true)),
+            None => env.with(|ending: &mut Ending, env| ending.end_liveness(env)),
         }
     }
 }
 
 /// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
 fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
-    if !env.host.checker.is_throttling(&env.machines, env.now) {
+    if !env.host.checker.is_throttling(&env.machines) {
         return false;
     }
     state.throttled_time += CHECK_INTERVAL;
@@ -269,7 +282,7 @@ fn waits_for_throttle(env: &mut Env, state: &mut PhaseState) -> bool {
 
 /// Gives the pending partitions to the probes of all brokers that may serve.
 fn assign_probes(env: &mut Env, state: &PhaseState) {
-    let timeout = write_bound(env, state);
+    let timeout = probe_timeout(env, state);
     for (machine, client) in (0..env.brokers).zip(FIRST_PROBE..) {
         let targets = match state.is_absent(machine) {
             true => Targets::new(),
@@ -283,6 +296,19 @@ fn assign_probes(env: &mut Env, state: &PhaseState) {
         clients::act(env, client, acts, false);
         clients::wake(env, client, 0);
     }
+}
+
+/// Starts the requests for the controller at all brokers that the fault has spared.
+fn test_controller(env: &mut Env, state: &PhaseState) {
+    for (machine, client) in (0..env.brokers).zip(FIRST_PROBE..) {
+        if !state.victims.contains(&machine)
+            && let Some(probe) = env.host.clients[client].downcast_mut::<Probe>()
+        {
+            probe.test_controller();
+            clients::wake(env, client, 0);
+        }
+    }
+    update_replication_factor(env);
 }
 
 /// The partitions of the clients' topics and of the offsets topic.

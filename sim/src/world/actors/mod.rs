@@ -15,7 +15,7 @@ pub mod operator;
 mod pacing;
 mod storage;
 pub mod tiering;
-mod transactions;
+pub mod transactions;
 
 use trialog_sim_env::Actor;
 use trialog_sim_env::inject::Injector;

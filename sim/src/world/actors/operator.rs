@@ -18,6 +18,7 @@ use trialog_sim_base::voter_set::{Replica, VoterSet};
 use trialog_sim_client::{api_probe, voters};
 use trialog_sim_env::{Actor, Hook, Signal};
 use trialog_sim_model::coverage::error_codes;
+use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::voters::{Change, Record, VoterHistory};
 use trialog_sim_trace::Injection;
 
@@ -250,13 +251,12 @@ impl Operator {
             self.awaited_since = None;
             return false;
         };
-        if env.now > *self.awaited_since.get_or_insert(env.now) + FINISHES_WITHIN {
-            let (seconds, voters) = (
-                FINISHES_WITHIN / SECOND,
-                env.host.checker.voters().committed(),
-            );
+        let since = *self.awaited_since.get_or_insert(env.now);
+        let change = Debtor::Survivors { chains: 1 }.owes_since(since);
+        if let Some(overdue) = env.host.checker.overdue(change.within(FINISHES_WITHIN)) {
+            let voters = env.host.checker.voters().committed();
             let message = format!(
-                "{what} has not completed in {seconds} s without faults; the committed voters are {voters}"
+                "{what} has not completed without faults, and the committed voters are {voters}: {overdue}"
             );
             env.host.checker.violate(Invariant::Progress, message);
         }

@@ -10,8 +10,6 @@ use crate::plan::Plan;
 use crate::world::host::{Env, Simulation};
 
 const INTERVAL: u64 = 250 * MILLISECOND;
-/// Clients pause this many times as long while the budget is used up.
-const SLOWDOWN: u64 = 8;
 /// The credit, and the debt, are at most the budget of this many seconds.
 const BURST_SECONDS: u64 = 3;
 /// The liveness phases mostly wait for timeouts, so their budget is smaller by this factor.
@@ -40,12 +38,11 @@ impl Actor<Simulation> for Pacing {
             Stage::Liveness => self.events_per_second / LIVENESS_DIVISOR,
             // The deadlines of the later phases assume the clients' own pace.
             _ => {
-                env.host.clients.slowdown = 1;
+                env.host.clients.is_over_budget = false;
                 return;
             }
         };
-        let is_exceeded = self.refill(rate, env.queue.popped());
-        env.host.clients.slowdown = if is_exceeded { SLOWDOWN } else { 1 };
+        env.host.clients.is_over_budget = self.refill(rate, env.queue.popped());
         env.set_timer::<Self>(env.now + INTERVAL);
     }
 }

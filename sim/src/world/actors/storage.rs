@@ -35,7 +35,6 @@ fn on_storage_event(env: &mut Env, machine: MachineId, event: &StorageEvent) {
             env.host.checker.repaired(machine, tp)
         }
         (StorageEvent::Moved { log, .. }, subject) => {
-            env.host.checker.log_moved(machine, log);
             // A fault may have changed the original after it was copied.
             let is_damaged = matches!(subject, Subject::Partition(tp, _)
                 if env.host.checker.corruption.is_corrupt_on(machine, tp) || env.host.checker.corruption.has_corrupt_time_index(tp));

@@ -165,7 +165,7 @@ impl Tiering {
         };
         *next_audit = env.now + AUDIT_INTERVAL;
         self.model
-            .audit_starts(&node_view(&env.machines, at, node), env.now)
+            .audit_starts(&node_view(&env.machines, at, node), &env.host.checker)
     }
 
     fn report(&self, env: &mut Env, checked: Result<(), String>) {
@@ -181,7 +181,7 @@ impl Tiering {
         let delivery = self.requests.submit(env, caller, request, location);
         if location != Location::Shared || delivery.is_disturbed {
             let until = env.now + request.timeout.as_nanos() as u64;
-            env.host.checker.tiers.store_disturbed(until);
+            env.host.checker.ledger.store_disturbed(until);
         }
         if let Some(at) = delivery.takes_effect_at {
             env.set_timer::<Self>(at);

@@ -8,13 +8,11 @@ use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::probe::PartitionId;
 use trialog_sim_env::newest;
 
-use crate::plan::TRANSACTION_TIMEOUT_MS_MAX;
 use crate::world::host::Env;
 
 /// No two clocks of a run are this far apart.
@@ -80,14 +78,6 @@ pub fn can_end_transactions(env: &Env, victims: &[MachineId]) -> bool {
                 && leader.is_some_and(|(_, replica)| replica.has_enough_replicas())
         })
     })
-}
-
-/// How long an open transaction may take to end: it times out, and a request with its marker may time out once.
-pub fn transaction_bound(env: &Env) -> u64 {
-    u64::from(TRANSACTION_TIMEOUT_MS_MAX.unsigned_abs()) * MILLISECOND
-        + env.timeout(broker_key::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS)
-        + env.timeout(broker_key::REQUEST_TIMEOUT_MS)
-        + 2 * SECOND
 }
 
 /// A leader must know the producer of a recent marker. Otherwise it would accept a marker from an earlier coordinator (KAFKA-9144).

@@ -17,6 +17,8 @@ use crate::plan::{CLIENT_IDS, NODES_MAX};
 const LINES: [Line; 2] = [Line::First, Line::Second];
 /// Separates the choice of a broker from a client's other draws.
 const BROKER_CHOICE: u64 = 1 << 32;
+/// Clients pause this many times as long while the run is over its budget, or the load is paused.
+const SLOWDOWN: u64 = 8;
 /// The client id of the first broker's liveness probe.
 pub const FIRST_PROBE: ClientId = CLIENT_IDS;
 /// The client id of the consumer that reads everything at the end.
@@ -25,20 +27,15 @@ pub const FINAL_READER: ClientId = FIRST_PROBE + NODES_MAX;
 pub const SLOTS: usize = FINAL_READER + 1;
 
 /// The clients by id, with their timers and connections.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Clients {
     slots: Vec<Option<Box<Slot>>>,
-    /// See [`Cx::slowdown`].
-    pub slowdown: u64,
-}
-
-impl Default for Clients {
-    fn default() -> Clients {
-        Clients {
-            slots: Vec::new(),
-            slowdown: 1,
-        }
-    }
+    /// The run has used up its budget of events.
+    pub is_over_budget: bool,
+    /// See [`Cx::is_load_paused`].
+    pub is_load_paused: bool,
+    /// When a client last gave up a connection that a power loss had ended without a reset.
+    pub dead_connection_closed_at: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -48,6 +45,8 @@ pub struct Slot {
     timer: u64,
     /// Its open connections, by [`Line`].
     pub conns: [Option<ConnId>; 2],
+    /// The machine at the other end of each, until that loses power.
+    peers: [Option<MachineId>; 2],
     /// The broker that it connected to last.
     pub broker: MachineId,
 }
@@ -73,6 +72,25 @@ impl Clients {
             slot.as_ref()
                 .is_some_and(|slot| slot.conns.contains(&Some(conn)))
         })
+    }
+
+    pub fn power_failed(&mut self, machine: MachineId) {
+        for peer in self
+            .slots
+            .iter_mut()
+            .flatten()
+            .flat_map(|slot| &mut slot.peers)
+        {
+            peer.take_if(|peer| *peer == machine);
+        }
+    }
+
+    fn slowdown(&self) -> u64 {
+        if self.is_over_budget || self.is_load_paused {
+            SLOWDOWN
+        } else {
+            1
+        }
     }
 
     pub fn slot(&self, id: ClientId) -> &Slot {
@@ -143,7 +161,8 @@ pub fn with<T>(
         wall_ms: EPOCH_MS + i64::try_from(env.now / MILLISECOND).unwrap_or(i64::MAX),
         me: client,
         nodes: env.brokers,
-        slowdown: env.host.clients.slowdown,
+        slowdown: env.host.clients.slowdown(),
+        is_load_paused: env.host.clients.is_load_paused,
         line: Line::First,
         choices: &mut env.choices,
         checker: &mut env.host.checker,
@@ -214,7 +233,9 @@ pub fn act(env: &mut Env, client: ClientId, acts: Vec<NetAction>, silently: bool
                 let conn = env
                     .net
                     .connect(env.now, client, to, &mut env.choices, &mut out);
-                env.host.clients.slot_mut(client).conns[line as usize] = Some(conn);
+                let slot = env.host.clients.slot_mut(client);
+                slot.conns[line as usize] = Some(conn);
+                slot.peers[line as usize] = Some(to);
             }
             NetAction::Send(line, bytes) => {
                 env.add_to_hash(&bytes);
@@ -225,6 +246,9 @@ pub fn act(env: &mut Env, client: ClientId, acts: Vec<NetAction>, silently: bool
             }
             NetAction::Close(line) => {
                 if let Some(conn) = env.host.clients.slot_mut(client).conns[line as usize].take() {
+                    if env.host.clients.slot(client).peers[line as usize].is_none() {
+                        env.host.clients.dead_connection_closed_at = env.now;
+                    }
                     env.net
                         .client_closes(env.now, conn, silently, &mut env.choices, &mut out);
                 }
@@ -241,6 +265,7 @@ pub fn add(env: &mut Env, id: ClientId, client: Box<dyn Client>) {
         client,
         timer: u64::MAX,
         conns: [None; 2],
+        peers: [None; 2],
         broker: 0,
     }));
     wake(env, id, MILLISECOND);

@@ -1,6 +1,7 @@
 //! The host of a simulated run: its clients, and the checkers that observe each step.
 
 pub mod clients;
+mod lags;
 mod trace;
 mod view;
 
@@ -16,13 +17,15 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, is_probe};
 use trialog_sim_check::Checker;
-use trialog_sim_env::Host;
+use trialog_sim_env::{Host, Speed};
+use trialog_sim_model::ledger::Delay;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::voters::VoterHistory;
 
 use crate::plan::Plan;
 use clients::Clients;
 pub use clients::{FINAL_READER, FIRST_PROBE, SLOTS};
+use lags::Lags;
 pub use trace::take_trace;
 pub use view::{node_view, partition_dirs};
 
@@ -36,6 +39,7 @@ pub const CLONE: Uuid = Uuid([0xc1; 16]);
 pub struct Simulation {
     pub clients: Clients,
     pub checker: Checker,
+    pub lags: Lags,
     /// The offset of the newest metadata image that any node has had.
     pub newest_metadata: Offset,
 }
@@ -49,6 +53,7 @@ impl Simulation {
         Simulation {
             clients: Clients::default(),
             checker,
+            lags: Lags::default(),
             newest_metadata: Offset(-1),
         }
     }
@@ -69,8 +74,20 @@ impl Host for Simulation {
         clients::on_timer(env, client, at);
     }
 
-    fn on_time(&mut self, now: u64) {
-        self.checker.at(now);
+    fn on_time(env: &mut Env, next: u64) {
+        let Simulation { checker, lags, .. } = &mut env.host;
+        checker.ledger.advance(&env.machines, env.now, next);
+        checker.at(next);
+        lags.sample(&env.machines, checker);
+    }
+
+    fn on_operation(&mut self, machine: MachineId, duration: u64, speed: Speed) {
+        let delay = match speed {
+            Speed::Usual => Delay::Latency,
+            Speed::Slow => Delay::Slowness,
+        };
+        let now = self.checker.now;
+        self.checker.ledger.record(machine, delay, now, duration);
     }
 
     fn before_step(env: &mut Env, machine: MachineId, input: &Input) -> Option<ApiKey> {
@@ -164,6 +181,7 @@ impl Host for Simulation {
 
     fn on_power_loss(&mut self, machine: MachineId) {
         self.checker.power_failed(machine);
+        self.clients.power_failed(machine);
     }
 
     fn after_power_loss(env: &mut Env, machine: MachineId) {

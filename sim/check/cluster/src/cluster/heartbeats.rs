@@ -5,7 +5,7 @@ use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::wire::{BrokerHeartbeatRequest, ErrorCode};
 use trialog_sim_model::traffic::{Call, Reply, Traffic};
 
-use super::{Checked, Context, ensure};
+use super::{Checked, Context, ensure, ensure_in_time};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct HeartbeatModel {
@@ -95,12 +95,12 @@ impl HeartbeatModel {
                     != next.broker_epoch
         });
         if let Some(next) = &self.next {
-            ensure!(
-                !cx.is_overdue(next.due),
+            ensure_in_time!(
+                cx,
+                cx.timer(next.due),
                 BrokerSession,
-                "the heartbeat of broker {} was due {} ms ago",
-                cx.id,
-                cx.ms_since(next.due)
+                "the heartbeat of broker {} is late",
+                cx.id
             );
         }
         Ok(())

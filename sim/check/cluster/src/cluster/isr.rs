@@ -13,7 +13,7 @@ use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::traffic::{Call, Reply};
 
 use super::metadata::{min_isr, minus};
-use super::{Checked, Context, PartitionId, ensure};
+use super::{Checked, Context, PartitionId, ensure, ensure_in_time};
 
 const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
@@ -486,8 +486,12 @@ impl IsrModel {
             if let Some((end, since)) = *behind {
                 // The leader checks for lagging followers every half `replica.lag.time.max.ms`.
                 let lag = cx.duration(LAG_MAX);
-                ensure!(
-                    !cx.is_overdue(self.blocked_at.max(since + lag) + lag / 2),
+                let shrink = cx
+                    .timer(since + lag)
+                    .excused_until(self.blocked_at, "a blocked ISR change");
+                ensure_in_time!(
+                    cx,
+                    shrink.within(lag / 2),
                     Isr,
                     "leader {} keeps broker {member} in the ISR although it has been behind offset {end} for {} ms",
                     cx.id,

@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::Uuid;
-use trialog_sim_base::clock::SECOND;
+use trialog_sim_model::ledger::Debtor;
 
-use super::{Checked, Context, ensure};
-
-/// The time for the operations in flight on a log to finish, and for the rename of its directory, on a healthy disk.
-const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
+use super::{Checked, Context, ensure_in_time};
+use crate::replicas::REMOVAL_TIMEOUT;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leftovers {
@@ -33,7 +31,7 @@ impl Leftovers {
             ));
         }
         let previous = std::mem::take(&mut self.unassigned);
-        if cx.may_step_down() || cx.machine.slow_until.max(cx.machine.paused_until) > cx.now {
+        if cx.may_step_down() {
             return Ok(());
         }
         let disk = &cx.machine.disk;
@@ -50,12 +48,15 @@ impl Leftovers {
             }
             let since = previous.get(&(*topic, *index)).copied().unwrap_or(cx.now);
             self.unassigned.insert((*topic, *index), since);
-            ensure!(
-                cx.now < since + REMOVAL_TIMEOUT,
+            let removal = Debtor::Node(cx.at)
+                .owes_since(since)
+                .within(REMOVAL_TIMEOUT);
+            ensure_in_time!(
+                cx,
+                removal,
                 Assignment,
-                "broker {} still has the directory {dir} {} ms after its replica was removed",
-                cx.id,
-                cx.ms_since(since)
+                "broker {} has not removed the directory {dir} of its former replica",
+                cx.id
             );
         }
         Ok(())

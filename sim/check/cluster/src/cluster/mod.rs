@@ -25,18 +25,16 @@ use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
 use trialog_core::wire::Str;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::coverage::Coverage;
+use trialog_sim_model::ledger::{Debtor, Ledger, Obligation};
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::{Packet, Reply, Traffic};
 use trialog_sim_model::voters::VoterHistory;
-
-/// How late a running node may act on a timer, in nanoseconds. A starved node delays each chunk of work by up to 300 ms.
-const TIMER_SLACK: u64 = 2 * SECOND;
 
 /// A topic id and a partition index.
 type PartitionId = (Uuid, i32);
@@ -73,6 +71,8 @@ struct Process {
 #[derive(Clone, Copy)]
 struct Context<'a> {
     now: u64,
+    ledger: &'a Ledger,
+    at: MachineId,
     id: i32,
     node: &'a Node,
     machine: &'a Machine,
@@ -109,9 +109,19 @@ macro_rules! ensure {
 }
 use ensure;
 
+/// Returns an [`Alarm`] if the obligation is overdue.
+macro_rules! ensure_in_time {
+    ($cx:expr, $obligation:expr, $invariant:ident, $($message:tt)+) => {
+        if let Some(overdue) = $cx.ledger.overdue($obligation, $cx.now) {
+            $crate::cluster::ensure!(false, $invariant, "{}: {overdue}", format_args!($($message)+));
+        }
+    };
+}
+use ensure_in_time;
+
 impl Check for ClusterChecker {
-    fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
-        self.before_step(step.machine, step.machines, input, step.now);
+    fn on_input(&mut self, step: &Step<'_>, input: &Input, model: &mut Model) {
+        self.before_step(step.machine, step.machines, input, model);
     }
 
     fn on_step(
@@ -136,8 +146,9 @@ impl ClusterChecker {
     }
 
     /// The node on machine `at` is about to receive `input`.
-    fn before_step(&mut self, at: MachineId, machines: &[Machine], input: &Input, now: u64) {
-        let Some(cx) = Context::new(at, machines, now) else {
+    fn before_step(&mut self, at: MachineId, machines: &[Machine], input: &Input, model: &Model) {
+        let now = model.now;
+        let Some(cx) = Context::new(at, machines, &model.ledger, model.now) else {
             return;
         };
         let process = self.processes.entry(at).or_default();
@@ -191,12 +202,12 @@ impl ClusterChecker {
         effects: &[Effect],
         model: &mut Model,
     ) {
-        if let Some(cx) = Context::new(at, machines, model.now)
+        if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
             && let Err(alarm) = self.check_step(at, cx, effects, &model.voters)
         {
             alarm.report(model);
         }
-        if let Some(cx) = Context::new(at, machines, model.now)
+        if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
             && let Some(process) = self.processes.get_mut(&at)
         {
             for exemption in process.controller.take_exemptions() {
@@ -210,16 +221,17 @@ impl ClusterChecker {
     }
 
     /// Whether a replica outside the ISR may be waiting for a replication throttle.
-    pub fn is_throttling(&mut self, machines: &[Machine], now: u64) -> bool {
+    pub fn is_throttling(&mut self, machines: &[Machine], model: &Model) -> bool {
         self.processes.iter_mut().any(|(at, process)| {
-            Context::new(*at, machines, now).is_some_and(|cx| process.throttles.may_delay(cx))
+            Context::new(*at, machines, &model.ledger, model.now)
+                .is_some_and(|cx| process.throttles.may_delay(cx))
         })
     }
 
     /// Runs the checks that read the disks.
     fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         for (at, process) in &mut self.processes {
-            if let Some(cx) = Context::new(*at, machines, model.now)
+            if let Some(cx) = Context::new(*at, machines, &model.ledger, model.now)
                 && !process.disk_was_full
                 && let Err(alarm) = process.leftovers.audit(cx)
             {
@@ -276,10 +288,17 @@ impl ClusterChecker {
 }
 
 impl<'a> Context<'a> {
-    fn new(at: MachineId, machines: &'a [Machine], now: u64) -> Option<Context<'a>> {
+    fn new(
+        at: MachineId,
+        machines: &'a [Machine],
+        ledger: &'a Ledger,
+        now: u64,
+    ) -> Option<Context<'a>> {
         let machine = machines.get(at)?;
         Some(Context {
             now,
+            ledger,
+            at,
             id: i32::try_from(at + 1).ok()?,
             node: machine.node()?,
             machine,
@@ -299,12 +318,9 @@ impl<'a> Context<'a> {
         self.now >= start + timeout - timeout / 1000
     }
 
-    /// Whether the node has had time to act on a timer that was due at `deadline`.
-    fn is_overdue(&self, deadline: u64) -> bool {
-        self.now
-            > deadline
-                .max(self.machine.paused_until)
-                .saturating_add(TIMER_SLACK)
+    /// The obligation to act on a timer that expires at `deadline`.
+    fn timer(&self, deadline: u64) -> Obligation {
+        Debtor::Timer(self.at).owes_since(deadline)
     }
 
     fn ms_since(&self, start: u64) -> u64 {

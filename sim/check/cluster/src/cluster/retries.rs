@@ -7,7 +7,7 @@ use trialog_core::wire::{ApiKey, BrokerHeartbeatRequest, ErrorCode};
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_model::traffic::Reply;
 
-use super::{Checked, Context, PartitionId, ensure};
+use super::{Checked, Context, PartitionId, ensure_in_time};
 
 /// Heartbeats and AlterPartition share a connection, so accepted heartbeats prove that a retry would have got through.
 #[derive(Clone, Debug, Default)]
@@ -65,14 +65,15 @@ impl RetryModel {
             {
                 let since = previous.get(&(conn, id, epoch)).copied().unwrap_or(cx.now);
                 self.undecided.insert((conn, id, epoch), since);
-                ensure!(
-                    !Context { now: sent_at, ..cx }.is_overdue(since),
+                let then = Context { now: sent_at, ..cx };
+                ensure_in_time!(
+                    then,
+                    cx.timer(since),
                     Isr,
-                    "leader {} has not retried its ISR change for {}-{} in {} ms",
+                    "leader {} has not retried its ISR change for {}-{}",
                     cx.id,
                     replica.topic,
-                    replica.index,
-                    cx.ms_since(since)
+                    replica.index
                 );
             }
         }

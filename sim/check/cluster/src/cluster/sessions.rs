@@ -10,7 +10,7 @@ use trialog_core::wire::{
 };
 
 use super::metadata::Metadata;
-use super::{Checked, Context, ensure};
+use super::{Checked, Context, ensure, ensure_in_time};
 
 /// The registrations and heartbeats that one node has received from brokers.
 #[derive(Clone, Debug, Default)]
@@ -179,9 +179,14 @@ impl Sessions {
             if session.renewed_max < self.activated_at {
                 session.renewed_max = cx.now;
             }
+            // Heartbeats may have waited for the end of a pause.
             let renewed = session.renewed_max.max(cx.machine.paused_until);
-            ensure!(
-                !cx.is_overdue(idle_since.max(renewed.saturating_add(self.timeout))),
+            let fencing = cx
+                .timer(renewed.saturating_add(self.timeout))
+                .excused_until(idle_since, "other writes of the controller");
+            ensure_in_time!(
+                cx,
+                fencing,
                 BrokerSession,
                 "controller {} has not fenced broker {id} after {} ms without a heartbeat",
                 cx.id,

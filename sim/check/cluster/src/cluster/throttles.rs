@@ -336,7 +336,8 @@ impl Meter {
 /// The leader's high watermark must not be waiting for a replica that its follower holds.
 fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
     let machine = held.follows().and_then(|leader| machine_of(leader.0));
-    let Some(leader) = machine.and_then(|at| Context::new(at, cx.machines, cx.now)) else {
+    let Some(leader) = machine.and_then(|at| Context::new(at, cx.machines, cx.ledger, cx.now))
+    else {
         return Ok(());
     };
     let since = replica(leader, (held.topic_id, held.index.0))

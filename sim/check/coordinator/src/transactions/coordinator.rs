@@ -4,9 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::Config;
+use trialog_core::metadata::TRANSACTIONS_TOPIC;
+use trialog_core::node::Node;
 use trialog_core::wire::Str;
 use trialog_core::work::{self, Job, JobResult};
+use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::net::MachineId;
 use trialog_sim_model::Model;
+use trialog_sim_model::ledger::{Debtor, Overdue};
 
 use super::history::{Histories, PartitionName};
 use super::replay::{Batch, Marker, Producer};
@@ -14,16 +20,67 @@ use super::state::{self, Shown, State, Status};
 
 /// Wall clocks count whole milliseconds.
 const ROUNDING_MS: i64 = 2;
-/// A node without faults handles a timer within this time.
-const TIMER_SLACK_MS: i64 = 2000;
 
 /// What the rules need to know besides the record.
 pub(super) struct Context<'a> {
     pub config: &'a Config,
     /// The partitions whose markers can be checked.
     pub histories: &'a Histories,
-    /// No fault so far could have delayed a timer of a coordinator, or its write.
-    pub is_prompt: bool,
+    /// `None` if the record's coordinator has been replaced.
+    pub append: Option<Append>,
+    /// Until then, a coordinator may have lacked the replicas for a write.
+    pub under_replicated_until: u64,
+}
+
+/// Where and when a coordinator appended a record.
+#[derive(Clone, Copy)]
+pub(super) struct Append {
+    machine: MachineId,
+    at: u64,
+}
+
+impl Append {
+    /// Converts the timestamp of a batch that `node` has committed to simulated time.
+    pub fn of(
+        batch: &Batch,
+        partition: i32,
+        node: &Node,
+        machines: &[Machine],
+        now: u64,
+    ) -> Option<Append> {
+        let topic = node.image().topics.by_name(TRANSACTIONS_TOPIC)?;
+        let state = topic.partitions.get(&partition)?;
+        let machine = machine_of(state.leader.0)
+            .filter(|_| state.leader_epoch == batch.header.leader_epoch)?;
+        let age_ms = machines[machine].clock.now(now).wall.0 - batch.header.max_timestamp;
+        let at = now.checked_sub(nanos(age_ms))?;
+        Some(Append { machine, at })
+    }
+}
+
+impl Context<'_> {
+    /// Checks a record that came `late_ms` after the timeout or expiry of the `previous` one.
+    fn overdue(
+        &self,
+        previous: &Entry,
+        late_ms: i64,
+        interval_ms: i64,
+        model: &Model,
+    ) -> Option<Overdue> {
+        let Append { machine, at } = self.append?;
+        let record = Debtor::Node(machine)
+            .owes_since(at.saturating_sub(nanos(late_ms)))
+            .within(nanos(interval_ms))
+            .needing_peers()
+            .needing_space_on(machine)
+            .excused_until(self.under_replicated_until, "a replica outside the ISR")
+            .excused_until(previous.committed_at, "the previous write");
+        model.ledger.overdue(record, at)
+    }
+}
+
+fn nanos(ms: i64) -> u64 {
+    ms.max(0).unsigned_abs().saturating_mul(MILLISECOND)
 }
 
 /// One committed record.
@@ -101,9 +158,11 @@ impl TransactionalId {
         let age_ms = now_ms - since_ms;
         let has_one_clock =
             self.deadline_epoch == next.leader_epoch && model.clocks.jumps().is_empty();
-        if has_one_clock && cx.is_prompt && age_ms - TIMER_SLACK_MS - interval_ms > limit_ms {
+        if has_one_clock
+            && let Some(overdue) = cx.overdue(entry, age_ms - limit_ms, interval_ms, model)
+        {
             return Err(format!(
-                "only after {age_ms} ms, although its limit of {limit_ms} ms is checked every {interval_ms} ms"
+                "only after {age_ms} ms, although it expired after {limit_ms} ms: {overdue}"
             ));
         }
         let is_due = !has_one_clock || age_ms + ROUNDING_MS >= limit_ms;

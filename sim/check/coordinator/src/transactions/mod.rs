@@ -33,7 +33,7 @@ use trialog_sim_model::observation::{Check, NodeAudit, Step};
 use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body};
 
-use coordinator::{Context, Coordinator};
+use coordinator::{Append, Context, Coordinator};
 use history::{Histories, PartitionName};
 pub use replay::AbortedTransaction;
 use replay::Batch;
@@ -47,8 +47,9 @@ pub struct TransactionModel {
     topics: BTreeSet<Str>,
     /// Idle producers expire during the run, and partitions then accept any epoch.
     producers_expire: bool,
-    /// A process has ended, or a partition of `__transaction_state` has had a replica outside its ISR.
-    is_disturbed: bool,
+    /// Until when a partition of `__transaction_state` had a replica outside its ISR; `u64::MAX` if
+    /// one still has.
+    under_replicated_until: u64,
     logs: BTreeMap<(MachineId, LogId), ReplicaLog>,
     /// Once a fault has hidden a committed batch: how far each partition was checked. The rules of
     /// single replicas still apply, but none that needs the complete history.
@@ -106,13 +107,17 @@ impl Check for TransactionModel {
         }
     }
 
-    fn on_metadata(&mut self, image: &Image, _: &[Machine], _: &mut Model) {
+    fn on_metadata(&mut self, image: &Image, _: &[Machine], model: &mut Model) {
         let topic = image.topics.by_name(TRANSACTIONS_TOPIC);
         let mut partitions = topic
             .into_iter()
             .flat_map(|topic| topic.partitions.values());
-        self.is_disturbed |=
-            partitions.any(|partition| partition.isr.len() < partition.replicas.len());
+        self.under_replicated_until =
+            if partitions.any(|partition| partition.isr.len() < partition.replicas.len()) {
+                u64::MAX
+            } else {
+                self.under_replicated_until.min(model.now)
+            };
     }
 
     fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
@@ -133,7 +138,6 @@ impl Check for TransactionModel {
     }
 
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
-        self.is_disturbed = true;
         self.logs.retain(|(of, _), _| *of != machine);
         self.requests
             .retain(|_, request| request.machine != machine);
@@ -181,17 +185,6 @@ fn check_replica(
         Some(Difference::Exempt(exemption)) => model.exempt(exemption),
         None => {}
     }
-}
-
-/// Whether a fault may have delayed the timers or the writes of the current process.
-fn was_delayed(machine: &Machine) -> bool {
-    machine
-        .paused_until
-        .max(machine.slow_until)
-        .max(machine.starved_until)
-        > 0
-        || machine.has_disk_failure
-        || machine.has_stalled
 }
 
 impl TransactionModel {
@@ -471,7 +464,8 @@ impl TransactionModel {
                 let cx = Context {
                     config: node.config(),
                     histories: &self.histories,
-                    is_prompt: !self.is_disturbed && !machines.iter().any(was_delayed),
+                    append: Append::of(batch, partition.1, node, machines, model.now),
+                    under_replicated_until: self.under_replicated_until,
                 };
                 self.coordinator.commit(partition.1, batch, &cx, model)
             }

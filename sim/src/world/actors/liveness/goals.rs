@@ -10,6 +10,7 @@ use trialog_sim_base::machine::machine_of;
 use trialog_sim_check_cluster::replicas::is_beyond_repair;
 use trialog_sim_client::probe::{PartitionId, Probe};
 use trialog_sim_env::newest;
+use trialog_sim_model::moves::is_fully_cordoned;
 use trialog_sim_model::topics::TopicState;
 
 use super::outage::removes_node;
@@ -18,6 +19,11 @@ use crate::world::host::Env;
 
 /// Drops the partitions that have reached the goal, and describes the first demand that is still unmet.
 pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)> {
+    if state.goal == Goal::Administer {
+        update_replication_factor(env);
+        let unserved = probes(env).find_map(Probe::unserved_controller_request)?;
+        return Some((Subject::Node, unserved));
+    }
     // ISRs count only once every broker's registration or fencing is in the metadata.
     if state.goal == Goal::Converge && !state.nodes_converged {
         if let Some(unmet) = unconverged_node(env, state) {
@@ -40,7 +46,7 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
     let (id, tp) = state.pending.iter().max_by_key(|(_, tp)| tp.is_some())?;
     let partition = image.topics.partition(id.0, id.1)?;
     let what = match (state.goal, state.outage) {
-        (Goal::Serve, _) => "is not served",
+        (Goal::Serve | Goal::Administer, _) => "is not served",
         (Goal::Converge, Some(_)) => "has not failed over",
         (Goal::Converge, None) => "has not recovered its leader and ISR",
     };
@@ -55,6 +61,27 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
     )];
     details.extend(probes(env).filter_map(|probe| probe.failure(*id)));
     Some((tp.map_or(Subject::Node, Subject::from), details.join("; ")))
+}
+
+/// A new topic can have a replica on every broker that is not cordoned, even a stopped one, if one
+/// of them is unfenced (Kafka's `StripedReplicaPlacer`).
+pub fn update_replication_factor(env: &mut Env) {
+    let brokers = newest(&env.machines)
+        .into_iter()
+        .flat_map(|image| image.brokers.values());
+    let usable = Vec::from_iter(brokers.filter(|broker| {
+        !is_fully_cordoned(broker) && (broker.fenced || !broker.in_controlled_shutdown)
+    }));
+    let factor = if usable.iter().all(|broker| broker.fenced) {
+        0
+    } else {
+        usable.len() as i16
+    };
+    for client in env.host.clients.iter_mut() {
+        if let Some(probe) = client.downcast_mut::<Probe>() {
+            probe.set_replication_factor(factor);
+        }
+    }
 }
 
 fn unconverged_node(env: &Env, state: &mut PhaseState) -> Option<String> {
@@ -134,7 +161,7 @@ fn is_pending(
         }
         // No timeout replaces a slow leader that sends its heartbeats.
         (Goal::Serve, Some(Fault::LastingSlowness)) if !works(&partition.leader.0) => false,
-        (Goal::Serve, _) => {
+        (Goal::Serve | Goal::Administer, _) => {
             let working = partition.replicas.iter().filter(|id| works(id)).count();
             working >= min_isr(env, image, id).min(partition.replicas.len())
                 && !probes(env).any(|probe| probe.was_served(id))

@@ -125,7 +125,7 @@ impl Tiering {
         };
         self.model.review_object(key, &self.store);
         self.damage.restore_at.insert(key.to_owned(), fault.until);
-        env.host.checker.tiers.store_disturbed(env.now);
+        env.host.checker.ledger.store_disturbed(env.now);
         report(env, fault.kind, key, byte);
         Some(())
     }

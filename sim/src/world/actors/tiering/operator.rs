@@ -48,7 +48,7 @@ impl Actor<Simulation> for StoreOperator {
         self.rebind
             .take_if(|(_, request)| Some(request.id) == bound);
         if self.rebind.is_some() || (bound.is_some() && !tiering.has_marker()) {
-            env.host.checker.tiers.store_disturbed(env.now + INTERVAL);
+            env.host.checker.ledger.store_disturbed(env.now + INTERVAL);
             if *self.rebind_at.get_or_insert(env.now + REBIND_AFTER) <= env.now {
                 self.rebind_at = Some(env.now + RETRY);
                 self.request_rebind(env);

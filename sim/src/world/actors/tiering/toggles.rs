@@ -69,7 +69,7 @@ impl Actor<Simulation> for Toggles {
                 env.host
                     .checker
                     .tiering_toggled(&toggle.topic.name, configs.clone());
-                env.host.checker.tiers.store_disturbed(env.now + RETRY);
+                env.host.checker.ledger.store_disturbed(env.now + RETRY);
                 configure(env, toggle.topic.clone(), configs);
                 has_sent = true;
             }
