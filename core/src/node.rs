@@ -294,7 +294,16 @@ impl Node {
         let mut cx = Cx::new(now, out, &rng, &mut mutants);
         self.replay.records = 0;
         self.now = now.mono;
+        let is_traced = cx.out.decisions.is_enabled();
+        if is_traced {
+            self.controller.decisions().enable();
+        }
         self.step_in_batch(&mut cx, input);
+        if is_traced {
+            for decision in self.controller.decisions().take() {
+                cx.out.decisions.push(decision);
+            }
+        }
         self.mutants = mutants;
     }
 

@@ -50,7 +50,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["pending", "keyring"],
             // An Effect carries Events, so `io` is above `event`.
             &["io"],
-            &["event", "murmur", "object"],
+            &["decision", "event", "murmur", "object"],
             &["work", "acl", "instrumentation"],
             &[
                 "time",

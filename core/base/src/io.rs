@@ -50,6 +50,7 @@ use trialog_sasl::{Mechanism, Outcome, Step};
 use trialog_wire::ids::{ConnId, DirId, FileId, ListenerId};
 
 use crate::config::Channel;
+use crate::decision::Decisions;
 use crate::event::Event;
 use crate::mark::MarkId;
 use crate::mutant::Mutants;
@@ -699,6 +700,8 @@ pub struct Effects {
     pub effects: Vec<Effect>,
     /// Events for logs, metrics, traces and coverage. They require no action.
     pub events: Vec<Event>,
+    /// For a tracer, which enables them before a step and takes them after it.
+    pub decisions: Decisions,
 }
 
 impl Effects {

@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod collect;
 pub mod config;
+pub mod decision;
 pub mod escape;
 pub mod event;
 mod instrumentation;

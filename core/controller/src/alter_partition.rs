@@ -92,7 +92,7 @@ impl Controller {
                 change.adding_replicas = Some(Vec::new());
             }
             (change.topic_id, change.partition_id) = (topic, index);
-            records.extend(self.write(vec![change.into()]));
+            records.extend(self.write_because("the leader proposes it", vec![change.into()]));
             let changed = self.image.topics.partition(topic, index);
             invariant!(
                 mutants,

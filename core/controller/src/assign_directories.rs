@@ -100,7 +100,8 @@ impl Controller {
             self.with_directory(topic, partition, (sender, directory), &leaving)
         {
             (change.topic_id, change.partition_id) = (topic, index);
-            records.extend(self.write(vec![change.into()]));
+            records
+                .extend(self.write_because("a replica has moved or is lost", vec![change.into()]));
         }
         if may_lead_now {
             self.elect();

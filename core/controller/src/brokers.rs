@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use trialog_base::collect::set_of;
 use trialog_base::config::{Listener, SecurityProtocol};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
 use trialog_metadata::features;
@@ -111,6 +113,19 @@ impl Controller {
             }
         }
         self.sessions.insert(id, Session::new(now));
+        decision!(
+            self,
+            Subject::Broker(NodeId(id)),
+            if is_clean {
+                "registers a broker as intact"
+            } else {
+                "registers a broker that may lack records"
+            },
+            "it has a new incarnation",
+            claimed_epoch = request.previous_broker_epoch,
+            known_epoch = self.broker_epoch(NodeId(id)),
+            was_unfenced = self.image.is_unfenced(id)
+        );
         self.register(registration, is_clean);
         Ok(())
     }
@@ -315,6 +330,19 @@ impl Controller {
         }
         let expired = others.into_iter().filter(|id| !self.has_session(*id, now));
         let mut expired: BTreeSet<i32> = set_of(expired);
+        for id in &expired {
+            decision!(
+                self,
+                Subject::Broker(NodeId(*id)),
+                "fences a broker",
+                "its session has expired",
+                silent_ms = self
+                    .sessions
+                    .get(id)
+                    .map(|session| now.since(session.last_contact)),
+                session_timeout_ms = self.session_timeout()
+            );
+        }
         if !expired.is_empty() {
             expired.extend(self.take_restarted());
             self.fence(expired);

@@ -237,7 +237,7 @@ impl Controller {
             .contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION)
     }
 
-    fn rules(&self, topic: Uuid) -> Rules {
+    pub(super) fn rules(&self, topic: Uuid) -> Rules {
         let min_isr = self.topic_property(topic, topic_key::MIN_INSYNC_REPLICAS);
         let min_isr = usize::try_from(min_isr).unwrap_or(1);
         let election = match self.topic_property(topic, topic_key::UNCLEAN_LEADER_ELECTION_ENABLE) {

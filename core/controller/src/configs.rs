@@ -199,7 +199,7 @@ impl Controller {
         }
         let records = match validate_only {
             true => Vec::new(),
-            false => self.write(records),
+            false => self.write_because("a property has changed", records),
         };
         Outcome { records, response }
     }

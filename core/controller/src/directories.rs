@@ -78,6 +78,6 @@ impl Controller {
             }
             None => records.push(change.into()),
         }
-        Some(self.write(records))
+        Some(self.write_because("a log directory has failed", records))
     }
 }

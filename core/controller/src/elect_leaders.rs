@@ -70,7 +70,7 @@ impl Controller {
             ..Default::default()
         };
         Outcome {
-            records: self.write(records),
+            records: self.write_because("an admin requests an election", records),
             response,
         }
     }

@@ -15,6 +15,7 @@ mod configs;
 mod controllers;
 mod cordons;
 mod creation;
+mod decisions;
 mod directories;
 mod elect_leaders;
 mod election;
@@ -38,6 +39,7 @@ mod unregister_broker;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::config::Config;
+use trialog_base::decision::Decisions;
 use trialog_base::metadata_log::DEFAULT_BATCH_RECORDS;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
@@ -142,6 +144,8 @@ pub struct Controller {
     replicas: BTreeMap<Uuid, u64>,
     /// Deleted topics, with the partitions that `replicas` still counts.
     removed: Vec<Topic>,
+    /// Enabled only within a traced step.
+    decisions: Decisions,
 }
 
 impl Controller {
@@ -165,6 +169,7 @@ impl Controller {
             collisions: BTreeMap::new(),
             replicas: BTreeMap::new(),
             removed: Vec::new(),
+            decisions: Decisions::default(),
         }
     }
 
@@ -214,9 +219,19 @@ impl Controller {
     /// # Panics
     /// If a record contradicts the state that it was made from, which is a bug in the controller.
     fn write(&mut self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
+        self.write_because("a request requires it", records)
+    }
+
+    /// Like [`Controller::write`], with the reason for the changes of partitions among the records.
+    fn write_because(
+        &mut self,
+        reason: &'static str,
+        records: Vec<MetadataRecord>,
+    ) -> Vec<VersionedRecord> {
         let metadata_version = self.image.metadata_version();
         let mut delta = Delta::default();
         for record in &records {
+            self.report_change(record, reason);
             if let Err(error) = self.image.apply(record.clone(), &mut delta) {
                 panic!(
                     "the controller wrote a record that cannot follow its state: {error}; {record:?}"

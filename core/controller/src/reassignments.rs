@@ -65,7 +65,7 @@ impl Controller {
             ..Default::default()
         };
         Outcome {
-            records: self.write(records),
+            records: self.write_because("a reassignment starts or is cancelled", records),
             response,
         }
     }

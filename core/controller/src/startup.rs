@@ -95,6 +95,7 @@ impl Controller {
         (fresh.batch_records, fresh.topic_ids) = (self.batch_records, self.topic_ids);
         fresh.image = image.clone();
         fresh.index(Delta::of_all(image));
+        fresh.decisions = std::mem::take(&mut self.decisions);
         *self = fresh;
     }
 
@@ -189,6 +190,13 @@ impl Controller {
             return Ok(None);
         }
         while let Some(job) = self.jobs.pop_front() {
+            let reason = match &job {
+                Job::StepDown(leaving, _) if leaving.unclean => "a broker may have lost records",
+                Job::StepDown(..) => "a broker is fenced, restarts or shuts down",
+                Job::Balance(_) => "the preferred replica does not lead",
+                Job::Elect(_) => "the partition has no leader",
+                _ => "a registration has changed",
+            };
             let (records, more) = match job {
                 Job::Activate(bootstrap) => (self.activation(&bootstrap, mutants)?, None),
                 Job::RegisterController(registration) => {
@@ -266,7 +274,7 @@ impl Controller {
                 self.jobs.push_front(more);
             }
             if has_more || !records.is_empty() {
-                return Ok(Some(self.write(records)));
+                return Ok(Some(self.write_because(reason, records)));
             }
         }
         Ok(None)

@@ -21,6 +21,8 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Wake};
@@ -561,6 +563,16 @@ impl<M: Machine> Coordinator<M> {
         cx.out.mark(Mark::CoordinatorReloaded);
         self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
         if let Some(shard) = self.shards.get_mut(&index) {
+            if let Some(view) = world.store.view(shard.log) {
+                decision!(
+                    cx.out,
+                    Subject::partition(view.topic, index),
+                    "discards its coordinator's state",
+                    "an append was lost",
+                    state_end = shard.end,
+                    log_end = view.end
+                );
+            }
             shard.machine = M::default();
             shard.held_actions.clear();
             shard.load = Some(Load::First);

@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::config::Config;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Flow, Level};
 use trialog_base::io::{Component, Cx, Effect, Token, Wake};
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
@@ -643,6 +645,17 @@ impl Followers {
                         leader_end
                     }),
             };
+            decision!(
+                cx.out,
+                Subject::records(&partition.topic, partition.index, common_end..view.end),
+                "finds a diverging tail",
+                "the leader ends an epoch earlier",
+                leader_epoch = diverging.epoch,
+                leader_epoch_end = leader_end,
+                local_epoch,
+                local_epoch_end = local_end,
+                high_watermark = partition.high_watermark()
+            );
             if common_end >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
                 return self.back_off(cx, log, RETRY_BACKOFF);
             }

@@ -282,6 +282,14 @@ impl InSync {
         self.proposed.clone()
     }
 
+    /// A follower's log end if it has fetched in this epoch, and the time since it was caught up.
+    pub fn lag_of(&self, follower: NodeId, now: Instant) -> (Option<Offset>, Duration) {
+        match self.progress.get(&follower) {
+            Some(progress) => (Some(progress.state.end), now.since(progress.caught_up_at)),
+            None => (None, now.since(self.epoch_started_at)),
+        }
+    }
+
     /// The proposed ISR that the controller has not decided on yet.
     pub(super) fn proposed(&self) -> Option<&[(NodeId, i64)]> {
         self.proposed.as_deref()

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_base::collect::set_of;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -136,6 +138,13 @@ impl IsrChanges {
                     message,
                 });
                 let (log, previous) = (partition.log, partition.high_watermark());
+                decision!(
+                    cx.out,
+                    Subject::partition(&partition.topic, partition.index),
+                    "withdraws its ISR proposal",
+                    "the controller has rejected it",
+                    error = code.to_string()
+                );
                 partition.on_proposal_rejected();
                 if partition.high_watermark() > previous {
                     moved.push(log);
@@ -188,6 +197,7 @@ fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
                 true => Mark::InSyncShrunk,
                 false => Mark::InSyncGrown,
             });
+        partition.report_proposal(cx, &isr, lag);
         let data = proposal(partition, &isr);
         topics.entry(partition.topic_id).or_default().push(data);
     }

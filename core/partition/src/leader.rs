@@ -7,6 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
+use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
@@ -530,6 +533,31 @@ impl Partition {
     #[must_use]
     pub fn awaits_followers(&self) -> bool {
         self.leads() && (self.in_sync.has_joining() || self.watchers.has_deletions())
+    }
+
+    /// Reports each follower that the proposed `isr` adds or removes.
+    pub(crate) fn report_proposal(&self, cx: &mut Cx, isr: &[(NodeId, i64)], lag_max: Duration) {
+        for follower in &self.assignment.replicas {
+            let is_proposed = isr.iter().any(|(id, _)| id == follower);
+            let (action, reason) = match (self.assignment.isr.contains(follower), is_proposed) {
+                (true, false) => ("proposes a smaller ISR", "a follower lags or is fenced"),
+                (false, true) => ("proposes a larger ISR", "a follower has caught up"),
+                _ => continue,
+            };
+            let (follower_end, lag_ms) = self.in_sync.lag_of(*follower, cx.now.mono);
+            decision!(
+                cx.out,
+                Subject::partition(&self.topic, self.index),
+                action,
+                reason,
+                follower,
+                follower_end,
+                high_watermark = self.high_watermark,
+                epoch_start = self.epoch_start,
+                lag_ms,
+                lag_max_ms = lag_max
+            );
+        }
     }
 
     /// The ISR to propose to the controller, each member with its broker epoch. `None` if the current ISR is right, or a proposal is already

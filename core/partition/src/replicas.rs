@@ -14,6 +14,8 @@ use std::ops::Range;
 
 use trialog_base::config::tiering::{self, Tiering};
 use trialog_base::config::{Config, LogConfig, broker_key};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
@@ -275,6 +277,14 @@ impl Replicas {
                         .extend(removed.map(|mut replica| (replica.log, replica.release_all())));
                 }
                 if let Some(log) = store.find(id, PartitionIndex(index)) {
+                    decision!(
+                        cx.out,
+                        Subject::partition(&topic.name, index),
+                        "gives up its replica",
+                        "it is reassigned",
+                        replicas = state.replicas,
+                        isr = state.isr
+                    );
                     store.delete_moved(cx, log);
                     self.opening.remove(&log);
                 }

@@ -28,6 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use trialog_base::collect::set_of;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
@@ -358,6 +360,24 @@ impl LocalLogs<'_> {
                 || outcome == Outcome::NewSource && cx.mutants.has(Mutant::IgnoreLongerLog))
         {
             outcome = Outcome::Confirmed(*witness);
+        }
+        if matches!(outcome, Outcome::Confirmed(_) | Outcome::TimedOut) {
+            decision!(
+                cx.out,
+                Subject::partition(&topic, index),
+                "starts to lead after a restart",
+                if outcome == Outcome::TimedOut {
+                    "the comparison of logs has timed out"
+                } else {
+                    "a witness confirms its log"
+                },
+                end,
+                witnesses = comparison.witnesses,
+                reported_by = Vec::from_iter(comparison.reports.keys()),
+                reported_ends =
+                    Vec::from_iter(comparison.reports.values().map(|(end, _)| end.offset)),
+                disk_full = self.store.is_full(view.dir)
+            );
         }
         match outcome {
             Outcome::Waiting | Outcome::NewSource => {

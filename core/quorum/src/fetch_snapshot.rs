@@ -4,6 +4,8 @@
 //! finishes the replacement. The metadata image is then rebuilt from the snapshot.
 
 use bytes::{Bytes, BytesMut};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_log::ReadId;
@@ -172,6 +174,14 @@ impl Quorum {
         match result {
             Ok(()) => {
                 cx.out.mark(Mark::SnapshotCopied);
+                decision!(
+                    cx.out,
+                    Subject::Quorum,
+                    "replaces its log by the leader's snapshot",
+                    "the leader has deleted the records that it needs",
+                    snapshot_end = id.end,
+                    end = self.log.end()
+                );
                 self.reset_to_snapshot(cx, store, log, id);
             }
             Err(_) => self

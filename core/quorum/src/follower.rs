@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -125,6 +127,15 @@ impl Quorum {
         if cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout {
             if self.membership.may_campaign(self.log.high_watermark()) {
                 cx.out.mark(Mark::LeaderLost);
+                decision!(
+                    cx.out,
+                    Subject::Quorum,
+                    "gives up on its leader",
+                    "its fetches have timed out",
+                    leader = following.leader,
+                    silent_ms = cx.now.mono.since(following.last_contact_at),
+                    fetch_timeout_ms = self.config.fetch_timeout
+                );
                 let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
                 return self.start_election(cx, store, pre_vote);
             }
@@ -474,6 +485,18 @@ impl Quorum {
             return;
         }
         cx.out.mark(Mark::MetadataTruncated);
+        decision!(
+            cx.out,
+            Subject::Quorum,
+            "discards its tail",
+            "the leader ends an epoch earlier",
+            to = common_end,
+            end = self.log.end(),
+            epoch = self.state.epoch(),
+            diverging_epoch = diverging.epoch,
+            leader_epoch_end = diverging.end_offset,
+            committed = self.divergence.committed_end(&self.log)
+        );
         self.role.set_fetching(Fetching::Truncating);
         self.log.truncate(cx, store, log, common_end);
     }

@@ -3,6 +3,8 @@
 //! Each voter, including the leader, counts with its synced offset. Otherwise a power loss of all nodes could leave a majority without a
 //! committed record. A leader resigns when a majority stops fetching, because it would not learn of a successor.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -203,6 +205,15 @@ impl Quorum {
             .filter(|voter| silent_for(voter) < timeout * 3 / 2);
         if active.count() + local_vote < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
             cx.out.mark(Mark::ControllerResigned);
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                "resigns",
+                "no majority fetches from it",
+                voters = Vec::from_iter(others.iter().map(|voter| voter.id)),
+                silent_ms = Vec::from_iter(others.iter().map(silent_for)),
+                fetch_timeout_ms = timeout
+            );
             super::note(cx, "This node resigned as the active controller: a majority of voters has not fetched from it in time. Check the other controllers and the network.".to_owned());
             return self.unattached(cx);
         }

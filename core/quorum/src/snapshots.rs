@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -202,6 +204,14 @@ impl Snapshots {
             newest.end
         );
         for Taken { id, .. } in expired {
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                "deletes a snapshot",
+                "it exceeds the retention",
+                end = id.end,
+                newest_snapshot_end = newest.end
+            );
             store.remove_file(cx, log, &id.file_name());
         }
         if too_large || too_old {
@@ -214,6 +224,16 @@ impl Snapshots {
                 end <= newest.end,
                 "deleting the metadata log below offset {end}, but the newest snapshot ends at {}",
                 newest.end
+            );
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                "deletes old metadata",
+                "a snapshot covers it",
+                below = end,
+                oldest_snapshot_end = oldest.end,
+                newest_snapshot_end = newest.end,
+                high_watermark
             );
             store.delete_before(cx, log, end);
         }

@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -151,6 +153,16 @@ impl Quorum {
             let epoch = cx
                 .mutants
                 .instead(rule, next, || self.state.epoch().max(LeaderEpoch(1)));
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                "stands for election",
+                "it has no leader",
+                epoch,
+                previous_epoch = self.state.epoch(),
+                last_epoch = end.0,
+                end = end.1
+            );
             self.state.enter_epoch(epoch, None);
             self.state.vote(self.replica_key());
             cx.out
@@ -328,6 +340,20 @@ impl Quorum {
         };
         if campaign.granted.len() >= needed {
             let votes = campaign.granted.iter().copied().collect();
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                if pre {
+                    "wins the pre-vote"
+                } else {
+                    "wins the election"
+                },
+                "it has enough votes",
+                epoch,
+                granted = campaign.granted,
+                needed,
+                voters = all
+            );
             invariant!(
                 cx.mutants,
                 pre || self.state.leader() == NodeId::NONE,
@@ -442,6 +468,30 @@ impl Quorum {
             );
             self.on_voter_report(cx, store, candidate, end);
             vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote);
+            decision!(
+                cx.out,
+                Subject::Quorum,
+                match (vote_granted, requested.pre_vote) {
+                    (true, true) => "grants a pre-vote",
+                    (true, false) => "grants its vote",
+                    (false, true) => "denies a pre-vote",
+                    (false, false) => "denies its vote",
+                },
+                if vote_granted {
+                    "the candidate is electable"
+                } else {
+                    "it is not free to vote for this log"
+                },
+                candidate = candidate.id,
+                epoch,
+                candidate_last_epoch = end.0,
+                candidate_end = end.1,
+                last_epoch = self.last_written_epoch(store),
+                end = self.log.end(),
+                voted_for = self.state.current().voted.to_string(),
+                leader = self.leader(),
+                blank_disk = self.state.is_lacking()
+            );
             if vote_granted && !requested.pre_vote {
                 invariant!(
                     cx.mutants,

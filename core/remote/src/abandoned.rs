@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_wire::ids::{LogId, Offset, Uuid};
 
 use crate::catalog::Catalog;
@@ -88,7 +90,16 @@ fn delete(
     let is_listed = |found: &Candidate| copies.iter().any(|copy| copy.id == found.id);
     let view = ctx.view(log).filter(|_| found.iter().all(is_listed))?;
     let remote = catalog.of(&view)?;
-    let author = ctx.author(&remote.topic, (view.topic_id, view.partition));
+    let key = (view.topic_id, view.partition);
+    decision!(
+        ctx.cx.out,
+        Subject::partition(&remote.topic, key.1),
+        "marks an unfinished upload for deletion",
+        "other remote segments have its records",
+        id,
+        replaced_by = Vec::from_iter(found.iter().map(|other| other.id))
+    );
+    let author = ctx.author(&remote.topic, key);
     ctx.write(remote.shard, &[author.changed(id, State::DeleteStarted)]);
     Some(())
 }

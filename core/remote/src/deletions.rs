@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::object::ObjectOp;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
@@ -59,6 +61,16 @@ impl Deletions {
         let obsolete = select(remote, |segment| {
             segment.last_epoch() <= epoch && segment.end <= view.durable_start
         });
+        for segment in obsolete.iter().filter_map(|id| remote.segment(*id)) {
+            decision!(
+                ctx.cx.out,
+                Subject::records(view.topic, view.partition, segment.start..segment.end),
+                "marks a remote segment for deletion",
+                "it is below the log start",
+                id = segment.id,
+                durable_log_start = view.durable_start
+            );
+        }
         self.delete(ctx, key, remote, &obsolete);
         Some(())
     }
@@ -167,6 +179,16 @@ impl Deletions {
                 && let Some(segment) = remote.segment(id)
             {
                 let names = ObjectNames::new(&remote.topic, key, segment);
+                decision!(
+                    ctx.cx.out,
+                    Subject::records(&remote.topic, key.1, segment.start..segment.end),
+                    "deletes the objects of a remote segment",
+                    "it is marked for deletion",
+                    id,
+                    marked_ms_ago = ctx.now().since(segment.since),
+                    request_timeout_ms = ctx.timeout(),
+                    topic_deleted = remote.is_deleted
+                );
                 let ticket = ctx.request(names.manifest(), ObjectOp::Delete);
                 self.running.insert(
                     (key, id),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::time::Instant;
 use trialog_log::RestorePoint;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
@@ -72,6 +74,17 @@ impl Restores {
             }
             if let Some(point) = point.flatten() {
                 ctx.cx.out.mark(Mark::FollowerRestored);
+                if let Some(view) = ctx.logs.store.view(*log) {
+                    decision!(
+                        ctx.cx.out,
+                        Subject::records(view.topic, view.partition, view.log_start..point.offset),
+                        "skips to the end of a remote segment",
+                        "the leader has the next records only remotely",
+                        end = view.end,
+                        leader_local_start = restore.target.0,
+                        producer_snapshot_bytes = point.producers.len()
+                    );
+                }
                 points.push((*log, point));
             }
             true

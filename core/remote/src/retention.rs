@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -151,6 +153,21 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .max(by_time)
         .map_or(start, |end| skip_deleted(end.max(start)));
     if start > view.log_start {
+        decision!(
+            ctx.cx.out,
+            Subject::records(view.topic, view.partition, view.log_start..start),
+            "expires remote records",
+            "they exceed the retention, or their objects are deleted",
+            by_size,
+            by_time,
+            deleted_end = remote.deleted_end,
+            local_start = view.start,
+            local_bytes = view.size_bytes(),
+            remote_ends = Vec::from_iter(chain.iter().map(|(_, offsets)| offsets.end)),
+            remote_bytes = Vec::from_iter(chain.iter().map(|(segment, _)| segment.size)),
+            retention_bytes = view.config.retention_bytes,
+            retention_ms = ms
+        );
         ctx.logs.store.delete_records(ctx.cx, log, start).ok()?;
     }
     Some(())

@@ -3,6 +3,8 @@
 //! A failed request is repeated with the same name and bytes, so an outage adds no metadata. Each write needs a current catalog in which the
 //! copy is still started. That bounds how long after DELETE_SEGMENT_STARTED a write can land.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp, ObjectResult};
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
@@ -137,6 +139,16 @@ impl Transfer {
             }
             (Some(State::CopyFinished), _) => {
                 ctx.cx.out.mark(Mark::SegmentUploaded);
+                let segment = &self.verified.segment;
+                decision!(
+                    ctx.cx.out,
+                    Subject::records(&self.topic, self.key.1, segment.start..segment.end),
+                    "counts a segment as uploaded",
+                    "the remote metadata lists it as finished",
+                    id = segment.id,
+                    bytes = segment.size,
+                    last_epoch = segment.last_epoch()
+                );
                 return None;
             }
             _ => return None,

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::rng::Purpose;
 use trialog_log::ClosedSegment;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
@@ -213,6 +215,17 @@ impl Uploads {
         let source = source(ctx, log, offsets.end).filter(|_| !self.running.contains_key(&key))?;
         self.attempts += 1;
         let id = Uuid(ctx.cx.rng.bits(Purpose::RemoteSegmentId, 0, self.attempts));
+        if let Some(view) = ctx.logs.store.view(log) {
+            decision!(
+                ctx.cx.out,
+                Subject::records(view.topic, view.partition, offsets.clone()),
+                "starts an upload",
+                "the remote tier lacks these records",
+                id,
+                last_stable_offset = ctx.last_stable_offset(log),
+                uploaded_end = view.copied_end
+            );
+        }
         let pass = Pass::First(Box::new(Verification::start(
             ctx,
             log,

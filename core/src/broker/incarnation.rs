@@ -1,6 +1,8 @@
 //! The identity under which this process registers, and the evidence that it has the data of the previous one.
 
 use trialog_base::config::{Config, Listener};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Cx};
 use trialog_base::rng::Purpose;
@@ -194,6 +196,23 @@ fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<
     let rule = Mutant::TrustWholeLogs;
     let listed = cx.mutants.instead(rule, listed, || known.is_some());
     let is_intact = found && listed;
+    if known.is_some() {
+        decision!(
+            cx.out,
+            Subject::Broker(NodeId(node)),
+            if is_intact {
+                "claims its previous broker epoch"
+            } else {
+                "registers as after an unclean shutdown"
+            },
+            "only a broker with all its synced data stays electable",
+            found_synced_records =
+                store.found_all_synced_records(|log| is_assigned(store, image, node, log)),
+            directories_list_incarnation =
+                known.map(|known| store.has_incarnation(known.incarnation_id)),
+            copied_directory = store.has_copied_directory()
+        );
+    }
     if is_intact {
         cx.out.mark(Mark::NothingLost);
     } else if known.is_some() {

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use trialog_base::config::limits::Limit;
 use trialog_base::config::{BrokerKey, Config, broker_key};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::Event;
 use trialog_base::time::Instant;
 use trialog_coordinator::{IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
@@ -387,10 +389,26 @@ impl Transactions {
                     return;
                 }
                 let version = transaction_version(ctx.image);
+                decision!(
+                    ctx.out,
+                    Subject::Transaction(id.clone()),
+                    "aborts a transaction",
+                    "it has timed out",
+                    age_ms = ctx.now.wall.0.saturating_sub(current.start_ms),
+                    timeout_ms = current.timeout_ms
+                );
                 let next = transitions::fence(current, version, ctx.now.wall.0, ctx.mutants);
                 self.put(ctx, id, next);
             }
-            Some(_) => {
+            Some(current) => {
+                decision!(
+                    ctx.out,
+                    Subject::Transaction(id.clone()),
+                    "deletes a transactional id",
+                    "it has expired",
+                    idle_ms = ctx.now.wall.0.saturating_sub(current.update_ms),
+                    expiration_ms = ctx.config.transactional_id_expiration_ms()
+                );
                 self.ids.remove(id);
                 ctx.records.push(metadata::tombstone(id));
             }

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use trialog_base::config::broker_key;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -181,6 +183,17 @@ impl MarkerSender {
                     Err(error) => error,
                 },
             };
+            if error == ErrorCode::NONE {
+                decision!(
+                    cx.out,
+                    Subject::Transaction(job.ending.transactional_id.clone()),
+                    "skips a marker",
+                    "its partition is deleted",
+                    partition = format!("{}-{}", partition.0, partition.1),
+                    in_metadata = state.is_some(),
+                    leader = state.map(|state| state.leader)
+                );
+            }
             self.on_result(cx, id, partition, error);
         }
         progressed | self.send(cx, logs, channels)

@@ -75,6 +75,15 @@ pub enum EvictionReason {
 }
 
 impl EvictionReason {
+    /// The reason of the decision to evict.
+    #[must_use]
+    pub fn clause(self) -> &'static str {
+        match self {
+            EvictionReason::SessionTimeout => "its session timeout has expired",
+            EvictionReason::RebalanceTimeout => "its rebalance timeout has expired",
+        }
+    }
+
     /// The value for log fields and metric labels.
     #[must_use]
     pub fn name(self) -> &'static str {

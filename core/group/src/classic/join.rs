@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::RebalanceReason;
 use trialog_wire::ids::Uuid;
 use trialog_wire::reader::STRING_BYTES_MAX;
@@ -296,6 +298,14 @@ impl GroupContext<'_, '_> {
     /// Responds to a replaced static member with the current generation, so that the other members are not disturbed.
     fn skip_rebalance(&mut self, pending: PendingJoin, id: &Str, old_leader: Option<Str>) {
         self.ctx.mark(Mark::RebalanceSkipped);
+        decision!(
+            self.ctx.out,
+            Subject::Group(self.name.clone()),
+            "skips a rebalance",
+            "a static member returns with the same protocol",
+            member = id,
+            generation = self.group.generation
+        );
         self.group.take_join(id);
         let mut response = self.join_response(id);
         if pending.version >= SKIP_ASSIGNMENT_FROM {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use trialog_wire::join_group_response::JoinGroupResponseMember;
 use trialog_wire::{ErrorCode, JoinGroupResponse, Str};
@@ -139,6 +141,17 @@ impl GroupContext<'_, '_> {
     }
 
     fn evict(&mut self, id: &Str, reason: EvictionReason) {
+        if let Some(member) = self.group.members.get(id) {
+            decision!(
+                self.ctx.out,
+                Subject::Group(self.name.clone()),
+                "evicts a member",
+                reason.clause(),
+                member = id,
+                session_timeout_ms = member.session_timeout_ms,
+                rebalance_timeout_ms = self.group.rebalance_timeout()
+            );
+        }
         if self.drop_member(id) {
             let member = id.clone();
             self.report(GroupEvent::MemberEvicted { member, reason });
@@ -161,6 +174,16 @@ impl GroupContext<'_, '_> {
         self.next_generation();
         self.group.protocol = self.group.voted_protocol();
         self.group.topics = self.group.subscribed_topics();
+        decision!(
+            self.ctx.out,
+            Subject::Group(self.name.clone()),
+            "elects the group leader",
+            "the join phase has ended",
+            member = self.group.leader,
+            generation = self.group.generation,
+            members = self.group.members.len(),
+            max_size = self.size_max()
+        );
         self.enter(State::CompletingRebalance);
         let ids: Vec<Str> = self.group.members.keys().cloned().collect();
         for id in ids {

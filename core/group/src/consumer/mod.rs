@@ -23,6 +23,8 @@ mod timers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use trialog_machine::Timers;
 use trialog_wire::Str;
@@ -220,6 +222,13 @@ impl Groups {
                         EvictionReason::RebalanceTimeout
                     }
                 };
+                decision!(
+                    ctx.out,
+                    Subject::Group(group.clone()),
+                    "evicts a member",
+                    reason.clause(),
+                    member
+                );
                 let evicted = GroupEvent::MemberEvicted {
                     member: member.clone(),
                     reason,

@@ -1,5 +1,7 @@
 //! OffsetDelete: deletes a group's offsets in topics that no member subscribes to.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use trialog_wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -116,6 +118,15 @@ impl Offsets {
         if self.has_committed(group, topic, partition)
             || (is_pending && !ctx.mutants.has(Mutant::KeepDeletedPendingOffset))
         {
+            decision!(
+                ctx.out,
+                Subject::Group(group.clone()),
+                "deletes an offset",
+                "a client requests it",
+                partition = format!("{topic}-{partition}"),
+                subscribed = state.is_subscribed_to(topic),
+                in_transaction = is_pending
+            );
             self.put_tombstone(ctx, key(group, topic, partition));
         }
         ErrorCode::NONE

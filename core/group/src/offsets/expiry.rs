@@ -7,6 +7,8 @@ use std::mem;
 use std::ops::Bound;
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::time::Instant;
 use trialog_wire::Str;
 
@@ -223,6 +225,29 @@ impl Groups {
                 ctx.mark(Mark::OffsetsExpired);
             }
             for (topic, partition) in found.to_delete {
+                decision!(
+                    ctx.out,
+                    Subject::Group(name.clone()),
+                    "deletes an offset",
+                    if scan.deleted.contains_key(&topic) {
+                        "its topic is deleted"
+                    } else {
+                        "it has expired"
+                    },
+                    partition = format!("{topic}-{partition}"),
+                    commit_age_ms = self
+                        .offsets
+                        .committed
+                        .get(&name, &topic, partition)
+                        .map(|offset| retention.now.saturating_sub(offset.commit_timestamp)),
+                    empty_for_ms = match RetentionStart::of(group) {
+                        Some(RetentionStart::Empty(ms)) => Some(retention.now.saturating_sub(ms)),
+                        Some(RetentionStart::Commit) | None => None,
+                    },
+                    retention_ms = retention.retention_ms,
+                    has_members = group.is_some_and(|group| !group.is_empty()),
+                    subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic))
+                );
                 self.offsets
                     .put_tombstone(ctx, key(&name, &topic, partition));
             }
@@ -243,6 +268,12 @@ impl Groups {
     fn delete_if_unused(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         let is_empty = self.groups.get(name).is_some_and(Group::is_empty);
         if is_empty && !self.offsets.has_group(name) {
+            decision!(
+                ctx.out,
+                Subject::Group(name.clone()),
+                "deletes the group",
+                "it has neither members nor offsets"
+            );
             self.delete_records(ctx, name);
         }
     }

@@ -15,6 +15,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use trialog_machine::{IdMap, Timers};
 use trialog_metadata::{Image, Topic};
@@ -344,7 +346,14 @@ impl ShareGroups {
 impl ShareContext<'_, '_> {
     pub(crate) fn on_timer(&mut self, timer: &Timer) {
         match timer {
-            Timer::Session(_, member) => {
+            Timer::Session(group, member) => {
+                decision!(
+                    self.ctx.out,
+                    Subject::Group(group.clone()),
+                    "evicts a member",
+                    EvictionReason::SessionTimeout.clause(),
+                    member
+                );
                 let evicted = GroupEvent::MemberEvicted {
                     member: member.clone(),
                     reason: EvictionReason::SessionTimeout,

@@ -1,5 +1,7 @@
 //! Members that leave, are replaced or miss a deadline.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::EvictionReason::{self, RebalanceTimeout, SessionTimeout};
 use trialog_base::event::{Event, GroupEvent, RebalanceReason};
 use trialog_wire::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
@@ -54,6 +56,13 @@ impl StreamsContext<'_, '_> {
     }
 
     pub(crate) fn on_timer(&mut self, timer: &Timer) {
+        decision!(
+            self.ctx.out,
+            Subject::Group(self.name.clone()),
+            "evicts a member",
+            timer.timeout.clause(),
+            member = timer.member
+        );
         let evicted = GroupEvent::MemberEvicted {
             member: timer.member.clone(),
             reason: timer.timeout,

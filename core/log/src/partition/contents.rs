@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_base::decision::Subject;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_wire::batch::BatchHeader;
@@ -43,6 +44,16 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// The subject of a decision about the entire log.
+    pub fn subject(&self) -> Subject {
+        Subject::partition(&self.topic, self.partition)
+    }
+
+    /// The subject of a decision about some of its offsets.
+    pub fn records(&self, offsets: Range<Offset>) -> Subject {
+        Subject::records(&self.topic, self.partition, offsets)
+    }
+
     /// `topic-partition`, the name of the log's directory.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)

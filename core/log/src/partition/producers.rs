@@ -325,6 +325,24 @@ impl Producers {
         first
     }
 
+    /// The timestamp of each producer's last batch or marker.
+    pub fn last_writes(&self) -> Vec<(ProducerId, i64)> {
+        let producers = self.producers.iter();
+        producers
+            .map(|(id, producer)| (*id, producer.last_timestamp))
+            .collect()
+    }
+
+    /// The producer's epoch, and the last sequence of each batch that a retry may repeat.
+    pub fn sequences(&self, id: ProducerId) -> Option<(i16, Vec<i32>)> {
+        let producer = self.producers.get(&id)?;
+        let batches = producer.inherited.iter().chain(&producer.batches);
+        Some((
+            producer.epoch,
+            batches.map(|batch| batch.last_sequence).collect(),
+        ))
+    }
+
     /// Forgets producers that were idle for `expiration_ms` and have no transaction under way.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, mutants: &mut Mutants) {
         self.producers.retain(|_, producer| {

@@ -3,6 +3,7 @@
 //! Only the oldest segment is deleted, and only below the high watermark. Its removal is durable before the next one starts: otherwise a
 //! power loss could bring back an older segment alone.
 
+use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
@@ -162,6 +163,42 @@ fn newest_ms(segment: &Segment, mutants: &mut Mutants) -> Option<i64> {
     let largest = segment.largest_timestamp();
     let first = || largest.and(segment.first_timestamp).or(largest);
     mutants.instead(Mutant::ExpireByFirstTimestamp, largest, first)
+}
+
+/// Reports a decision about the oldest segment, with the inputs of all rules of retention.
+pub fn report(cx: &mut Cx<'_>, data: &Contents, decision: &Decision, check: Option<Check>) {
+    let [oldest, next, ..] = data.segments.as_slice() else {
+        return;
+    };
+    let (action, reason) = match decision {
+        Decision::Delete if next.base <= data.offsets.start => {
+            ("deletes a segment", "it is below the log start")
+        }
+        Decision::Delete => ("deletes a segment", "it exceeds the retention"),
+        Decision::AdvanceStart(_) => ("expires a segment", "it exceeds the total retention"),
+        Decision::Keep if check.is_some() => ("keeps its oldest segment", "it has not expired"),
+        _ => return,
+    };
+    let now_ms = cx.now.wall.0;
+    decision!(
+        cx.out,
+        data.identity.records(oldest.base..next.base),
+        action,
+        reason,
+        segment_bytes = oldest.size,
+        log_bytes = data.size_bytes(),
+        retention_bytes = data.config.retention_bytes,
+        oldest_record_age_ms = oldest.first_timestamp.map(|ms| now_ms.saturating_sub(ms)),
+        newest_record_age_ms = oldest
+            .largest_timestamp()
+            .map(|ms| now_ms.saturating_sub(ms)),
+        age_from_index = oldest.max_is_from_index,
+        retention_ms = data.config.retention_ms,
+        high_watermark_at_check = check.map(|check| check.high_watermark),
+        local_retention_bytes = data.config.tiering.map(|local| local.local_retention_bytes),
+        local_retention_ms = data.config.tiering.map(|local| local.local_retention_ms),
+        uploaded_end = data.tier.map(|tier| tier.copied_end)
+    );
 }
 
 /// Removes the oldest segment, which is not active. Its files are renamed now, and unlinked after `file.delete.delay.ms`.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskOp};
 use trialog_base::work::ValidBatch;
@@ -160,6 +161,28 @@ impl Writer {
                 .producers
                 .check(header, append.batch.marker, origin, cx.mutants),
         };
+        if !matches!(checked, Ok(None)) {
+            decision!(
+                cx.out,
+                data.identity.subject(),
+                if checked.is_ok() {
+                    "skips a batch"
+                } else {
+                    "rejects a batch"
+                },
+                if checked.is_ok() {
+                    "it is a duplicate"
+                } else {
+                    "it does not follow its producer's state"
+                },
+                producer,
+                epoch = header.producer_epoch,
+                sequence,
+                count,
+                known_epoch = data.producers.sequences(producer).map(|known| known.0),
+                known_last_sequences = data.producers.sequences(producer).unwrap_or_default().1
+            );
+        }
         match checked {
             Ok(None) => {}
             Ok(Some(_)) => cx.out.mark(Mark::DuplicateBatch),
@@ -432,6 +455,14 @@ impl Writer {
             "{}: rolling back to offset {end}, below the written offset {}",
             data.identity.name(),
             data.offsets.written
+        );
+        decision!(
+            cx.out,
+            data.identity.records(end..data.offsets.end),
+            "rolls back appends",
+            "the disk is full",
+            written = data.offsets.written,
+            journaled = data.offsets.journaled
         );
         for undo in self
             .in_flight

@@ -1,5 +1,7 @@
 //! Requests the bounds of the leader's log, where a fetch does not show how a replica must continue.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_log::{LogStore, RemoteRequest};
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
@@ -91,6 +93,16 @@ impl Followers {
             Bound::Start if offset <= view.end => return self.back_off(cx, log, RETRY_BACKOFF),
             Bound::End => self.diverged.push((log, offset)),
             Bound::Start | Bound::LastDeleted => {
+                decision!(
+                    cx.out,
+                    Subject::records(&partition.topic, partition.index, view.log_start..offset),
+                    "restarts at the leader's log start",
+                    "the leader has deleted the records to compare or fetch",
+                    end = view.end,
+                    last_epoch = view.last_epoch,
+                    leader_start = offset,
+                    leader_start_epoch = epoch
+                );
                 cx.out.mark(Mark::ReplicaTruncated);
                 partition.on_truncation();
                 store.truncate_fully(cx, log, offset);

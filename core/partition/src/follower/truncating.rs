@@ -1,6 +1,8 @@
 //! Truncates the replicas that have diverged from their leader, as `truncation_guard` decides.
 
 use trialog_base::config::Config;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_log::{LogEvent, LogStore};
@@ -38,6 +40,12 @@ impl Followers {
         });
         for (log, gap) in gaps.collect::<Vec<_>>() {
             if let Some(partition) = partitions.of_mut(log) {
+                decision!(
+                    cx.out,
+                    Subject::records(&partition.topic, partition.index, gap..Offset(i64::MAX)),
+                    "fetches records again",
+                    "its log has an unexplained gap"
+                );
                 truncate(cx, store, partition, gap);
                 self.set_phase(cx, log, Phase::Truncating);
             }
@@ -61,7 +69,22 @@ impl Followers {
                 from,
                 end: view.end,
             };
-            match self.guard.decide(cx, store, settings, partition, from) {
+            let decision = self.guard.decide(cx, store, settings, partition, from);
+            let (action, reason) = match decision {
+                Decision::Truncate => ("discards its tail", "the leader lacks it"),
+                Decision::SetAside => ("sets its tail aside", "the leader may have lost it"),
+                Decision::Keep => ("keeps its tail", "it may be committed"),
+            };
+            decision!(
+                cx.out,
+                Subject::records(&partition.topic, partition.index, from..tail.end),
+                action,
+                reason,
+                leader = partition.follows(),
+                high_watermark = partition.high_watermark(),
+                elr = partition.assignment().elr
+            );
+            match decision {
                 Decision::Truncate => truncate(cx, store, partition, from),
                 Decision::SetAside => self.tail_copies.start(cx, store, tail),
                 Decision::Keep => self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF)),

@@ -3,6 +3,8 @@
 //! Never deletes a log: one that is not served is renamed to `-stray`, or stays offline.
 
 use trialog_base::config::Config;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_log::{LogStore, LogView};
@@ -41,6 +43,15 @@ pub(super) fn reconcile(
     let replica = topic.and_then(|topic| Some((topic.id, topic.partitions.get(&index.0)?)));
     let Some((topic_id, state)) = replica.filter(|(_, state)| state.replicas.contains(&node.0))
     else {
+        decision!(
+            cx.out,
+            Subject::partition(view.topic, index),
+            "finds a stray log",
+            "the metadata does not assign it to this broker",
+            stored_topic_id = stored_id,
+            topic_id = image.topics.by_name(view.topic).map(|topic| topic.id),
+            online = view.online
+        );
         let is_identified = view.online || store.find(stored_id, index) == Some(log);
         if (is_identified || !cx.mutants.has(Mutant::KeepUnreadableLog))
             && let Some((path, renamed)) = store.set_aside(cx, log)

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::config::{broker_key, topic_key};
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Delivery, Event, Level, ShareEvent};
 use trialog_base::io::{Component, Cx, Effect};
 use trialog_base::time::Instant;
@@ -122,6 +124,16 @@ impl SharePartition {
             // The operator has turned the dead-letter queue off.
             _ => {
                 self.warn(cx, &format!("skips {} pending dead letters from offset {first}: its dead-letter topic is unset, or share.version is below 2", letters.len()));
+                decision!(
+                    cx.out,
+                    Subject::Group(self.key.group.clone()),
+                    "archives records without dead letters",
+                    "it has no dead-letter topic",
+                    partition = format!("{}-{}", self.topic, self.key.partition),
+                    from = first,
+                    count = letters.len(),
+                    dead_letter_topic = self.settings.dead_letter_topic
+                );
                 return self.window.archive(&letters);
             }
         };

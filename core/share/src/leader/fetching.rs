@@ -1,5 +1,7 @@
 //! The operations of ShareFetch and ShareAcknowledge on a share partition.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_partition::LocalLogs;
@@ -212,8 +214,26 @@ impl SharePartition {
                 .filter(|buffer| buffer.offsets().contains(&next));
             let batches = buffer.map_or(&[][..], |buffer| batches_from(&buffer.batches, next));
             if next < log_start {
+                decision!(
+                    cx.out,
+                    Subject::Group(self.key.group.clone()),
+                    "skips records",
+                    "they are below the log start",
+                    partition = format!("{}-{}", self.topic, self.key.partition),
+                    from = next,
+                    log_start
+                );
                 self.window.skip(next..log_start);
             } else if batches.first().is_some_and(|batch| !batch.is_deliverable) {
+                decision!(
+                    cx.out,
+                    Subject::Group(self.key.group.clone()),
+                    "skips records",
+                    "they are aborted, compacted or markers",
+                    partition = format!("{}-{}", self.topic, self.key.partition),
+                    from = next,
+                    below = batches[0].offsets.end
+                );
                 self.window.skip_undeliverable(batches);
             } else {
                 return Ok(Some(next));

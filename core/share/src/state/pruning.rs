@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::time::Instant;
 use trialog_coordinator::Record;
 use trialog_wire::ids::Offset;
@@ -78,6 +80,14 @@ impl ShareStates {
             .share_coordinator_cold_partition_snapshot_interval_ms()
             .unsigned_abs();
         if ctx.image.topics.by_id(key.topic).is_none() {
+            decision!(
+                ctx.out,
+                Subject::Group(key.group.clone()),
+                "deletes share state",
+                "its topic is deleted",
+                topic_id = key.topic,
+                partition = key.partition
+            );
             self.put_tombstone(ctx, key);
         } else if entry.snapshot_position < self.last_change
             && ctx.now.wall.0.abs_diff(entry.written_at) >= age_ms_max

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use trialog_base::decision;
 use trialog_base::event::{CleanerEvent, Event};
 use trialog_base::io::{Cx, DiskError, Token};
 use trialog_base::rng::Purpose;
@@ -289,7 +290,17 @@ impl Pass {
             }
             JobResult::Mapped(mapped) => {
                 self.job = None;
-                self.mapper.on_mapped(cx, mapped.map_err(invalid)?);
+                let mapped = mapped.map_err(invalid)?;
+                if let Some(full_at) = mapped.full_at {
+                    decision!(
+                        cx.out,
+                        data.identity.records(full_at..self.mapper.end),
+                        "skips the keys of records",
+                        "the cleaner's key map is full",
+                        full_at
+                    );
+                }
+                self.mapper.on_mapped(cx, mapped);
             }
             JobResult::Cleaned(cleaned) => {
                 self.job = None;
@@ -429,6 +440,21 @@ impl Pass {
         if mapped.is_empty() {
             return Err(Outcome::Skipped);
         }
+        decision!(
+            cx.out,
+            data.identity.records(data.oldest_base()..mapped.end),
+            "starts to compact",
+            "the log is dirty",
+            dirty_from = mapped.start,
+            high_watermark = data.offsets.high_watermark,
+            checkpointed_high_watermark = data.checkpointed.get(CheckpointKind::HighWatermarks),
+            synced = data.offsets.synced,
+            last_segment_age_ms = data
+                .segment_at(Offset(mapped.end.0 - 1))
+                .and_then(|index| data.segments[index].largest_timestamp())
+                .map(|ms| cx.now.wall.0.saturating_sub(ms)),
+            min_compaction_lag_ms = data.config.min_compaction_lag_ms
+        );
         let last_batches = std::mem::take(&mut self.mapper.last_batches);
         self.rules = Some(Rules::new(mapped, self.replicated, last_batches));
         self.source = data.oldest_base();

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::work::ScannedBatch;
 use trialog_base::work::clean::{BatchRule, Retain};
@@ -81,12 +82,39 @@ impl Rules {
                     && !cx.mutants.has(Mutant::DropFirstBatchOfEpoch))
                 || (self.last_batches.is_needed(data, header)
                     && !cx.mutants.has(Mutant::DropLastBatchOfProducer));
-            match header.is_control() {
+            let rule = match header.is_control() {
                 true => self.for_control(cx, data, batch, keep_header),
                 false => self.for_records(cx, data, header, &aborted, keep_header),
-            }
+            };
+            self.report(cx, data, header, &rule);
+            rule
         });
         rules.collect()
+    }
+
+    /// Reports a rule that removes more than overwritten records.
+    fn report(&self, cx: &mut Cx<'_>, data: &Contents, header: &BatchHeader, rule: &BatchRule) {
+        let (action, reason) = match rule.retain {
+            _ if header.count == 0 && rule.keep_header => return,
+            _ if header.count == 0 => ("removes an empty batch", "its header is not needed"),
+            Retain::All | Retain::Latest => return,
+            Retain::LatestValues => ("removes tombstones", "their delete horizon has passed"),
+            Retain::Nothing if header.is_control() => ("removes a marker", "its records are gone"),
+            Retain::Nothing => ("removes records", "their transaction was aborted"),
+        };
+        decision!(
+            cx.out,
+            data.identity
+                .records(header.base_offset..header.next_offset()),
+            action,
+            reason,
+            producer = has_producer(header).then_some(header.producer_id),
+            keeps_header = rule.keep_header,
+            past_horizon_ms = header
+                .delete_horizon()
+                .map(|ms| cx.now.wall.0.saturating_sub(ms)),
+            replicated_end = self.replicated
+        );
     }
 
     fn for_records(

@@ -1,5 +1,6 @@
 //! The transitions between a log's states: create, open, fail, close and delete.
 
+use trialog_base::decision;
 use trialog_base::event::Event;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, DiskError, Name};
@@ -397,6 +398,20 @@ impl Log {
             // A truncation lowers the entries before it rewrites their files.
             self.data.checkpointed.mark_stale();
         }
+        decision!(
+            cx.out,
+            self.data
+                .identity
+                .records(self.data.offsets.start..self.data.offsets.end),
+            if disposal == Disposal::Remove {
+                "deletes its log"
+            } else {
+                "sets its log aside"
+            },
+            "the replica is deleted, moved or replaced",
+            path = self.data.identity.path(io),
+            directory_failed = io.has_failed(self.dir())
+        );
         self.abandon_work(io, DELETED);
         self.state = State::Deleting {
             disposal,

@@ -1,5 +1,6 @@
 //! Starts and ends the recovery of a log, its truncations, and the deletion of its segments.
 
+use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
@@ -168,6 +169,21 @@ impl Log {
             Target::All(start) => format!("{path} is truncated fully and starts at offset {start}"),
         };
         io.report(cx, Level::Info, message);
+        decision!(
+            cx.out,
+            self.data
+                .identity
+                .records(target.offset()..self.data.offsets.end),
+            match target {
+                Target::To(_) => "truncates its log",
+                Target::All(_) => "empties its log",
+            },
+            "replication requests it",
+            to = target.offset(),
+            high_watermark = self.data.offsets.high_watermark,
+            synced = self.data.offsets.synced,
+            journaled = self.data.offsets.journaled
+        );
         let kept = self.data.segment_at(Offset(target.offset().0 - 1));
         let kept = kept.filter(|_| matches!(target, Target::To(_)));
         let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
@@ -191,11 +207,29 @@ impl Log {
     /// Forgets the producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, cx: &mut Cx<'_>, io: &Io) {
         if self.is_serving() {
+            let known = cx
+                .out
+                .decisions
+                .is_enabled()
+                .then(|| self.data.producers.last_writes());
             self.data.producers.expire(
                 cx.now.wall.0,
                 io.config.producer_id_expiration_ms,
                 cx.mutants,
             );
+            for (producer, written_ms) in known.into_iter().flatten() {
+                if !self.data.producers.knows(producer) {
+                    decision!(
+                        cx.out,
+                        self.data.identity.subject(),
+                        "forgets a producer",
+                        "its id has expired",
+                        producer,
+                        idle_ms = cx.now.wall.0.saturating_sub(written_ms),
+                        expiration_ms = io.config.producer_id_expiration_ms
+                    );
+                }
+            }
         }
     }
 
@@ -240,6 +274,7 @@ impl Log {
         };
         match decision {
             Decision::Keep => {
+                retention::report(cx, &self.data, &decision, check);
                 self.cleanup = Cleanup::BelowStart;
                 self.forget_copy();
             }
@@ -251,7 +286,10 @@ impl Log {
                 self.schedule_sync(cx, io);
             }
             // If that fails, the next check tries again.
-            Decision::AdvanceStart(to) => _ = self.delete_records(cx, io, to),
+            Decision::AdvanceStart(to) => {
+                retention::report(cx, &self.data, &decision, check);
+                _ = self.delete_records(cx, io, to);
+            }
             Decision::LoadTimestamp => {
                 if self.reads.for_retention().is_none() {
                     self.start_read(cx, io, Goal::MaxTimestamp, oldest);
@@ -265,7 +303,10 @@ impl Log {
                 rolling::roll_in_memory(cx, io, &mut self.data);
                 self.request_roll(cx, io);
             }
-            Decision::Delete => self.delete_oldest_segment(cx, io),
+            Decision::Delete => {
+                retention::report(cx, &self.data, &decision, check);
+                self.delete_oldest_segment(cx, io);
+            }
         }
         true
     }
@@ -283,6 +324,14 @@ impl Log {
 
     fn trim_epochs(&mut self, cx: &mut Cx<'_>, io: &mut Io, start: DurableStart) {
         if self.is_serving() && self.data.epochs.trim(start, self.data.offsets.end) {
+            decision!(
+                cx.out,
+                self.data.identity.subject(),
+                "trims its leader epochs",
+                "the log start has advanced",
+                log_start = self.data.log_start(),
+                durable_log_start = self.data.durable_log_start()
+            );
             self.write_epochs(cx, io);
         }
     }
@@ -348,6 +397,15 @@ impl Log {
             io.notify(LogEvent::StartMoved(id, durable_start));
             return Ok(());
         }
+        decision!(
+            cx.out,
+            self.data.identity.records(durable_start..to),
+            "advances the log start",
+            "a client, the leader or retention requests it",
+            to,
+            high_watermark = offsets.high_watermark,
+            synced = offsets.synced
+        );
         offsets.start = offsets.start.max(to);
         if let Some(tier) = &mut self.data.tier {
             tier.start = tier.start.max(to);

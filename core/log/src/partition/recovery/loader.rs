@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, Entry, Name};
 use trialog_wire::ids::{Offset, Uuid};
@@ -332,6 +333,14 @@ impl Loader {
         content: Option<Bytes>,
     ) -> bool {
         if let Some(producers) = content.and_then(Producers::decode) {
+            decision!(
+                cx.out,
+                data.identity.subject(),
+                "skips the replay of earlier producer state",
+                "a producer snapshot covers it",
+                snapshot_offset = offset,
+                producers = producers.len()
+            );
             data.producers = producers;
             return true;
         }

@@ -3,6 +3,7 @@
 //! A truncation is recorded in the truncation file before any segment changes, so every later startup completes it. It ends when the
 //! remaining records are durable and no checkpoint names an offset beyond them.
 
+use trialog_base::decision;
 use trialog_base::event::Event;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
 use trialog_base::work::Scanned;
@@ -424,6 +425,20 @@ impl Recovery {
         if !unlink.is_empty() && cx.mutants.has(Mutant::LeaveSegmentsBehindCut) {
             unlink.clear();
         }
+        decision!(
+            cx.out,
+            data.identity.records(end..Offset(i64::MAX)),
+            "removes the tail of its files",
+            if self.evidence.truncation.is_some() {
+                "a truncation is in progress"
+            } else {
+                "recovery takes it for a torn write"
+            },
+            bytes = size_before - data.size_bytes(),
+            unlinked_files = unlink.len(),
+            known_synced = self.evidence.synced,
+            known_durable = self.evidence.durable
+        );
         self.scanner.found.removed_bytes = size_before - data.size_bytes();
         // A truncation inside a batch removes the whole batch.
         self.evidence.synced = self.evidence.synced.min(end);
@@ -591,6 +606,21 @@ impl Recovery {
             data.producers = Producers::default();
         }
         data.aborted.truncate_end(end);
+        decision!(
+            cx.out,
+            data.identity.subject(),
+            "accepts the recovered log",
+            "its scan is complete",
+            start,
+            end,
+            checkpointed_start = data.checkpointed.get(CheckpointKind::StartOffsets),
+            clean_shutdown = self.evidence.clean,
+            recovery_point = self.evidence.recovery_point,
+            known_synced = self.evidence.synced,
+            known_durable = self.evidence.durable,
+            producer_snapshots = data.snapshots,
+            producers = data.producers.len()
+        );
         io.signal(Signal::Scanned(data.id()));
         self.phase = Phase::Barrier(Barrier::start(
             cx,

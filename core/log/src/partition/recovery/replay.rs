@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::work::{Job, Scanned, ScannedBatch};
 use trialog_wire::Parts;
@@ -39,12 +40,27 @@ impl Replay {
         let mut entries = VecDeque::from(log.entries);
         // Compaction may have replaced a synced segment.
         let synced = evidence.synced.max(evidence.synced_at_truncation);
+        let found = entries.len();
         entries.retain(|(entry, batches)| {
             (entry.log.end > synced || cx.mutants.has(Mutant::ReplayOverCleanedSegment))
                 && batches.len() == entry.len as usize
                 && (log.truncations == data.offsets.truncations
                     || cx.mutants.has(Mutant::ReplayTruncatedEntries))
         });
+        if found > 0 {
+            decision!(
+                cx.out,
+                data.identity.subject(),
+                "selects journal entries to replay",
+                "it skips those that are synced, torn or truncated",
+                found,
+                selected = entries.len(),
+                first_selected_end = entries.front().map(|(entry, _)| entry.log.end),
+                known_synced = synced,
+                journal_truncations = log.truncations,
+                log_truncations = data.offsets.truncations
+            );
+        }
         Replay {
             entries,
             block: Bytes::new(),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::io::{Cx, DiskDone, DiskOp};
 use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
@@ -385,6 +386,15 @@ impl Scanner {
             };
             self.producers_from = last_batch.end;
             self.found.used_recovery_snapshot = true;
+            decision!(
+                cx.out,
+                data.identity.records(data.oldest_base()..last_batch.end),
+                "skips the scan of records",
+                "a recovery snapshot covers them",
+                known_synced = evidence.synced,
+                truncating_to = evidence.target().map(|target| target.offset()),
+                producers = data.producers.len()
+            );
         }
         let Scan {
             task,
@@ -427,6 +437,23 @@ impl Scanner {
                         "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. {REMEDY}"
                     ));
                 }
+                decision!(
+                    cx.out,
+                    data.identity
+                        .records(batch.header.base_offset..Offset(i64::MAX)),
+                    "ends its scan at a batch",
+                    if self.reached_truncation {
+                        "the truncation starts there"
+                    } else {
+                        "it is damaged or out of order"
+                    },
+                    segment = task.base,
+                    position,
+                    expected_offset = self.found.end,
+                    crc_valid = batch.crc_holds,
+                    leader_epoch = batch.header.leader_epoch,
+                    latest_epoch = data.epochs.latest()
+                );
                 rest = ScanRest::Damage { at: batch.at };
                 break;
             }
