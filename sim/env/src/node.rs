@@ -31,7 +31,7 @@ impl<H: Host> Env<H> {
         }
         let input = self.prepare(machine, input);
         let mut effects = std::mem::take(&mut self.effects);
-        let stepped = self.machines[machine].step(self.now, input, &mut effects);
+        let stepped = self.step_machine(machine, input, &mut effects);
         if stepped.is_ok() {
             let group_events = self.machines[machine]
                 .group_trace()

@@ -84,6 +84,23 @@ impl<H: Host> Env<H> {
         }
     }
 
+    /// Steps a node, and traces its decisions. The error is the message of a panic.
+    pub fn step_machine(
+        &mut self,
+        machine: MachineId,
+        input: Input,
+        out: &mut Effects,
+    ) -> Result<(), String> {
+        if let Some(tracer) = &self.tracer {
+            tracer.enable_decisions(out);
+        }
+        let stepped = self.machines[machine].step(self.now, input, out);
+        if let Some(tracer) = &mut self.tracer {
+            tracer.take_decisions(self.now, node_id(machine), out);
+        }
+        stepped
+    }
+
     /// Call after a step that did not panic, before its effects are carried out.
     pub fn trace_step(
         &mut self,

@@ -6,6 +6,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::cleaning::Cleaning;
+use crate::decision::Decision;
 use crate::injection::{Injection, Phase};
 use crate::recovery::Recovery;
 use crate::transaction_event::{Batch, Transaction};
@@ -87,6 +88,8 @@ pub enum Kind {
     Transaction(Box<Transaction>),
     /// The leader writes records of a transaction, or a marker.
     Batch(Batch),
+    /// The node deletes, truncates, skips or elects, and reports why.
+    Decision(Box<Decision>),
     /// The node's cleaner takes a step.
     #[serde(rename = "log", serialize_with = "cleaning_as_log")]
     Cleaning(Cleaning),
@@ -250,7 +253,7 @@ pub struct Body {
     pub rank: Rank,
 }
 
-fn as_map<S: Serializer>(fields: &[(&'static str, Value)], to: S) -> Result<S::Ok, S::Error> {
+pub fn as_map<S: Serializer>(fields: &[(&'static str, Value)], to: S) -> Result<S::Ok, S::Error> {
     to.collect_map(fields.iter().map(|(name, value)| (name, value)))
 }
 
@@ -325,12 +328,15 @@ impl Event {
             Kind::Io { .. } => Rank::Io,
             Kind::Message(message) => message.body.rank,
             Kind::Fault(Injection::Armed { .. }) => Rank::Idle,
+            // Retention and the cleaner decide all the time.
+            Kind::Decision(_) if self.partition.is_some() => Rank::Routine,
             Kind::Disk { .. } | Kind::File { .. } => Rank::Routine,
             Kind::Offsets { offsets } if offsets.values().all(Option::is_some) => Rank::Routine,
             Kind::Batch(batch) if batch.marker.is_none() => Rank::Routine,
             Kind::Cleaning(Cleaning::SwapInterrupted { .. })
             | Kind::Recovery(Recovery::SwapCompleted { .. }) => Rank::Change,
             Kind::Log { .. }
+            | Kind::Decision(_)
             | Kind::Transaction(_)
             | Kind::Batch(_)
             | Kind::Cleaning(_)

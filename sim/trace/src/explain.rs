@@ -4,6 +4,8 @@
 //! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
 //! instead, and leaves out what preceded it.
 
+mod decisions;
+mod groups;
 mod share;
 mod storage;
 mod transactions;
@@ -188,6 +190,8 @@ impl Selection<'_> {
             }
         }
         self.deliveries(violation);
+        self.decisions(violation);
+        self.group_of_client();
         self.storage(acknowledgement);
         self.faults(acknowledgement);
         // A node repeats its report of a lasting problem at every start.
@@ -352,6 +356,7 @@ impl Selection<'_> {
                 Kind::File { .. }
                     | Kind::Transaction(_)
                     | Kind::Batch(_)
+                    | Kind::Decision(_)
                     | Kind::Cleaning(_)
                     | Kind::Recovery(_)
             );

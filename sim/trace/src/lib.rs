@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod cleaning;
+mod decision;
 mod disk;
 mod event;
 mod explain;
@@ -18,6 +19,7 @@ mod io;
 mod messages;
 mod metadata;
 mod phrases;
+mod prose;
 mod recovery;
 mod replicas;
 mod snapshot;
@@ -34,5 +36,6 @@ pub use explain::Trace;
 pub use filter::Filter;
 pub use html::{application_html, simulation_html};
 pub use injection::{Direction, Injection, Phase};
+pub use prose::prose;
 pub use snapshot::Snapshot;
 pub use tracer::Tracer;

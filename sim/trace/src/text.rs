@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
-use serde_json::Value;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::members::short_id;
 use trialog_sim_base::text::printable;
 
 use crate::event::{Change, Event, Group, Kind, Member, Message, Partition, Replica, Role, Status};
-use crate::phrases::{list, offsets};
+use crate::phrases::{field, list, offsets};
+use crate::prose::prose;
 
 /// A wait or a network delay is worth mentioning from this length on.
 pub const SLOW: u64 = 100 * MILLISECOND;
@@ -52,6 +52,7 @@ impl Event {
             | Kind::Config { .. }
             | Kind::Broker { .. } => "METADATA".to_owned(),
             Kind::Fault(_) => format!("FAULT {here}"),
+            Kind::Decision(_) => format!("DECISION {here}"),
             Kind::Violation { invariant, .. } => format!("VIOLATED {invariant}"),
             _ => here,
         }
@@ -63,9 +64,18 @@ impl Event {
             .partition
             .as_ref()
             .filter(|_| !matches!(self.kind, Kind::Group(_) | Kind::Transaction(_)));
-        let subjects = [self.group.as_ref(), self.topic.as_ref(), partition]
-            .into_iter()
-            .flatten();
+        let transaction = self
+            .transactional_id
+            .as_ref()
+            .filter(|_| matches!(self.kind, Kind::Decision(_)));
+        let subjects = [
+            self.group.as_ref(),
+            self.topic.as_ref(),
+            partition,
+            transaction,
+        ]
+        .into_iter()
+        .flatten();
         let mut head = self.actor();
         for subject in subjects.filter(|subject| Some(subject.as_str()) != implied) {
             head += &format!(" [{subject}]");
@@ -147,7 +157,9 @@ impl Event {
                 bytes: Some(bytes),
                 synced_bytes,
             } => format!("{name} has {bytes} bytes, {synced_bytes} synced"),
-            Kind::Log { message } | Kind::Violation { message, .. } => message.clone(),
+            Kind::Decision(decision) => decision.to_string(),
+            Kind::Log { message } => message.clone(),
+            Kind::Violation { message, .. } => prose(message),
             Kind::Io { detail } => detail.clone(),
         }
     }
@@ -190,13 +202,12 @@ impl fmt::Display for Message {
             write!(f, " for {}", offsets(first, last))?;
         }
         for (nth, (name, value)) in self.body.fields.iter().enumerate() {
-            let value = plain(value);
-            let value = if *name == "member" {
-                short_id(&value)
-            } else {
-                &value
-            };
-            write!(f, "{} {name}={value}", if nth == 0 { "," } else { "" })?;
+            write!(
+                f,
+                "{} {}",
+                if nth == 0 { "," } else { "" },
+                field(name, value)
+            )?;
         }
         let slow = |ns: Option<u64>| ns.filter(|ns| *ns >= SLOW).map(|ns| ns / MILLISECOND);
         if let Some(ms) = slow(self.latency_ns) {
@@ -231,14 +242,6 @@ impl fmt::Display for Member {
 /// A time such as `12.345 s`.
 pub fn seconds(ns: u64) -> String {
     format!("{}.{:03} s", ns / SECOND, ns % SECOND / MILLISECOND)
-}
-
-fn plain(value: &Value) -> String {
-    match value {
-        Value::String(text) if !text.is_empty() => text.clone(),
-        Value::Array(items) => list(items.iter().map(plain)),
-        other => other.to_string(),
-    }
 }
 
 fn or_none(node: Option<i32>) -> String {

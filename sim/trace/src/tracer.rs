@@ -12,13 +12,14 @@ use trialog_core::time::Now;
 use trialog_sim_base::disk::Disk;
 
 use crate::cleaning::Cleaner;
+use crate::decision::Decision;
 use crate::disk::WatchedLog;
 use crate::event::{Event, Kind, Rank, Status};
 use crate::files::Files;
 use crate::groups::Groups;
 use crate::io;
 use crate::messages::{Connections, Frame, InTransit};
-use crate::metadata::{Elections, Metadata};
+use crate::metadata::Metadata;
 use crate::recovery::Recoveries;
 use crate::replicas::Replicas;
 use crate::text::SLOW;
@@ -57,7 +58,6 @@ struct Process {
     connections: Connections,
     replicas: Replicas,
     groups: Groups,
-    elections: Elections,
     files: Files,
     cleaner: Cleaner,
     recoveries: Recoveries,
@@ -96,7 +96,9 @@ impl Tracer {
         let id = node.config().node_id();
         node.group_trace().enable();
         self.input(at, id, &input);
+        self.enable_decisions(out);
         node.step(now, input, out);
+        self.take_decisions(at, id, out);
         self.coordinator(at, id, &node.group_trace().take());
         self.stepped(at, node, out);
         if out
@@ -198,6 +200,20 @@ impl Tracer {
         }
     }
 
+    /// Call before a step, with its output.
+    pub fn enable_decisions(&self, out: &mut Effects) {
+        if self.detail <= Rank::Notable {
+            out.decisions.enable();
+        }
+    }
+
+    /// Call first after a step, even if it has panicked.
+    pub fn take_decisions(&mut self, at: u64, node: i32, out: &mut Effects) {
+        for decision in out.decisions.take() {
+            self.events.push(Decision::event(at, node, decision));
+        }
+    }
+
     /// Call after a step, with the events of the node's group coordinator.
     pub fn coordinator(&mut self, at: u64, node: i32, events: &[TraceEvent<group::Groups>]) {
         let groups = &mut self.processes.entry(node).or_default().groups;
@@ -221,8 +237,6 @@ impl Tracer {
             );
             self.push(Event::new(at, Some(id), Kind::Settings { properties }));
         }
-        let elections = &mut self.processes.entry(id).or_default().elections;
-        elections.observe(at, node, &self.metadata, &mut self.events);
         self.metadata.observe(at, node.image(), &mut self.events);
         for event in &out.events {
             self.io(at, Some(id), || format!("   {event:?}"));

@@ -8,7 +8,7 @@ use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::records::Compression;
 use serde_json::{Value, json};
 use trialog_core::mutant::{self, Mutant};
-use trialog_sim::trace::{Kind, Rank, Trace};
+use trialog_sim::trace::{Kind, Rank, Trace, prose};
 use trialog_sim::{Options, Plan, Subject, Template, run_plan, trace_plan};
 use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch, text};
@@ -32,10 +32,22 @@ pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Pl
         .expect("a failing seed")
 }
 
-/// The explanation on one line.
+/// The explanation on one line. It must be free of debug notation.
 fn explanation(trace: &Trace) -> String {
     let text = trace.explanation().join(" ");
-    Vec::from_iter(text.split_whitespace()).join(" ")
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    assert_no_debug_notation(&text);
+    text
+}
+
+fn assert_no_debug_notation(text: &str) {
+    let has_tuple = text
+        .match_indices('(')
+        .any(|(index, _)| text[..index].ends_with(char::is_alphabetic));
+    let has_none = text
+        .split(|c: char| !c.is_alphanumeric())
+        .any(|word| word == "None");
+    assert!(!has_tuple && !has_none && !text.contains(" { "), "{text}");
 }
 
 /// The explanation of the first failure of `plan` with this mutant that contains `cause`.
@@ -157,11 +169,12 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
     let plan = failing(const { mutant::named("IgnoreHeartbeat") }, 1, |subject| {
         matches!(subject, Subject::Group(..))
     });
-    let text = trace_plan(&plan, Rank::Idle).1.explanation().join("\n");
+    let text = explanation(&trace_plan(&plan, Rank::Idle).1);
     for expected in [
         "What happened to group-",
         "Heartbeat response",
         "the group is",
+        "evicts a member, because its session timeout has expired",
     ] {
         assert!(text.contains(expected), "{expected} is not in {text}");
     }
@@ -215,6 +228,72 @@ fn an_explanation_shows_an_unsynced_swap_before_the_power_loss() {
 }
 
 #[test]
+fn an_explanation_shows_the_inputs_of_a_faulty_deletion() {
+    let configs = json!({"cleanup.policy": "delete", "segment.ms": 300, "retention.bytes": 3000});
+    let plan = json!({
+        "duration": "10s", "faults": [],
+        "properties": {"log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0},
+        "topics": [{"partitions": 1, "configs": configs}],
+        "clients": {"producers": [{"interval": "50ms"}]},
+    });
+    let mutant = const { mutant::named("DeleteOneSegmentTooMany") };
+    let text = explanation_with(&plan, mutant, "VIOLATED");
+    let (_, decision) = text
+        .rsplit_once("because it exceeds the retention")
+        .expect(&text);
+    let input = |name: &str| -> u64 {
+        let value = decision.split(' ').find_map(|word| word.strip_prefix(name));
+        value.expect(name).parse().expect(name)
+    };
+    assert!(
+        input("log_bytes=") - input("segment_bytes=") < input("retention_bytes="),
+        "{text}"
+    );
+    assert_eq!(text.matches(mutant.name()).count(), 1, "only the notice");
+}
+
+#[test]
+fn a_violation_of_a_member_shows_its_group_without_debug_notation() {
+    let plan = failing(const { mutant::named("IgnoreHeartbeat") }, 1, |subject| {
+        matches!(subject, Subject::Group(..))
+    });
+    let (report, mut trace) = trace_plan(&plan, Rank::Idle);
+    trace
+        .events
+        .retain(|event| !matches!(event.kind, Kind::Violation { .. }));
+    for event in &trace.events {
+        assert_no_debug_notation(&event.to_string());
+    }
+    let member = trace
+        .events
+        .iter()
+        .rev()
+        .find_map(|event| match &event.kind {
+            Kind::Group(change) => Some(change.now.members.values().next()?.client.clone()),
+            _ => None,
+        });
+    let mut violation = report.violation.expect("a violation");
+    violation.subject = Subject::Client(0);
+    violation.message = format!("a member waits for {:?} ms", Some(15_000));
+    let text = explanation(&Trace::new(trace.events, Some(&violation), member));
+    assert_in_order(&text, &["the group is", "waits for 15000 ms"]);
+}
+
+#[test]
+fn debug_notation_is_rewritten() {
+    for (debug, expected) in [
+        ("Some(Offset(5)) (not None)", "5 (not none)"),
+        ("at: LogEnd { at: Some((1, 2)) }", "at: log end (at=(1, 2))"),
+        ("{1: Run { ids: {2: 3} }}", "[1: run (ids=[2: 3])]"),
+        ("Err(TimedOut(3))", "error (timed out (3))"),
+        (r#"Some("é\" None)")"#, r#""é\" None)""#),
+        ("→ ) } \" Some(", "→ ) } \" "),
+    ] {
+        assert_eq!(prose(debug), expected);
+    }
+}
+
+#[test]
 fn steps_of_cleaning_and_recovery_are_log_events() {
     let trace = trace_of(&interrupted_cleaning("process-crash").to_string());
     let events = trace.events.iter().filter_map(|event| {
@@ -247,7 +326,13 @@ fn an_unclean_election_is_labelled() {
     });
     assert_in_order(
         &explanation(&trace_of(&plan.to_string())),
-        &["UNCLEAN ELECTION of broker 1", "VIOLATED permitted-loss"],
+        &[
+            "decides on an UNCLEAN ELECTION",
+            "elected=1",
+            "unclean_enabled=true",
+            "UNCLEAN ELECTION of broker 1",
+            "VIOLATED permitted-loss",
+        ],
     );
 }
 

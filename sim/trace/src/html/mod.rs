@@ -60,7 +60,7 @@ pub fn simulation_html(mut run: Value, violation: Option<&Violation>, trace: &Tr
         json!({
             "invariant": violation.invariant.name(),
             "rule": violation.invariant.rule(),
-            "message": violation.message,
+            "message": crate::prose(&violation.message),
             "at": violation.at,
             "subject": failure.focus.subject(),
             "focus": failure.focus,

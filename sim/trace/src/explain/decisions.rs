@@ -1,0 +1,95 @@
+//! Selects the decisions that touch the subject of a violation, by rules that hold for all of them.
+
+use std::collections::BTreeSet;
+
+use trialog_sim_base::Violation;
+
+use super::Selection;
+use super::transactions::numbers_after;
+use crate::decision::Decision;
+use crate::event::{Event, Kind, METADATA_LOG, topic_of};
+
+impl Selection<'_> {
+    pub(super) fn decisions(&mut self, violation: &Violation) {
+        let focus = self.focus;
+        let in_log = |event: &Event| event.concerns(&focus.partition);
+        self.last_decisions(12, &|event, _| {
+            focus.includes(event)
+                || (focus.transactional_id.is_some()
+                    && event.transactional_id == focus.transactional_id)
+                || (focus.topic.is_some()
+                    && event.partition.as_deref().map(topic_of) == focus.topic.as_deref())
+        });
+        if focus.group.is_some() {
+            self.last_decisions(3, &|event, _| in_log(event));
+            return;
+        }
+        let mut offsets = numbers_after(&violation.message, "offset");
+        offsets.extend(focus.offsets.into_iter().flatten());
+        self.last_decisions(8, &|event, decision| {
+            in_log(event) && offsets.iter().any(|offset| decision.affects(*offset))
+        });
+        let producers = numbers_after(&violation.message, "producer");
+        self.last_decisions(3, &|event, decision| {
+            in_log(event)
+                && decision.inputs.iter().any(|(name, value)| {
+                    *name == "producer" && producers.iter().any(|id| value == id)
+                })
+        });
+        let mut brokers = numbers_after(&violation.message, "broker");
+        brokers.extend(numbers_after(&violation.message, "node"));
+        if brokers.is_empty() && focus.partition != METADATA_LOG {
+            brokers = self.replicas();
+        }
+        self.last_decisions(3, &|_, decision| {
+            decision
+                .broker
+                .is_some_and(|id| brokers.contains(&id.into()))
+        });
+    }
+
+    /// Selects up to `count` matching decisions: each node's last of each action and reason, so that
+    /// a frequent decision does not hide a rare one.
+    pub(super) fn last_decisions(
+        &mut self,
+        count: usize,
+        matches: &dyn Fn(&Event, &Decision) -> bool,
+    ) {
+        let (mut of_nodes, mut actions) = (BTreeSet::new(), BTreeSet::new());
+        let (mut first, mut repeated) = (Vec::new(), Vec::new());
+        for (index, event) in self.events.iter().enumerate().skip(self.from).rev() {
+            if let Kind::Decision(decision) = &event.kind
+                && matches(event, decision)
+                && of_nodes.insert((event.node, decision.action, decision.reason))
+            {
+                if actions.insert(decision.action) {
+                    first.push(index);
+                } else {
+                    repeated.push(index);
+                }
+            }
+        }
+        self.selected
+            .extend(first.into_iter().chain(repeated).take(count));
+    }
+
+    /// The brokers of the affected partition, if it is replicated.
+    fn replicas(&self) -> BTreeSet<i64> {
+        let replicas = self
+            .events
+            .iter()
+            .rev()
+            .find_map(|event| match &event.kind {
+                Kind::Partition(change) if event.concerns(&self.focus.partition) => {
+                    Some(&change.now.replicas)
+                }
+                _ => None,
+            });
+        let replicas = replicas.filter(|replicas| replicas.len() > 1);
+        replicas
+            .into_iter()
+            .flatten()
+            .map(|id| i64::from(*id))
+            .collect()
+    }
+}
