@@ -166,6 +166,16 @@ impl Quorum {
             return self.save(cx, store);
         }
         let (leader, epoch, from) = (following.leader, self.state.epoch(), self.log.end());
+        if self.is_checking_epoch(cx) {
+            let (now, timeout) = (cx.now.mono, self.config.fetch_timeout);
+            if !self
+                .epoch_check
+                .try_finish(now, timeout, &self.membership, (epoch, leader))
+            {
+                self.seek_leader(cx, store);
+                return self.reschedule_fetch(self.search.next_at());
+            }
+        }
         if self.request_witness(cx, store) {
             return;
         }
@@ -185,6 +195,25 @@ impl Quorum {
         );
         let waiter = SentRequest::Fetch { epoch, from };
         self.send(cx, leader, request.into(), timeout, waiter);
+    }
+
+    /// Could this node have forgotten a vote in a later epoch? `epoch_check` has the rule.
+    pub(super) fn is_checking_epoch(&self, cx: &mut Cx) -> bool {
+        self.config.is_controller
+            && self.state.is_lacking()
+            && !self.epoch_check.is_over()
+            && !cx.mutants.has(Mutant::FetchAfterForgottenVote)
+    }
+
+    /// Moves the next Fetch, unless one is in flight.
+    pub(super) fn reschedule_fetch(&mut self, to: Instant) {
+        if let Role::Follower(Following {
+            fetching: Fetching::Due(at),
+            ..
+        }) = &mut self.role
+        {
+            *at = to;
+        }
     }
 
     /// A Fetch from the end of this node's log.

@@ -38,6 +38,7 @@ trialog_base::mutants! {
     VoteWithBlankDisk = 345,
     VoteUnverified = 397,
     FetchWhileTruncating = 580,
+    FetchAfterForgottenVote = 581,
 }
 
 trialog_base::marks! {

@@ -12,6 +12,7 @@ mod commits;
 mod config;
 mod contacts;
 mod divergence;
+mod epoch_check;
 mod fetch_snapshot;
 mod follower;
 mod history;
@@ -54,6 +55,7 @@ use applier::Applier;
 use changes::Addition;
 use contacts::Contacts;
 use divergence::Divergence;
+use epoch_check::EpochCheck;
 use local_log::LocalLog;
 use membership::Membership;
 use observer::Search;
@@ -183,6 +185,7 @@ pub struct Quorum {
     /// The snapshot that is being fetched from the leader.
     snapshot_fetch: Option<SnapshotFetch>,
     reports: VoterReports,
+    epoch_check: EpochCheck,
     divergence: Divergence,
     peers: Peers<SentRequest>,
     contacts: Contacts,
@@ -215,6 +218,7 @@ impl Quorum {
             snapshots: Snapshots::default(),
             snapshot_fetch: None,
             reports: VoterReports::default(),
+            epoch_check: EpochCheck::default(),
             divergence: Divergence::default(),
             peers,
             contacts: Contacts::default(),

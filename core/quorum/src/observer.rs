@@ -106,7 +106,11 @@ impl Quorum {
         nodes.remove(&self.config.node_id);
         for node in nodes {
             if Some(node) != self.leader() && self.search.in_flight.insert(node) {
-                let request = self.fetch_request(store, 0, 0);
+                let mut request = self.fetch_request(store, 0, 0);
+                if self.is_checking_epoch(cx) {
+                    // A leader rejects this epoch, so the request does not count as its support.
+                    request.topics[0].partitions[0].current_leader_epoch = 0;
+                }
                 self.send_when_saved(cx, node, request, SentRequest::Leader);
             }
         }
@@ -135,6 +139,10 @@ impl Quorum {
         if let Some(partition) = topic.and_then(|topic| topic.partitions.first()) {
             let current = &partition.current_leader;
             let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
+            if self.is_checking_epoch(cx) {
+                self.epoch_check.on_report(node, epoch);
+                self.reschedule_fetch(cx.now.mono);
+            }
             let address = address_in!(response, leader);
             if leader != NodeId::NONE
                 && self.on_leader_report(cx, store, node, (epoch, leader), address)

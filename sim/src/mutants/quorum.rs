@@ -67,6 +67,10 @@ bank! {
     /// then takes the end of that truncation for the end of the next one.
     FetchWhileTruncating: on quorum [Boundary, Unsynced, NodeInvariant],
 
+    /// A voter that has lost the record of its vote fetches from the leader that this vote deposed.
+    /// The two commit records that the new leader lacks.
+    FetchAfterForgottenVote: on quorum [Lost],
+
     /// A controller whose log ends below the leader's log start offset does not fetch the leader's snapshot, and never catches up.
     PassOverSnapshot: on 3 [Progress],
 

@@ -1,0 +1,53 @@
+//! Keeps a voter without a record of its votes from helping a deposed leader to commit.
+//!
+//! A vote is also a promise to fetch from no leader of an earlier epoch. Suppose that A leads epoch
+//! 3, B elects C in epoch 4, and B then loses that vote. If B fetched from A, the two would commit
+//! records that C lacks, and C's later epoch would win the next election.
+//!
+//! So B fetches only after every other voter has reported the leader's epoch as its own: a
+//! candidate that had B's vote would report a later one. A voter may stay down, so the check also
+//! ends when a deposed leader must have resigned for lack of fetches.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trialog_base::time::Instant;
+use trialog_wire::ids::{LeaderEpoch, NodeId};
+
+use super::membership::Membership;
+
+/// A deposed leader resigns within this many fetch timeouts.
+const RESIGNATION_TIMEOUTS: u32 = 2;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct EpochCheck {
+    started_at: Option<Instant>,
+    /// The last epoch that each node has reported to this process.
+    reported: BTreeMap<NodeId, LeaderEpoch>,
+    is_over: bool,
+}
+
+impl EpochCheck {
+    pub fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    pub fn on_report(&mut self, node: NodeId, epoch: LeaderEpoch) {
+        self.reported.insert(node, epoch);
+    }
+
+    /// Ends the check and returns true if this node may fetch from `leader`.
+    pub fn try_finish(
+        &mut self,
+        now: Instant,
+        fetch_timeout: Duration,
+        membership: &Membership,
+        (epoch, leader): (LeaderEpoch, NodeId),
+    ) -> bool {
+        let waited = now.since(*self.started_at.get_or_insert(now));
+        let mut others = membership.other_voters().into_iter().map(|voter| voter.id);
+        self.is_over = waited >= fetch_timeout * RESIGNATION_TIMEOUTS
+            || others.all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
+        self.is_over
+    }
+}
