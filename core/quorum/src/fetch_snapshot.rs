@@ -213,6 +213,7 @@ impl Quorum {
         request: &FetchSnapshotRequest,
     ) -> Result<ReadId, ErrorCode> {
         cx.wake(Trigger::Quorum);
+        self.check_quorum_after_pause(cx);
         let topic = request.topics.first();
         let requested = topic.and_then(|topic| topic.partitions.first());
         let requested = requested.ok_or(ErrorCode::INVALID_REQUEST)?;

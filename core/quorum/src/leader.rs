@@ -184,6 +184,17 @@ impl Quorum {
         }
     }
 
+    /// Timers run after the queued requests. So a leader that was paused checks first, or a request
+    /// could keep it in office for longer than `epoch_check` assumes.
+    pub(super) fn check_quorum_after_pause(&mut self, cx: &mut Cx) {
+        if let Role::Leader(leading) = &self.role
+            && !self.membership.is_alone()
+            && leading.check_at + self.config.fetch_timeout / 4 < cx.now.mono
+        {
+            self.check_quorum(cx);
+        }
+    }
+
     /// Resigns if a majority has not fetched recently. Otherwise sends BeginQuorumEpoch to the silent voters.
     pub(super) fn check_quorum(&mut self, cx: &mut Cx) {
         if self.membership.is_removed(self.log.high_watermark()) {

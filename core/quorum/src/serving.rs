@@ -40,6 +40,7 @@ impl Quorum {
         request: &FetchRequest,
     ) -> FetchOutcome {
         cx.wake(Trigger::Quorum);
+        self.check_quorum_after_pause(cx);
         let mut response = PartitionData {
             high_watermark: -1,
             current_leader: LeaderIdAndEpoch {

@@ -3,6 +3,7 @@
 use trialog_core::event::{CleanerEvent, Event as NodeEvent, GroupEvent, Level};
 use trialog_core::io::{DiskDone, Effect, Input, Token};
 use trialog_sim_base::disk::Disk;
+use trialog_sim_base::members::short_id;
 
 use crate::cleaning::Cleaning;
 use crate::event::{Event, Kind, Status};
@@ -56,7 +57,7 @@ pub fn effect(effect: &Effect) -> String {
     }
 }
 
-/// The trace event for what a node reports, unless its state, messages or decisions already show it.
+/// The trace event for what a node reports, unless its state or its messages already show it.
 pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
     let log_line = |message| Event::new(at, Some(node), Kind::Log { message });
     Some(match event {
@@ -108,7 +109,9 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
                 } => {
                     format!("completes the rebalance: generation={generation} members={members}")
                 }
-                GroupEvent::MemberEvicted { .. } => return None,
+                GroupEvent::MemberEvicted { member, reason } => {
+                    format!("evicts {}: {}", short_id(member), reason.name())
+                }
             })
         },
         _ => return None,

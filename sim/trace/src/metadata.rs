@@ -1,9 +1,10 @@
-//! Detects changes of the committed metadata, as soon as the first node applies them.
+//! Detects changes of the committed metadata, as soon as the first node applies them, and unclean elections before their commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{self, Image, Resource};
+use trialog_core::node::Node;
 
 use crate::event::{Change, Event, Kind, METADATA_LOG, Partition, topic_of};
 
@@ -104,6 +105,40 @@ impl Metadata {
                     before: before.map(partition),
                 };
                 push(id, index, Kind::Partition(Box::new(change)));
+            }
+        }
+    }
+}
+
+/// The image of one node's controller, which is ahead of the committed one while that controller is active.
+#[derive(Clone, Debug, Default)]
+pub struct Elections {
+    image: Image,
+}
+
+impl Elections {
+    /// Reports unclean elections when they are decided. A checker that rejects one ends the run before its commit.
+    pub fn observe(&mut self, at: u64, node: &Node, names: &Metadata, out: &mut Vec<Event>) {
+        let image = node.controller().image();
+        if image.offset == self.image.offset {
+            return;
+        }
+        let old = std::mem::replace(&mut self.image, image.clone());
+        if !node.quorum().is_leading() {
+            return;
+        }
+        for (id, index, now) in image.topics.partitions_after(None) {
+            if let Some(before) = old.topics.partition(id, index)
+                && before.leader_epoch < now.leader_epoch
+                && let Some(leader) = partition(now).unclean_leader(&partition(before))
+                && !before.last_known_elr.contains(&leader)
+            {
+                let message = format!(
+                    "the controller decides on an UNCLEAN ELECTION of broker {leader}, which is in neither the ISR {:?} nor the ELR {:?}",
+                    before.isr, before.elr
+                );
+                let event = Event::new(at, Some(node.config().node_id()), Kind::Log { message });
+                out.push(event.in_partition(&names.partition("", id, index)));
             }
         }
     }
