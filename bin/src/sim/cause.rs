@@ -19,7 +19,9 @@ impl Cause {
             .split_whitespace()
             .map(|word| word.trim_end_matches([',', ':', ';', '.']));
         let is_plain = |word: &&str| {
-            word.len() > 2 && word.chars().all(|c| c.is_ascii_alphabetic() || c == '_')
+            let is_letters = word.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
+            // The location distinguishes panics.
+            (word.len() > 2 && is_letters) || word.contains(".rs:")
         };
         let words = Vec::from_iter(words.filter(is_plain).take(WORDS));
         Cause(format!("{invariant}: {}", words.join(" ")))

@@ -54,10 +54,12 @@ pub struct Args {
 
 /// How often the summary is saved, and the progress is printed to a log.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
+/// A seed that runs for this long is taken for an endless loop.
+const SEED_TIMEOUT: Duration = Duration::from_secs(3600);
 /// So many first seeds make it unlikely that two soaks overlap, and every JSON reader keeps them exact.
 const FIRST_SEEDS: u64 = 1_000_000_000_000;
 
-/// The exit code is 1 after a failure, else 2 if a world has no seed that passed.
+/// The exit code is 1 after a failure, else 2 unless most of each world's seeds passed.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut worlds = World::value_variants().to_vec();
     worlds.retain(|world| args.worlds.is_empty() || args.worlds.contains(world));
@@ -83,6 +85,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     ));
     let outcome = soak.run_threads();
     soak.progress.finish_and_clear();
+    if outcome.is_ok() {
+        soak.tally().finish();
+    }
     let saved = soak.save_summary();
     let tally = soak.tally();
     if args.json {
@@ -118,6 +123,7 @@ impl Soak<'_> {
                 if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
                     last_checkpoint = Instant::now();
                     self.save_summary().inspect_err(stop)?;
+                    self.exit_if_stuck();
                     if self.progress.is_hidden() {
                         warn(format_args!(
                             "after {} min: {line}",
@@ -131,6 +137,17 @@ impl Soak<'_> {
                 .into_iter()
                 .try_for_each(|thread| thread.join().expect("a panic exits"))
         })
+    }
+
+    /// A thread in an endless loop cannot be stopped, so the process exits.
+    fn exit_if_stuck(&self) {
+        if let Some((world, seed)) = self.tally().stuck_seed(SEED_TIMEOUT) {
+            exit::say(format_args!(
+                "{world} seed {seed} has run for an hour; {} has the other results",
+                self.summary_path.display()
+            ));
+            std::process::exit(70);
+        }
     }
 
     fn run_seeds(&self) -> Result<(), Failure> {

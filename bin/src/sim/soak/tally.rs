@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -22,6 +22,9 @@ pub struct Tally {
     first_seed: u64,
     worlds: BTreeMap<World, Counts>,
     causes: BTreeMap<Cause, Failures>,
+    /// The seeds in progress, and when each started.
+    running: BTreeMap<(World, u64), Instant>,
+    is_finished: bool,
 }
 
 #[derive(Default)]
@@ -59,6 +62,8 @@ impl Tally {
                 .map(|world| (*world, Counts::default()))
                 .collect(),
             causes: BTreeMap::new(),
+            running: BTreeMap::new(),
+            is_finished: false,
         }
     }
 
@@ -82,7 +87,22 @@ impl Tally {
         });
         let (world, counts) = next.expect("a soak has a world");
         counts.started += 1;
-        (*world, self.first_seed.wrapping_add(counts.started - 1))
+        let run = (*world, self.first_seed.wrapping_add(counts.started - 1));
+        self.running.insert(run, Instant::now());
+        run
+    }
+
+    /// A seed that has run for at least `limit`.
+    pub fn stuck_seed(&self, limit: Duration) -> Option<(World, u64)> {
+        self.running
+            .iter()
+            .find(|(_, start)| start.elapsed() >= limit)
+            .map(|(run, _)| *run)
+    }
+
+    /// The soak has ended normally. Until then it cannot have passed.
+    pub fn finish(&mut self) {
+        self.is_finished = true;
     }
 
     /// Counts a finished seed. Returns the cause of its failure, if that is new.
@@ -93,6 +113,7 @@ impl Tally {
         outcome: &Outcome,
         time: Duration,
     ) -> Option<Cause> {
+        self.running.remove(&(world, seed));
         let counts = self.worlds.entry(world).or_default();
         counts.thread_time += time;
         match outcome {
@@ -125,7 +146,12 @@ impl Tally {
     pub fn verdict(&self) -> Verdict {
         if !self.causes.is_empty() {
             Verdict::Violated
-        } else if self.worlds.values().any(|counts| counts.passed == 0) {
+        } else if !self.is_finished
+            || self
+                .worlds
+                .values()
+                .any(|counts| counts.passed <= counts.inconclusive)
+        {
             Verdict::Inconclusive
         } else {
             Verdict::Passed
@@ -195,9 +221,15 @@ impl Tally {
                 "thread_ms": counts.thread_time.as_millis() as u64,
             })
         });
+        let running = self
+            .running
+            .keys()
+            .map(|(world, seed)| json!({"world": world.to_string(), "seed": seed}));
         json!({
             "release": RELEASE,
             "verdict": self.verdict().name(),
+            "finished": self.is_finished,
+            "running": Vec::from_iter(running),
             "first_seed": self.first_seed,
             "worlds": Vec::from_iter(worlds),
             "causes": Vec::from_iter(self.causes.values()),
@@ -237,6 +269,19 @@ mod tests {
             tally.progress(),
             "0 failures with 0 causes; seeds: 60 cluster, 1000 quorum"
         );
+    }
+
+    #[test]
+    fn only_a_finished_soak_with_mostly_conclusive_seeds_passes() {
+        let mut tally = Tally::new(&[World::Single], 7);
+        let (world, seed) = tally.start_seed();
+        assert_eq!(tally.stuck_seed(Duration::ZERO), Some((world, 7)));
+        tally.add(world, seed, &Outcome::Passed, Duration::ZERO);
+        assert_eq!(tally.stuck_seed(Duration::ZERO), None);
+        assert_eq!(tally.verdict(), Verdict::Inconclusive);
+        tally.finish();
         assert_eq!(tally.verdict(), Verdict::Passed);
+        tally.add(world, 8, &Outcome::Inconclusive, Duration::ZERO);
+        assert_eq!(tally.verdict(), Verdict::Inconclusive);
     }
 }

@@ -76,7 +76,15 @@ impl World {
         };
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));
         let source = Source::of_nodes(nodes, Vec::from_iter(overrides), mutant);
-        let Loaded { plan, replay, .. } = source.planner()?.draw(seed)?;
+        let planner = source.planner()?;
+        let Loaded { plan, replay, .. } = match pool::caught(|| planner.draw(seed)) {
+            Ok(loaded) => loaded?,
+            Err(panic) => {
+                let replay =
+                    format!("trialog sim soak --for 0s --worlds {self} --first-seed {seed}");
+                return Ok(panicked(panic, replay));
+            }
+        };
         let report = match pool::caught(|| trialog_sim::run_plan(&plan)) {
             Ok(report) => report,
             Err(panic) => return Ok(panicked(panic, replay)),
