@@ -17,8 +17,11 @@ use trialog_sim_model::{Model, NodeView};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flushes {
     /// For each replica in a leader epoch: a time, and its high watermark at that time.
-    unflushed: BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>,
+    unflushed: BTreeMap<Key, (u64, i64)>,
 }
+
+/// The last field is the flush limits and how often the topic was altered: a change starts anew.
+type Key = (MachineId, LogId, LeaderEpoch, (u32, u32, u64));
 
 impl Check for Flushes {
     fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
@@ -43,6 +46,7 @@ impl Flushes {
                 node_view.machine,
                 replica.log,
                 replica.assignment().leader_epoch,
+                (ms, records, model.topics.admin.altered(replica.topic_id)),
             );
             let now = (model.now, replica.high_watermark().0);
             let (since, end) = *self.unflushed.entry(key).or_insert(now);

@@ -4,6 +4,7 @@
 //! Owns the time since which the first segment of each log has been due for deletion.
 
 use std::collections::BTreeMap;
+use trialog_sim_model::exemptions::Exemption;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
@@ -71,7 +72,13 @@ impl Check for Retention {
 }
 
 impl Expired {
-    fn deletion(&self, machine: MachineId, dir: &str, checks: Checks, model: &Model) -> Obligation {
+    fn deletion(
+        &self,
+        machine: MachineId,
+        dir: &str,
+        checks: Checks,
+        model: &mut Model,
+    ) -> Obligation {
         let mut deletion = Debtor::Cluster
             .owes_since(self.since)
             .within(checks.initial_delay)
@@ -83,10 +90,15 @@ impl Expired {
         // A replica first looks for the segment's copy, and replaces a lost one, which takes
         // commits of the remote metadata.
         if self.base < model.tiers.copied_end(dir) {
-            deletion = deletion.needing_store().excused_until(
+            deletion = deletion.needing_store();
+            let was_overdue = model.overdue(deletion).is_some();
+            deletion = deletion.excused_until(
                 model.tiers.metadata_backlog_at,
                 "a backlog of remote metadata",
             );
+            if was_overdue && model.overdue(deletion).is_none() {
+                model.exempt(Exemption::RemoteMetadataBacklog);
+            }
         }
         deletion
     }
@@ -129,9 +141,8 @@ impl Retention {
                 expired.cleaning = known.cleaning;
             }
             due.insert(dir.clone(), expired);
-            if let Some(overdue) =
-                model.overdue(expired.deletion(node_view.machine, dir, checks, model))
-            {
+            let deletion = expired.deletion(node_view.machine, dir, checks, model);
+            if let Some(overdue) = model.overdue(deletion) {
                 let (node, base) = (node_view.machine + 1, expired.base);
                 model.violate_of(
                     model.topics.subject_of_dir(dir, None),
@@ -186,8 +197,17 @@ impl Retention {
         if is_tiered {
             let view = node_view.node()?.store().view(replica?.log)?;
             awaits_checkpoint = *end <= view.log_start.0;
+            let brokers = [
+                Resource::broker(node_view.node()?.config().node_id()),
+                Resource::all_brokers(),
+            ];
+            let dynamic = |name: &str| {
+                let mut levels = brokers.iter().map(|level| node_view.image.config(level));
+                levels.find_map(|level| level.get(&format!("log.{name}"))?.parse().ok())
+            };
             let local = |name: &str| {
                 value(name)
+                    .or_else(|| dynamic(name))
                     .or_else(|| model.topics.default_of(name)?.parse().ok())
                     .filter(|limit| *limit != -2)
             };

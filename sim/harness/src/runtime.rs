@@ -14,6 +14,7 @@ use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_base::{Invariant, Subject, Violation};
+use trialog_sim_trace::decision_line;
 
 use crate::{Checked, Detail, Plan, Report};
 
@@ -79,8 +80,15 @@ impl Runtime {
             wall: WallMs(WALL_START_MS + (self.now.0 / MILLISECOND) as i64),
         };
         let mut out = Effects::default();
+        if self.detail.is_some() {
+            out.decisions.enable();
+        }
         let mut cx = Cx::new(now, &mut out, &self.rng, &mut self.mutants);
-        let result = catch_panic("the node", || call(&mut cx))?;
+        let result = catch_panic("the node", || call(&mut cx));
+        for decision in out.decisions.take() {
+            self.note(format_args!("    {}", decision_line(decision)));
+        }
+        let result = result?;
         for event in out.events {
             if let Event::Mark(mark) = event {
                 *self.marks.entry(mark).or_default() += 1;

@@ -17,6 +17,7 @@ use trialog_sim_base::choice::{Choices, Draws};
 use trialog_sim_base::disk::{self, Disk, OpId, PowerLoss};
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_harness::catch_panic;
+use trialog_sim_trace::decision_line;
 
 use crate::Checked;
 use crate::setup::Setup;
@@ -147,12 +148,19 @@ impl Process {
     /// Calls the store, and takes its effects.
     pub fn call<T>(&mut self, call: impl FnOnce(&mut LogStore, &mut Cx<'_>) -> T) -> Checked<T> {
         let mut out = Effects::default();
+        if self.trace.is_enabled() {
+            out.decisions.enable();
+        }
         let mut cx = Cx::new(self.now, &mut out, &self.rng, &mut self.mutants);
         let result = catch_panic("the store", || {
             let result = call(&mut self.store, &mut cx);
             self.store.submit(&mut cx);
             result
-        })?;
+        });
+        for decision in out.decisions.take() {
+            self.trace.note(|| format!("  {}", decision_line(decision)));
+        }
+        let result = result?;
         self.take_effects(out)?;
         Ok(result)
     }

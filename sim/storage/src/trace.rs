@@ -25,6 +25,10 @@ impl Trace {
         (self.is_enabled, self.shows_disk) = (true, shows_disk);
     }
 
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         if self.is_enabled {
             self.lines.push((line(), false));

@@ -85,6 +85,19 @@ impl fmt::Display for Decision {
     }
 }
 
+/// A decision and its subject, for a trace that consists of plain lines.
+#[must_use]
+pub fn decision_line(reported: reported::Decision) -> String {
+    let event = Decision::event(0, 0, reported);
+    let Kind::Decision(decision) = &event.kind else {
+        unreachable!("the event is a decision")
+    };
+    match event.partition.or(event.group).or(event.transactional_id) {
+        Some(subject) => format!("{subject}: {decision}"),
+        None => decision.to_string(),
+    }
+}
+
 fn json(value: reported::Value) -> Value {
     match value {
         reported::Value::Absent => Value::Null,

@@ -31,6 +31,7 @@ mod wire;
 
 pub use trialog_sim_base::text::printable;
 
+pub use decision::decision_line;
 pub use event::{Event, Kind, Rank, Status};
 pub use explain::Trace;
 pub use filter::Filter;

@@ -19,7 +19,7 @@ use crate::files::Files;
 use crate::groups::Groups;
 use crate::io;
 use crate::messages::{Connections, Frame, InTransit};
-use crate::metadata::Metadata;
+use crate::metadata::{Elections, Metadata};
 use crate::recovery::Recoveries;
 use crate::replicas::Replicas;
 use crate::text::SLOW;
@@ -58,6 +58,7 @@ struct Process {
     connections: Connections,
     replicas: Replicas,
     groups: Groups,
+    elections: Elections,
     files: Files,
     cleaner: Cleaner,
     recoveries: Recoveries,
@@ -237,6 +238,8 @@ impl Tracer {
             );
             self.push(Event::new(at, Some(id), Kind::Settings { properties }));
         }
+        let elections = &mut self.processes.entry(id).or_default().elections;
+        elections.observe(at, node, &self.metadata, &mut self.events);
         self.metadata.observe(at, node.image(), &mut self.events);
         for event in &out.events {
             self.io(at, Some(id), || format!("   {event:?}"));

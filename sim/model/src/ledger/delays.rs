@@ -110,9 +110,8 @@ impl Delays {
     }
 
     /// How much of `time` only ordinary operations were in flight, up to so many `chains` of them.
-    pub fn latency(&self, time: Range<u64>, chains: Option<u64>) -> u64 {
-        let max = chains.map_or(u64::MAX, |chains| chains * self.chain);
-        (self.all.length_in(&time) - self.faults(time)).min(max)
+    pub fn latency(&self, time: Range<u64>, chains: u64) -> u64 {
+        (self.all.length_in(&time) - self.faults(time)).min(chains * self.chain)
     }
 
     fn add_fault(&mut self, time: &Range<u64>) {

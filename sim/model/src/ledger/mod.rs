@@ -28,6 +28,9 @@ pub use delays::Delay;
 use delays::Delays;
 pub use obligation::{Debtor, Obligation};
 
+/// A woken fetch may first read several partitions, one after the other.
+const WAKEUP_CHAINS: u64 = 4;
+
 /// The delays that the environment has injected so far. All times are in nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
@@ -127,11 +130,11 @@ impl Ledger {
         let mut excused = Excused::default();
         for (at, delays) in self.machines.iter().enumerate() {
             let (faults, chains) = match obligation.debtor {
-                Debtor::Wakeup(node) if node == at => (delays.faults(from..to), None),
-                Debtor::Node(node) if node == at => (delays.faults(from..to), Some(1)),
+                Debtor::Wakeup(node) if node == at => (delays.faults(from..to), WAKEUP_CHAINS),
+                Debtor::Node(node) if node == at => (delays.faults(from..to), 1),
                 Debtor::Timer(_) | Debtor::Wakeup(_) | Debtor::Node(_) => continue,
-                Debtor::Cluster => (0, Some(1)),
-                Debtor::Survivors { chains } => (delays.slowness(from..to, chains), Some(chains)),
+                Debtor::Cluster => (0, 1),
+                Debtor::Survivors { chains } => (delays.slowness(from..to, chains), chains),
             };
             excused.faults += faults;
             excused.latency += delays.latency(from..to, chains);

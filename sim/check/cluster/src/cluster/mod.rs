@@ -210,13 +210,13 @@ impl ClusterChecker {
         if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
             && let Some(process) = self.processes.get_mut(&at)
         {
-            for exemption in process.controller.take_exemptions() {
-                model.exempt(exemption);
-            }
             match process.throttles.leader_has_credit_since(cx) {
                 Some(since) => model.leader_credit_since.insert(at, since),
                 None => model.leader_credit_since.remove(&at),
             };
+            for exemption in process.controller.take_exemptions() {
+                model.exempt(exemption);
+            }
         }
     }
 
