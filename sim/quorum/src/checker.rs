@@ -38,6 +38,8 @@ pub struct Checker {
     votes: BTreeMap<(LeaderEpoch, ReplicaKey), NodeId>,
     /// Each running node's log is compared up to this high watermark.
     high_watermarks: BTreeMap<NodeId, Offset>,
+    /// The epoch that each node led after its previous step. One step can commit and then resign.
+    led_epochs: BTreeMap<NodeId, LeaderEpoch>,
 }
 
 impl Checker {
@@ -58,6 +60,7 @@ impl Checker {
 
     pub fn on_crash(&mut self, node: NodeId) {
         self.high_watermarks.remove(&node);
+        self.led_epochs.remove(&node);
     }
 
     /// A response that grants a vote leaves the node of `log`.
@@ -112,6 +115,11 @@ impl Checker {
             self.check_voter_change(quorum)?;
         }
         self.check_high_watermark(quorum, log, disks)?;
+        if quorum.is_leading() {
+            self.led_epochs.insert(log.key().id, quorum.epoch());
+        } else {
+            self.led_epochs.remove(&log.key().id);
+        }
         self.check_image(process)
     }
 
@@ -256,7 +264,7 @@ impl Checker {
         let (node, epoch, offset) = (quorum.replica_key().id, quorum.epoch(), batch.base);
         // The log of the only voter is committed as soon as it is synced.
         require!(
-            quorum.is_alone() || quorum.is_leading(),
+            quorum.is_alone() || quorum.is_leading() || self.led_epochs.get(&node) == Some(&epoch),
             InconsistentOffset,
             "node {node} takes offset {offset} for committed, but no leader has committed it"
         );
