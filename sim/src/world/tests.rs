@@ -199,7 +199,8 @@ fn clients_must_finish_in_time() {
         world.env.stage = Stage::Drain {
             since: world.env.now,
         };
-        world.env.now += if late { 62 * SECOND } else { 60 * SECOND };
+        // The default group session of 45 s adds 78 s to the minute.
+        world.env.now += if late { 140 * SECOND } else { 138 * SECOND };
         world.env.host.checker.at(world.env.now);
         world
             .env

@@ -295,6 +295,13 @@ fn goes_offline_and_rotates(mutants: Mutants) {
         assert!(world.marked(Mark::FrontierRotated));
         for power in [true, false] {
             world.crash(power);
+            // A length marker would prove the sync too.
+            for marker in files(&world, "")
+                .iter()
+                .filter(|name| name.contains(".length-"))
+            {
+                world.disk.remove("t-0", &marker["t-0/".len()..]);
+            }
             world.events.clear();
             world.start();
             let id = world.find("t");

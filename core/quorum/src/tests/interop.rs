@@ -12,6 +12,7 @@ fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
     world.with(|quorum, cx, store| {
         quorum.log.open(LOG_ID);
         quorum.phase = Phase::Voting;
+        quorum.epoch_check.on_report(NodeId(3), LeaderEpoch(1));
         quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
     });
     let log = bytes(LOG);

@@ -300,7 +300,7 @@ fn a_woken_fetch_may_wait_only_for_the_disk_of_its_node() {
         node.conn = CONN;
         node.checker.ledger.record(
             machine,
-            Delay::Latency,
+            Delay::Slowness,
             200 * MILLISECOND,
             read_ms * MILLISECOND,
         );

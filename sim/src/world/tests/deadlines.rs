@@ -53,6 +53,8 @@ fn a_node_that_is_always_busy_becomes_overdue() {
     let ledger = ledger_with(&[(Delay::Latency, 0, 1000), (Delay::Pause, 2, 1)]);
     let response = Debtor::Node(0).owes_since(SECOND);
     assert_eq!(last_permitted_ms(&ledger, response), Some(4053));
+    let wakeup = Debtor::Wakeup(0).owes_since(SECOND);
+    assert_eq!(last_permitted_ms(&ledger, wakeup), Some(1030 + 4 * 53));
     assert_eq!(
         ledger
             .overdue(response, 5 * SECOND)
@@ -65,8 +67,8 @@ fn a_node_that_is_always_busy_becomes_overdue() {
 
 #[test]
 fn the_wait_of_a_client_on_a_dead_connection_does_not_count() {
-    // After a crash, the client gets a reset.
-    for (fault, alarm) in [(Fault::PowerCut, 109), (Fault::ProcessCrash, 62)] {
+    // After a crash, the client gets a reset. The limit is 139 s with the default group session.
+    for (fault, alarm) in [(Fault::PowerCut, 47 + 140), (Fault::ProcessCrash, 140)] {
         let mut world = started();
         world.fault(&[0], fault, PowerLoss::Drawn);
         let since = world.env.now;
