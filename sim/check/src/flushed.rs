@@ -20,7 +20,7 @@ pub(crate) struct Flushes {
     unflushed: BTreeMap<Key, (u64, i64)>,
 }
 
-/// The last field is the flush limits and how often the topic was altered: a change starts anew.
+/// The last field is the flush limits and how often the topic was altered: a change resets it.
 type Key = (MachineId, LogId, LeaderEpoch, (u32, u32, u64));
 
 impl Check for Flushes {

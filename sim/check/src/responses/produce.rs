@@ -129,8 +129,17 @@ impl Responses {
                 self.check_commit_is_not_overdue(request, log, node_view, model);
             }
         }
-        if let Some((ready, (log, base))) = ready.zip(last)
-            && let response = Debtor::Node(request.machine).owes_since(ready)
+        let response = ready.map(|ready| Debtor::Node(request.machine).owes_since(ready));
+        // A retry waits for its own verification, even if another attempt has been committed
+        // (Kafka's `ReplicaManager.handleProduceAppend`).
+        let response = response.map(|response| {
+            if produce.is_transactional {
+                response.needing_peers()
+            } else {
+                response
+            }
+        });
+        if let Some((response, (log, base))) = response.zip(last)
             && let Some(overdue) = model.overdue(self.once_unblocked(request, response))
         {
             let message = format!(

@@ -11,7 +11,7 @@ use trialog_core::object::ObjectDone;
 use trialog_core::wire::batch::BatchHeader;
 
 use super::{
-    COPY_FINISHED, Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of,
+    COPY_STARTED, Process, Segment, TieredModel, covered_end, has_epoch, key_of, objects_of,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -96,17 +96,6 @@ impl TieredModel {
         }
     }
 
-    /// Whether a copy is finished, or the node has yet to replay its deletion. A leader may delete
-    /// a duplicate just as it finishes, after it has found another copy.
-    fn is_finished_for(&self, node: &Node, segment: &Segment) -> bool {
-        segment.state == COPY_FINISHED
-            || node.remote().is_some_and(|remote| {
-                remote.segment_states().any(|(id, state)| {
-                    state == COPY_FINISHED && self.names.get(&id) == Some(&segment.name)
-                })
-            })
-    }
-
     /// A retained offset that the replica has just deleted without having found its copy.
     pub(super) fn unverified_deletion(
         &mut self,
@@ -120,9 +109,11 @@ impl TieredModel {
         let found = self.copies_of(key_of(view)).filter(|segment| {
             start < segment.offsets.end
                 && self.verifications.has_found(process, segment)
-                && self.is_finished_for(node, segment)
+                && segment.state != COPY_STARTED
         });
-        // The copies that stay must have been found too, if only by the leader.
+        // A leader may delete a duplicate just as it finishes, after it has found another copy. So
+        // the copies that stay must have been found too, if only by the leader. Kafka looks for none
+        // (`UnifiedLog.isSegmentEligibleForDeletion`).
         let staying = self
             .finished(key_of(view))
             .filter(|segment| start < segment.offsets.end && self.verifications.was_found(segment));
