@@ -96,7 +96,15 @@ impl RemoteCache {
     }
 
     /// Adds a block. To stay within `bytes_max`, evicts the blocks that were read, and then the others, oldest first.
-    pub fn insert(&mut self, now: Instant, log: LogId, block: RemoteBlock, bytes_max: u64) {
+    pub fn insert(&mut self, now: Instant, log: LogId, mut block: RemoteBlock, bytes_max: u64) {
+        // The copies of different replicas overlap. If the read-ahead 28..60 replaced the block
+        // 0..45, a reader that returns later would load both again without end.
+        while let Some(old) = self.block(log, block.offsets.start) {
+            block.offsets.start = old.offsets.end;
+        }
+        if block.offsets.is_empty() {
+            return;
+        }
         let Range { start, end } = block.offsets;
         self.blocks
             .retain(|key, old| key.0 != log || key.1 <= start || end <= old.block.offsets.start);
@@ -226,5 +234,29 @@ impl RemoteCache {
             .iter()
             .filter(move |entry| entry.last >= from && entry.first < below);
         Some(overlapping.map(|entry| (entry.producer, entry.first)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overlapping_read_ahead_keeps_the_block_of_its_reader() {
+        let (mut cache, log) = (RemoteCache::default(), LogId(0));
+        for (start, end) in [(0, 45), (28, 60), (30, 50)] {
+            let block = RemoteBlock {
+                offsets: Offset(start)..Offset(end),
+                bytes: Bytes::new(),
+                batches: Vec::new(),
+                aborted: Vec::new(),
+            };
+            cache.insert(Instant(0), log, block, u64::MAX);
+        }
+        let end_at = |offset| Some(cache.block(log, Offset(offset))?.offsets.end.0);
+        assert_eq!(
+            [0, 44, 45, 60].map(end_at),
+            [Some(45), Some(45), Some(60), None]
+        );
     }
 }
