@@ -80,9 +80,13 @@ impl Check for SingleNode {
             log.end = view.end.0;
             // A deleted topic must not void the offsets of the next one with its name.
             if change.before.is_none() {
-                let name = log.name.clone();
+                let is_namesake = |log: &Progress| {
+                    log.name
+                        .rsplit_once('-')
+                        .is_some_and(|(topic, _)| topic == &*replica.topic)
+                };
                 self.logs
-                    .retain(|other, log| *other == key || log.name != name);
+                    .retain(|other, log| other.0 == key.0 || !is_namesake(log));
             }
         }
     }
