@@ -4,22 +4,27 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use regex::bytes::{Regex, RegexBuilder};
 use trialog_chaos::faults::Kind;
 use trialog_chaos::rule::IdField;
 use trialog_chaos::verdict::KINDS;
 use trialog_sim::hosted::Topic;
 
 use crate::properties::Override;
-use crate::sim::{self, Span};
+use crate::sim::{self, Seeds, Span};
+use crate::tools::rate;
 
 const CLUSTER: &str = "The cluster";
 const APPLICATION: &str = "The application";
+const CONTAINERS: &str = "Instances in containers";
 const VERDICT: &str = "The verdict";
 
 /// The arguments of `trialog chaos`.
-#[derive(clap::Args)]
-#[command(group = clap::ArgGroup::new("sink").args(["output", "processed"]).requires("input"))]
-#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "feed"]).multiple(true))]
+#[derive(Clone, clap::Args)]
+#[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
+#[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("output_use").args(["input", "ordered", "unique"]).multiple(true))]
 pub struct Args {
     /// The application. It gets KAFKA_BOOTSTRAP_SERVERS, which also replaces {bootstrap} in its arguments. Without one, the cluster runs until Ctrl-C.
     #[arg(last = true)]
@@ -27,9 +32,21 @@ pub struct Args {
     /// Fixes the faults, but not the application's timing. Default: that of the plan, or a random one.
     #[arg(long)]
     pub seed: Option<u64>,
+    /// Run these seeds side by side, such as 1..8. Each has its own cluster and working folder, and its number in TRIALOG_SEED.
+    #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "port"], requires = "application")]
+    pub seeds: Option<Seeds>,
+    /// How many of those run at once. Default: four for each core.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "seeds", conflicts_with_all = ["seed", "port"])]
+    pub jobs: Option<u16>,
+    /// The one of --seeds that this process runs.
+    #[arg(long, hide = true, requires = "seeds")]
+    pub worker: Option<u64>,
     /// How long faults are injected, from the application's first write or fetch. Default: 60s, or until Ctrl-C without a command.
     #[arg(long, value_name = "TIME")]
     pub duration: Option<Span>,
+    /// Continue after --duration until each fault has hit each kind of request that it applies to. The run is inconclusive if that takes longer than LIMIT, by default 10m.
+    #[arg(long, value_name = "LIMIT", num_args = 0..=1, default_missing_value = "10m")]
+    pub until_covered: Option<Span>,
     /// Inject only these kinds or families of fault, separated by commas. An unknown name lists them.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = Kind::select)]
     pub faults: Vec<BTreeSet<Kind>>,
@@ -55,43 +72,72 @@ pub struct Args {
     /// The port of the first broker; the others follow it. Default: any free ports.
     #[arg(long, default_value_t = 0, hide_default_value = true, help_heading = CLUSTER)]
     pub port: u16,
-    /// The address to listen on. The brokers have no authentication.
+    /// The address to listen on. Without --sasl-user, the brokers accept every client.
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", help_heading = CLUSTER)]
     pub bind: IpAddr,
     /// The host that the brokers advertise, for clients in containers. Default: the address of --bind.
     #[arg(long, value_name = "HOST", value_parser = host, help_heading = CLUSTER)]
     advertise: Option<String>,
+    /// The clients' security.protocol. With TLS they must trust the PEM file in TRIALOG_CA_FILE, which also replaces {ca} in the command.
+    #[arg(long, value_name = "PROTOCOL", value_parser = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"], ignore_case = true, default_value = "PLAINTEXT", help_heading = CLUSTER)]
+    pub security_protocol: String,
+    /// A user for PLAIN and SCRAM. Repeatable. Without one, PLAIN and OAUTHBEARER accept any credentials.
+    #[arg(long, value_name = "NAME:PASSWORD", env = "TRIALOG_SASL_USER", hide_env_values = true, help_heading = CLUSTER)]
+    pub sasl_user: Vec<String>,
+    /// The bytes a second that all clients together can send. Until the first fault, it is at most 512KiB.
+    #[arg(long, value_name = "BYTES", default_value = "32MB", value_parser = bytes, help_heading = CLUSTER)]
+    pub bandwidth: u64,
+    /// End as inconclusive when the clusters, whose disks are in memory, use this much. Default: half of the machine's memory.
+    #[arg(long, value_name = "BYTES", value_parser = bytes, help_heading = CLUSTER)]
+    pub memory: Option<u64>,
 
     /// Run this many copies. Each gets its number, from 1, in TRIALOG_INSTANCE.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64), requires = "command", help_heading = APPLICATION)]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64), requires = "application", help_heading = APPLICATION)]
     pub instances: u8,
     /// Also kill, pause or restart the instances. Separate several with commas.
     #[arg(long, value_name = "HOW", value_delimiter = ',', value_parser = ["kill", "pause", "restart"], help_heading = APPLICATION)]
     pub disrupt: Vec<String>,
     /// Start an instance again when it fails, as a supervisor would. Otherwise that fails the run.
-    #[arg(long, requires = "command", help_heading = APPLICATION)]
+    #[arg(long, requires = "application", help_heading = APPLICATION)]
     pub restart: bool,
     /// Wait until the command ends, as for a test suite. Otherwise it gets SIGTERM once it has caught up.
-    #[arg(long, requires = "command", help_heading = APPLICATION)]
+    #[arg(long, requires = "application", help_heading = APPLICATION)]
     pub wait: bool,
     /// How long the command may take until its first write or fetch.
-    #[arg(long, value_name = "TIME", default_value = "2m", requires = "command", help_heading = APPLICATION)]
+    #[arg(long, value_name = "TIME", default_value = "2m", requires = "application", help_heading = APPLICATION)]
     pub startup: Span,
     /// How long the application may take to catch up after the faults.
     #[arg(long, value_name = "TIME", default_value = "90s", help_heading = APPLICATION)]
     pub recovery: Span,
+    #[command(flatten)]
+    pub commands: InstanceCommands,
 
     /// The topic that the application consumes.
     #[arg(long, value_name = "TOPIC", requires = "input_use", help_heading = VERDICT)]
     pub input: Option<String>,
-    /// Every record of the input must reach this topic.
-    #[arg(long, value_name = "TOPIC", help_heading = VERDICT)]
-    pub output: Option<String>,
+    /// Every record of the input must reach this topic, or one of several, such as invoices,dead-letters.
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "output_use", help_heading = VERDICT)]
+    pub output: Vec<String>,
     /// The application must append the id of every input record to this file, one on each line.
-    #[arg(long, value_name = "FILE", help_heading = VERDICT)]
+    #[arg(long, value_name = "FILE", requires = "input", help_heading = VERDICT)]
     pub processed: Option<PathBuf>,
+    /// A shell command that prints all processed ids, one on each line, such as a database query. It runs several times.
+    #[arg(long, value_name = "COMMAND", requires = "input", conflicts_with = "processed", help_heading = VERDICT)]
+    pub processed_command: Option<String>,
+    /// Every record must reach each of the outputs, not just one.
+    #[arg(long, requires_all = ["input", "output"], help_heading = VERDICT)]
+    pub fan_out: bool,
+    /// An input record needs no result if this regular expression matches in its value.
+    #[arg(long, value_name = "REGEX", value_parser = pattern, requires_all = ["input", "sink"], help_heading = VERDICT)]
+    pub may_drop: Option<Regex>,
+    /// The results of each key must have the order of the input. Without --input, the last numbers in their ids must rise.
+    #[arg(long, requires = "sink", help_heading = VERDICT)]
+    pub ordered: bool,
+    /// No output topic may have an id twice.
+    #[arg(long, requires = "output", help_heading = VERDICT)]
+    pub unique: bool,
     /// How often each record must get there.
-    #[arg(long, value_parser = ["at-least-once", "exactly-once"], default_value = "at-least-once", requires = "sink", help_heading = VERDICT)]
+    #[arg(long, value_parser = ["at-least-once", "exactly-once"], default_value = "at-least-once", requires_all = ["input", "sink"], help_heading = VERDICT)]
     pub expect: String,
     /// The id of a record: key, value or header:NAME.
     #[arg(long = "match", value_name = "FIELD", default_value = "key", requires = "sink", help_heading = VERDICT)]
@@ -102,6 +148,15 @@ pub struct Args {
     /// The value of those records, in which {id} stands for their number.
     #[arg(long, value_name = "TEXT", default_value = "{id}", requires = "feed", help_heading = VERDICT)]
     pub feed_value: String,
+    /// Those records share this many keys, from key-1 on.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000), requires = "feed", help_heading = VERDICT)]
+    pub feed_keys: Option<u32>,
+    /// Feed the records of this file instead. Each line is a JSON object with key or key_base64, value or value_base64, and headers.
+    #[arg(long, value_name = "FILE", requires = "feed", conflicts_with_all = ["feed_value", "feed_keys"], help_heading = VERDICT)]
+    pub feed_file: Option<PathBuf>,
+    /// Feed the records that this shell command prints, in the same format.
+    #[arg(long, value_name = "COMMAND", requires = "feed", conflicts_with_all = ["feed_value", "feed_keys", "feed_file"], help_heading = VERDICT)]
+    pub feed_command: Option<String>,
     /// Report these kinds of finding without failing.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = KINDS, help_heading = VERDICT)]
     pub allow: Vec<String>,
@@ -114,6 +169,29 @@ pub struct Args {
     /// Print the result as one JSON object. The command's output then goes to stderr.
     #[arg(long, help_heading = VERDICT)]
     pub json: bool,
+    /// Also write the result as JUnit XML, with a test case for each seed.
+    #[arg(long, value_name = "FILE", help_heading = VERDICT)]
+    pub junit: Option<PathBuf>,
+}
+
+// Shell commands that take the place of the application's command and of signals.
+#[derive(Clone, clap::Args)]
+pub struct InstanceCommands {
+    /// A shell command that starts an instance, in place of the application's command. It may return at once. All these commands get the instance's variables.
+    #[arg(long, value_name = "COMMAND", requires = "kill_command", conflicts_with = "wait", help_heading = CONTAINERS)]
+    pub start_command: Option<String>,
+    /// Kills the instance, and returns when it can be started again.
+    #[arg(long, value_name = "COMMAND", requires = "start_command", conflicts_with = "command", help_heading = CONTAINERS)]
+    pub kill_command: Option<String>,
+    /// Stops it gracefully, likewise. Without this, it is killed at the end.
+    #[arg(long, value_name = "COMMAND", requires = "start_command", conflicts_with = "command", help_heading = CONTAINERS)]
+    pub stop_command: Option<String>,
+    /// Pauses it.
+    #[arg(long, value_name = "COMMAND", requires_all = ["start_command", "resume_command"], conflicts_with = "command", help_heading = CONTAINERS)]
+    pub pause_command: Option<String>,
+    /// Ends its pause.
+    #[arg(long, value_name = "COMMAND", requires = "pause_command", conflicts_with = "command", help_heading = CONTAINERS)]
+    pub resume_command: Option<String>,
 }
 
 impl Args {
@@ -125,6 +203,20 @@ impl Args {
         };
         self.advertise.clone().unwrap_or(default)
     }
+}
+
+fn bytes(text: &str) -> Result<u64, &'static str> {
+    rate::bytes(text)
+        .filter(|bytes| *bytes >= 10_000)
+        .ok_or("expected at least 10kB, such as 20MB or 4GiB")
+}
+
+/// Values may be binary, so the pattern matches bytes.
+fn pattern(text: &str) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(text)
+        .unicode(false)
+        .dot_matches_new_line(true)
+        .build()
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

@@ -1,6 +1,6 @@
 //! The event loop: paces the cluster by the wall clock, and connects it to the sockets and the processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,21 @@ use trialog_core::ids::ConnId;
 
 use super::args::Args;
 use super::instances::Instances;
+use super::load::Load;
 use super::processed::ProcessedFile;
+use super::query::Query;
+use super::security::{Channel, Security, Traffic};
 use super::sockets::{Change, SocketEvent};
 use crate::exit::{self, Failure};
 use crate::sim::saved_run::RunRecorder;
 
 /// The cluster's events are microseconds apart. Running them in groups saves wake-ups.
 const SLEEP_MIN: Duration = Duration::from_millis(2);
+/// The cluster's clock advances by at most this much at once. Time in which the machine did not
+/// run the cluster must count neither against the application nor towards a fault.
+const STEP_MAX: Duration = Duration::from_millis(250);
+/// So many different reasons for rejected connections are reported.
+const REJECTIONS_MAX: usize = 5;
 const SUPERVISION_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the sockets of an application that has ended may take to deliver its last requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,14 +40,32 @@ impl From<SocketEvent> for Event {
     }
 }
 
+/// What only the driver knows about a run.
+pub struct Observations {
+    /// The failure of the application's command.
+    pub failure: Option<String>,
+    /// The reasons for which the run cannot pass.
+    pub lacking: Vec<String>,
+    /// Why TLS or SASL rejected connections.
+    pub rejections: BTreeSet<String>,
+}
+
 pub struct Driver<'a> {
     args: &'a Args,
     run: &'a mut Run,
     recorder: &'a mut RunRecorder,
     instances: Instances<'a>,
     processed: Option<ProcessedFile<'a>>,
+    query: Option<Query<'a>>,
+    security: &'a Security,
+    load: Load,
+    /// The reasons for which the run cannot pass. The first one ends it.
+    lacking: Vec<String>,
+    rejections: BTreeSet<String>,
+    /// When the application last sent records.
+    written_at: Option<Instant>,
     sockets: BTreeMap<u64, ConnId>,
-    writers: BTreeMap<ConnId, Sender<Bytes>>,
+    writers: BTreeMap<ConnId, (Channel<'a>, Sender<Bytes>)>,
     started: Instant,
     is_interrupted: bool,
     state: State,
@@ -62,6 +88,9 @@ impl<'a> Driver<'a> {
         recorder: &'a mut RunRecorder,
         instances: Instances<'a>,
         processed: Option<ProcessedFile<'a>>,
+        query: Option<Query<'a>>,
+        security: &'a Security,
+        load: Load,
     ) -> Driver<'a> {
         Driver {
             args,
@@ -69,6 +98,12 @@ impl<'a> Driver<'a> {
             recorder,
             instances,
             processed,
+            query,
+            security,
+            load,
+            lacking: Vec::new(),
+            rejections: BTreeSet::new(),
+            written_at: None,
             sockets: BTreeMap::new(),
             writers: BTreeMap::new(),
             started: Instant::now(),
@@ -78,16 +113,21 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Runs until the application has ended. Returns the failure of its command, if any.
-    pub fn drive(mut self, events: &Receiver<Event>) -> Result<Option<String>, Failure> {
-        let (origin, started, mut supervised) = (self.run.now(), self.started, self.started);
-        let now = || origin + started.elapsed().as_nanos() as u64;
+    /// Runs until the application has ended.
+    pub fn drive(mut self, events: &Receiver<Event>) -> Result<Observations, Failure> {
+        let mut advanced = self.started;
+        let mut supervised = self.started;
         while self.state != State::Done {
-            let idle = Duration::from_nanos(self.run.next_event_at().saturating_sub(now()));
-            let event = events.recv_timeout(idle.max(SLEEP_MIN));
-            self.run.advance(now());
+            let idle =
+                Duration::from_nanos(self.run.next_event_at().saturating_sub(self.run.now()));
+            let idle_since = Instant::now();
+            let event = events.recv_timeout(idle.saturating_sub(advanced.elapsed()).max(SLEEP_MIN));
+            let now = Instant::now();
+            self.load.on_idle(now - idle_since);
+            let step = (now - std::mem::replace(&mut advanced, now)).min(STEP_MAX);
+            self.run.advance(self.run.now() + step.as_nanos() as u64);
             match event {
-                Ok(Event::Socket(event)) => self.on_socket(event),
+                Ok(Event::Socket(event)) => self.on_socket(event)?,
                 Ok(Event::Interrupt) => self.on_interrupt()?,
                 Err(_) => {}
             }
@@ -97,26 +137,74 @@ impl<'a> Driver<'a> {
                 self.supervise()?;
             }
         }
-        Ok(self.instances.failure)
+        if self
+            .written_at
+            .is_some_and(|at| self.instances.was_killed_near(at))
+        {
+            self.lacking.push("the application was killed while it still wrote, at the limit of 30 s after SIGTERM; lower the load, or see --wait".to_owned());
+        }
+        self.lacking.extend(self.instances.control_failure);
+        self.lacking
+            .extend(self.query.and_then(|query| query.finish(self.run).err()));
+        Ok(Observations {
+            failure: self.instances.failure,
+            lacking: self.lacking,
+            rejections: self.rejections,
+        })
     }
 
-    fn on_socket(&mut self, SocketEvent(socket, change): SocketEvent) {
+    fn on_socket(&mut self, SocketEvent(socket, change): SocketEvent) -> Result<(), Failure> {
         match change {
             Change::Opened {
                 broker,
                 process,
                 writer,
+                ports,
             } => {
                 let conn = self.run.on_open(broker, process);
                 self.sockets.insert(socket, conn);
-                self.writers.insert(conn, writer);
+                self.run.translate_ports(conn, ports);
+                self.writers.insert(conn, (self.security.accept()?, writer));
             }
-            Change::Received(bytes) => self.run.on_bytes(self.sockets[&socket], &bytes),
+            Change::Received(bytes) => self.on_bytes(self.sockets[&socket], bytes),
             Change::Closed => self
                 .sockets
                 .remove(&socket)
                 .into_iter()
                 .for_each(|conn| self.run.on_close(conn)),
+        }
+        Ok(())
+    }
+
+    fn on_bytes(&mut self, conn: ConnId, bytes: Vec<u8>) {
+        self.load.on_bytes(bytes.len());
+        let Some((channel, _)) = self.writers.get_mut(&conn) else {
+            return;
+        };
+        let mut traffic = Traffic::default();
+        let received = channel.receive(bytes, &mut traffic);
+        self.send(conn, traffic.to_client.into());
+        let batches = self.run.batches();
+        self.run.on_bytes(conn, &traffic.to_broker);
+        if self.run.batches() > batches {
+            self.written_at = Some(Instant::now());
+        }
+        if let Err(why) = received {
+            let rejection = format!("a client was rejected: {why}");
+            if self.rejections.len() < REJECTIONS_MAX && self.rejections.insert(rejection.clone()) {
+                crate::sim::warn(rejection);
+            }
+            self.run.on_close(conn);
+        }
+    }
+
+    fn send(&mut self, conn: ConnId, bytes: Bytes) {
+        if let Some((channel, writer)) = self.writers.get_mut(&conn) {
+            let bytes = channel.encode(bytes);
+            if !bytes.is_empty() {
+                // If the writer has ended, the reader reports that.
+                drop(writer.send(bytes));
+            }
         }
     }
 
@@ -135,8 +223,7 @@ impl<'a> Driver<'a> {
     fn carry_out(&mut self) {
         for output in self.run.take_outputs() {
             match output {
-                // If the writer has ended, the reader reports that.
-                Output::Send(conn, bytes) => drop(self.writers[&conn].send(bytes)),
+                Output::Send(conn, bytes) => self.send(conn, bytes),
                 Output::Close(conn) => drop(self.writers.remove(&conn)),
                 Output::Disrupt(process, disruption, nanos) => {
                     self.instances
@@ -156,6 +243,14 @@ impl<'a> Driver<'a> {
         }
         self.instances.start_due()?;
         self.announce();
+        let has_faults = self.run.is_healed() || !self.run.faults().is_empty();
+        self.lacking.extend(self.load.advance(has_faults).err());
+        if let Some(query) = &mut self.query
+            && self.run.is_healed()
+            && !self.run.is_complete()
+        {
+            query.poll(self.run);
+        }
         match self.state {
             State::Running if self.is_over() => self.stop(),
             State::Stopping if self.args.command.is_empty() => self.state = State::Done,
@@ -183,13 +278,21 @@ impl<'a> Driver<'a> {
             && self.started.elapsed() > Duration::from_nanos(self.args.startup.nanos());
         self.run.has_failed()
             || self.instances.failure.is_some()
+            || self.instances.control_failure.is_some()
+            || !self.lacking.is_empty()
             || (has_command && (self.instances.have_ended() || is_late))
             || (self.run.is_complete() && (self.is_interrupted || (has_command && !self.args.wait)))
     }
 
     fn stop(&mut self) {
-        self.run
-            .end(!self.args.command.is_empty() && self.instances.have_ended());
+        let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
+        if !has_exited {
+            self.lacking.extend(self.load.limit());
+        }
+        if !self.lacking.is_empty() || self.instances.control_failure.is_some() {
+            self.run.abort();
+        }
+        self.run.end(has_exited);
         self.instances.stop();
         self.state = State::Stopping;
     }

@@ -13,7 +13,9 @@ use trialog_chaos::Process;
 use trialog_chaos::faults::Disruption;
 
 use super::args::Args;
+use super::control::Control;
 use super::procfs;
+use super::shell::Environment;
 use crate::exit::{self, Failure};
 
 /// The time from SIGTERM to SIGKILL, as in Kubernetes.
@@ -22,11 +24,54 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Instances<'a> {
     args: &'a Args,
-    servers: &'a str,
+    access: &'a Access,
     list: Vec<Instance>,
     owners: Owners,
     /// Describes the first instance that has failed.
     pub failure: Option<String>,
+    /// Describes the first of the user's instance commands that has failed.
+    pub control_failure: Option<String>,
+}
+
+/// What the application needs to reach the cluster.
+pub struct Access {
+    pub seed: u64,
+    /// The bootstrap servers of each instance, or of all.
+    pub servers: Vec<String>,
+    /// The certificate to trust.
+    pub ca_file: Option<String>,
+}
+
+impl Access {
+    /// The variables of an instance, and of the commands that control it.
+    pub fn environment(&self, instance: usize) -> Environment {
+        let mut environment = vec![
+            (
+                "KAFKA_BOOTSTRAP_SERVERS",
+                self.servers_of(instance).to_owned(),
+            ),
+            (
+                "TRIALOG_BOOTSTRAP_SERVER",
+                self.servers_of(instance).to_owned(),
+            ),
+            ("TRIALOG_INSTANCE", instance.to_string()),
+            ("TRIALOG_SEED", self.seed.to_string()),
+        ];
+        environment.extend(self.ca_file.clone().map(|path| ("TRIALOG_CA_FILE", path)));
+        environment
+    }
+
+    fn expand(&self, argument: &str, instance: usize) -> String {
+        let argument = argument.replace("{bootstrap}", self.servers_of(instance));
+        match &self.ca_file {
+            Some(path) => argument.replace("{ca}", path),
+            None => argument,
+        }
+    }
+
+    fn servers_of(&self, instance: usize) -> &str {
+        self.servers.get(instance - 1).unwrap_or(&self.servers[0])
+    }
 }
 
 /// The latest process of each instance, for the threads that accept connections.
@@ -36,6 +81,8 @@ pub struct Owners(Arc<Mutex<BTreeMap<usize, (Pid, Process)>>>);
 struct Instance {
     process: Process,
     group: Option<Group>,
+    /// When the run had to kill it, because it did not stop at the end.
+    timed_out_at: Option<Instant>,
     state: State,
 }
 
@@ -61,10 +108,12 @@ struct Group {
     leader: Child,
     /// Kills the group when its stdin closes, so the application does not outlive a killed `trialog`. It needs a shell.
     watchdog: Option<Child>,
+    /// Takes the place of signals. The group then only has the start command.
+    control: Option<Control>,
 }
 
 impl<'a> Instances<'a> {
-    pub fn new(args: &'a Args, servers: &'a str) -> Instances<'a> {
+    pub fn new(args: &'a Args, access: &'a Access) -> Instances<'a> {
         let numbers = (1..=usize::from(args.instances)).filter(|_| !args.command.is_empty());
         let list = numbers.map(|instance| Instance {
             process: Process {
@@ -72,13 +121,15 @@ impl<'a> Instances<'a> {
                 incarnation: 0,
             },
             group: None,
+            timed_out_at: None,
             state: State::Down {
                 until: Instant::now(),
             },
         });
         Instances {
             args,
-            servers,
+            access,
+            control_failure: None,
             list: list.collect(),
             owners: Owners::default(),
             failure: None,
@@ -96,12 +147,20 @@ impl<'a> Instances<'a> {
             .all(|instance| instance.state == State::Ended)
     }
 
+    /// Whether an instance was killed at the end, soon after this time or before it.
+    pub fn was_killed_near(&self, time: Instant) -> bool {
+        self.list
+            .iter()
+            .filter_map(|instance| instance.timed_out_at)
+            .any(|at| at < time + GRACE / 6)
+    }
+
     pub fn start_due(&mut self) -> Result<(), Failure> {
         // A connection of a new process must wait for its entry.
         let mut owners = self.owners.lock();
         for instance in &mut self.list {
             if matches!(instance.state, State::Down { until } if until <= Instant::now()) {
-                let group = Group::start(self.args, self.servers, instance.process.instance)?;
+                let group = Group::start(self.args, self.access, instance.process.instance)?;
                 owners.insert(instance.process.instance, (group.id(), instance.process));
                 (instance.group, instance.state) = (Some(group), State::Running);
             }
@@ -144,7 +203,15 @@ impl<'a> Instances<'a> {
     pub fn reap(&mut self, may_restart: bool) -> Vec<Process> {
         let mut replaced = Vec::new();
         for instance in &mut self.list {
-            let Some(status) = instance.poll() else {
+            let status = instance.poll();
+            if let Some(why) = instance
+                .group
+                .as_ref()
+                .and_then(|group| group.control.as_ref()?.failure())
+            {
+                self.control_failure.get_or_insert_with(|| why.clone());
+            }
+            let Some(status) = status else {
                 continue;
             };
             let name = if self.args.instances > 1 {
@@ -187,8 +254,8 @@ impl<'a> Instances<'a> {
 }
 
 impl Instance {
-    fn signal(&self, signal: Signal) {
-        self.group.iter().for_each(|group| group.signal(signal));
+    fn signal(&mut self, signal: Signal) {
+        self.group.iter_mut().for_each(|group| group.signal(signal));
     }
 
     fn stop(&mut self, signal: Signal, downtime: Option<Duration>) {
@@ -212,11 +279,23 @@ impl Instance {
                     "instance {} is killed, because it has ignored SIGTERM for {GRACE:?}",
                     self.process.instance
                 ));
+                self.timed_out_at = downtime.is_none().then(Instant::now);
                 self.stop(Signal::KILL, downtime);
             }
             _ => {}
         }
         let group = self.group.as_mut()?;
+        if let Some(control) = &mut group.control {
+            return match self.state {
+                State::Stopping { .. } => control.has_ended().then(ExitStatus::default),
+                // A start command that succeeds has left the instance running.
+                _ => group
+                    .leader
+                    .try_wait()
+                    .ok()?
+                    .filter(|status| !status.success()),
+            };
+        }
         let status = group.leader.try_wait().ok()??;
         // A shell ends at SIGTERM, while its child still flushes.
         (!matches!(self.state, State::Stopping { .. }) || !procfs::has_processes(group.id()))
@@ -233,21 +312,19 @@ fn is_stopped(status: ExitStatus) -> bool {
 }
 
 impl Group {
-    fn start(args: &Args, servers: &str, instance: usize) -> Result<Group, Failure> {
+    fn start(args: &Args, access: &Access, instance: usize) -> Result<Group, Failure> {
+        let environment = access.environment(instance);
         let mut command = Command::new(&args.command[0]);
         command
             .args(
                 args.command[1..]
                     .iter()
-                    .map(|argument| argument.replace("{bootstrap}", servers)),
+                    .map(|argument| access.expand(argument, instance)),
             )
-            .envs(
-                ["KAFKA_BOOTSTRAP_SERVERS", "TRIALOG_BOOTSTRAP_SERVER"].map(|name| (name, servers)),
-            )
-            .env("TRIALOG_INSTANCE", instance.to_string())
+            .envs(environment.iter().cloned())
             .process_group(0);
         // A background process group that reads the terminal is stopped.
-        if io::stdin().is_terminal() || instance > 1 {
+        if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
             command.stdin(Stdio::null());
         }
         if args.json {
@@ -268,6 +345,7 @@ impl Group {
             .stderr(Stdio::null());
         Ok(Group {
             leader,
+            control: Control::new(&args.commands, &environment),
             watchdog: watchdog.process_group(0).spawn().ok(),
         })
     }
@@ -276,14 +354,19 @@ impl Group {
         Pid::from_child(&self.leader)
     }
 
-    fn signal(&self, signal: Signal) {
-        // Its processes may all have ended.
-        let _ = kill_process_group(self.id(), signal);
+    fn signal(&mut self, signal: Signal) {
+        match &mut self.control {
+            Some(control) => control.signal(signal),
+            // Its processes may all have ended.
+            None => _ = kill_process_group(self.id(), signal),
+        }
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
+        // The user's kill command runs first.
+        self.control = None;
         self.signal(Signal::KILL);
         for child in self.watchdog.iter_mut().chain([&mut self.leader]) {
             let _ = child.kill();
@@ -293,6 +376,10 @@ impl Drop for Group {
 }
 
 impl Owners {
+    pub fn latest(&self, instance: usize) -> Option<Process> {
+        self.lock().get(&instance).map(|(_, process)| *process)
+    }
+
     /// The process that has opened an accepted connection.
     pub fn of(&self, stream: &TcpStream) -> Option<Process> {
         let (groups, processes): (Vec<Pid>, Vec<Process>) = self.lock().values().copied().unzip();

@@ -3,42 +3,98 @@
 //! Owns the sockets, processes, files and wall time of a run. The faults and the verdict come from `trialog_chaos`.
 
 mod args;
+mod control;
 mod driver;
+mod feed;
 mod instances;
+mod junit;
+mod link;
+mod load;
+mod outcome;
 mod processed;
 mod procfs;
+mod query;
 mod results;
+mod security;
+mod seeds;
 mod settings;
+mod shell;
 mod sockets;
+mod working_folder;
 
+use std::path::{self, Path};
 use std::sync::mpsc;
 use std::time::{Instant, SystemTime};
 
-use trialog_chaos::Run;
+use trialog_chaos::{Run, Settings};
 use trialog_net::platform;
 
 use crate::exit::{self, Failure};
 use crate::signals;
 use crate::sim::saved_run::RunRecorder;
+use crate::sim::source::unwritable;
 pub use args::Args;
 use driver::{Driver, Event};
-use instances::Instances;
+use instances::{Access, Instances};
+use load::Load;
 use processed::ProcessedFile;
+use query::Query;
+use security::Security;
 use sockets::Listeners;
 
 /// Runs the command. The exit code is 1 for a finding, else 2 if the run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    if args.instances > 1 && platform::current().procfs().is_none() {
+    let mut args = args.clone();
+    if let Some(start) = &args.commands.start_command {
+        args.command = ["sh", "-c", start].map(str::to_owned).into();
+    } else if args.instances > 1 && platform::current().procfs().is_none() {
         return Err(Failure::usage(
             "--instances needs Linux's /proc to find the instance of each connection. Run one instance.",
         ));
     }
+    // This finds a wrong path early, and leaves no earlier result behind.
+    if let Some(path) = args.junit.as_ref().filter(|_| args.worker.is_none()) {
+        junit::write(path, &[])?;
+    }
+    match (args.seeds, args.worker) {
+        (None, _) => run_seed(&args, settings::of(&args)?),
+        (Some(seeds), None) => seeds::run(&args, seeds),
+        (Some(seeds), Some(seed)) => {
+            seeds::exit_with_parent();
+            args.seed = Some(seed);
+            args.json = true;
+            args.junit = None;
+            args.memory = Some(load::memory(&args) / seeds::jobs(&args, seeds) as u64);
+            let settings = settings::of(&args)?;
+            let _folder = working_folder::enter(&mut args).map_err(|error| {
+                Failure::failed(format_args!("cannot create a working folder: {error}"))
+            })?;
+            run_seed(&args, settings)
+        }
+    }
+}
+
+fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
     let started = Instant::now();
-    let settings = settings::of(args)?;
+    // The bound makes the application wait if the cluster falls behind.
+    let (sender, events) = mpsc::sync_channel(64);
+    let interrupts = sender.clone();
+    signals::on_stop(move || drop(interrupts.send(Event::Interrupt)))?;
+    let security = Security::new(args)?;
+    // Only its ports identify an instance that is no child process.
+    let sets = if args.commands.start_command.is_some() {
+        args.instances.into()
+    } else {
+        1
+    };
     let seed = settings.seed;
-    let listeners = Listeners::bind(args.bind, args.port, settings.layout.brokers())?;
+    let listeners = Listeners::bind(args.bind, args.port, settings.layout.brokers(), sets)?;
     let host = args.advertised_host();
-    let addresses = Vec::from_iter(listeners.ports().map(|port| (host.clone(), port)));
+    let addresses = Vec::from_iter(
+        listeners.ports()[0]
+            .iter()
+            .map(|port| (host.clone(), *port)),
+    );
     let wall_ms = SystemTime::UNIX_EPOCH
         .elapsed()
         .map_or(0, |elapsed| elapsed.as_millis() as i64);
@@ -49,29 +105,75 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     } else {
         host
     };
-    let servers = Vec::from_iter(listeners.ports().map(|port| format!("{host}:{port}"))).join(",");
+    let servers = listeners
+        .ports()
+        .iter()
+        .map(|ports| Vec::from_iter(ports.iter().map(|port| format!("{host}:{port}"))).join(","));
     let processed = args
         .processed
         .as_deref()
         .map(ProcessedFile::open)
         .transpose()?;
-    // The bound makes the application wait if the cluster falls behind.
-    let (sender, events) = mpsc::sync_channel(64);
-    let mut instances = Instances::new(args, &servers);
-    listeners.serve(&sender, &instances.owners());
-    signals::on_stop(move || drop(sender.send(Event::Interrupt)))?;
-    instances.start_due()?;
+    let environment = vec![("TRIALOG_SEED", seed.to_string())];
+    let query = args
+        .processed_command
+        .as_deref()
+        .map(|text| Query::new(text, &environment))
+        .transpose()?;
     let mut recorder = RunRecorder::create(&args.out, seed, args.record_payloads)?;
+    let access = Access {
+        seed,
+        servers: servers.collect(),
+        ca_file: security
+            .authority()
+            .map(|pem| save_authority(recorder.directory(), pem))
+            .transpose()?,
+    };
+    let load = Load::new(args);
+    let mut instances = Instances::new(args, &access);
+    listeners.serve(&sender, &instances.owners(), load.link());
+    // A command that cannot start leaves no empty run behind.
+    instances
+        .start_due()
+        .inspect_err(|_| _ = std::fs::remove_dir_all(recorder.directory()))?;
     exit::say(format_args!(
-        "seed {seed}, KAFKA_BOOTSTRAP_SERVERS={servers}"
+        "seed {seed}, KAFKA_BOOTSTRAP_SERVERS={}",
+        access.servers[0]
     ));
+    if let Some(path) = &access.ca_file {
+        exit::say(format_args!("TRIALOG_CA_FILE={path}"));
+    }
     if args.command.is_empty() {
         exit::say("the faults begin with the first write or fetch; press Ctrl-C for the verdict");
     }
 
-    let failure =
-        Driver::new(args, &mut run, &mut recorder, instances, processed).drive(&events)?;
-    let report = run.finish(failure);
+    let observed = Driver::new(
+        args,
+        &mut run,
+        &mut recorder,
+        instances,
+        processed,
+        query,
+        &security,
+        load,
+    )
+    .drive(&events)?;
+    let mut report = run.finish(observed.failure);
+    // A rejection matters only as the reason for a run that has tested too little.
+    if !report.lacking.is_empty() {
+        report.lacking.splice(..0, observed.rejections);
+    }
+    report.lacking.splice(..0, observed.lacking);
     run.take_steps(|incarnation| recorder.record(incarnation));
-    results::publish(&report, recorder, started.elapsed(), args.json)
+    results::publish(&report, recorder, started.elapsed(), args)
+}
+
+/// Returns the absolute path, which a container can mount.
+fn save_authority(directory: &Path, pem: &str) -> Result<String, Failure> {
+    let file = directory.join("ca.pem");
+    let saved = std::fs::write(&file, pem).and_then(|()| path::absolute(&file));
+    Ok(saved
+        .map_err(|error| unwritable(&file, &error))?
+        .display()
+        .to_string())
 }

@@ -52,12 +52,10 @@ impl<'a> ProcessedFile<'a> {
             );
         }
         self.position += bytes.len() as u64;
-        let lines = bytes.split(|byte| *byte == b'\n').map(|line| {
-            line.strip_prefix(BYTE_ORDER_MARK)
-                .unwrap_or(line)
-                .trim_ascii()
-        });
-        lines.filter(|line| !line.is_empty()).for_each(visit);
+        bytes
+            .split(|byte| *byte == b'\n')
+            .filter_map(id_of)
+            .for_each(visit);
         Ok(())
     }
 
@@ -71,6 +69,15 @@ impl<'a> ProcessedFile<'a> {
         file.read_to_end(&mut bytes)?;
         Ok(bytes)
     }
+}
+
+/// `None` for a blank line.
+pub fn id_of(line: &[u8]) -> Option<&[u8]> {
+    let id = line
+        .strip_prefix(BYTE_ORDER_MARK)
+        .unwrap_or(line)
+        .trim_ascii();
+    (!id.is_empty()).then_some(id)
 }
 
 #[cfg(test)]

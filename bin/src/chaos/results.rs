@@ -10,6 +10,9 @@ use trialog_chaos::verdict::{Cause, Finding};
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::trace::printable;
 
+use super::args::Args;
+use super::junit;
+use super::outcome::Outcome;
 use crate::exit::{self, Failure};
 use crate::output::counted;
 use crate::sim::record::{Batch, Record, RiskRecord, ViolationRecord};
@@ -21,7 +24,7 @@ pub fn publish(
     report: &Report,
     recorder: RunRecorder,
     elapsed: Duration,
-    as_json: bool,
+    args: &Args,
 ) -> Result<(), Failure> {
     let directory = recorder.directory().to_owned();
     let replay = format!(
@@ -38,32 +41,29 @@ pub fn publish(
         .finish(report, findings(report))
         .and_then(|()| write(&page, report.html(&replay)))
         .and_then(|()| write(&directory.join("results.jsonl"), format!("{result}\n")));
-    if as_json {
+    let mut shown = result.clone();
+    if saved.is_err() {
+        shown["report"] = Value::Null;
+    }
+    let outcome: Outcome = serde_json::from_value(shown).expect("the result has these fields");
+    let mut lines = outcome.lines();
+    let exported = args
+        .junit
+        .as_ref()
+        .map_or(Ok(()), |path| junit::write(path, &[outcome]));
+    if args.json {
         exit::print(result)?;
     } else {
-        let mut lines = findings(report);
-        lines.push(format!(
-            "seed {}: {}; {}, {}",
-            report.seed,
-            report.verdict().name(),
-            counted(report.faults.len(), "fault"),
-            report.figures
-        ));
-        lines.extend(
-            report
-                .lacking
-                .iter()
-                .map(|reason| format!("  not tested: {reason}")),
-        );
         if saved.is_ok() {
-            lines.push(format!("  report: {}", page.display()));
             lines.push(format!("  The seed fixes the faults, but not the application's timing. Replay the cluster's side with: {replay}"));
         }
         lines
             .into_iter()
             .try_for_each(|line| exit::print(printable(line)))?;
     }
-    saved.and_then(|()| crate::sim::exit_with(report.verdict()))
+    saved
+        .and(exported)
+        .and_then(|()| crate::sim::exit_with(report.verdict()))
 }
 
 fn findings(report: &Report) -> Vec<String> {
@@ -136,6 +136,15 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         },
         batch: Batch::default(),
     });
+    result["summary"] = format!(
+        "seed {}: {}; {}, {}",
+        report.seed,
+        report.verdict().name(),
+        counted(report.faults.len(), "fault"),
+        report.figures
+    )
+    .into();
+    result["coverage"] = json!(report.coverage);
     result["findings"] = json!(report.findings);
     result["records"] = json!(report.figures);
     result["replay"] = replay.into();

@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use trialog_chaos::Settings;
-use trialog_chaos::faults::{Kind, Selection};
+use trialog_chaos::faults::{Disruption, Kind, Selection};
 use trialog_chaos::plan::Plan;
-use trialog_chaos::rule::{Feed, Rule, Sink};
+use trialog_chaos::rule::{IdField, OutputChecks, Rule, Sink};
 use trialog_sim::clock::SECOND;
 use trialog_sim::hosted::Layout;
 use trialog_sim::hosted::Topic;
 
 use super::args::Args;
+use super::feed;
 use crate::exit::{self, Failure};
 use crate::sim::Span;
 use crate::sim::source::{read_config, read_text, warn_of_ineffective_properties};
+
+const DEFAULT_DURATION: u64 = 60 * SECOND;
 
 pub fn of(args: &Args) -> Result<Settings, Failure> {
     let plan = match &args.plan {
@@ -40,43 +43,75 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         .duration
         .map(Span::nanos)
         .or(plan.duration.map(|duration| duration.0))
-        .or((!args.command.is_empty()).then_some(60 * SECOND));
+        .or(faults.cover_within.map(|limit| limit.min(DEFAULT_DURATION)))
+        .or((!args.command.is_empty()).then_some(DEFAULT_DURATION));
+    if faults.cover_within.is_some() && faults.cover_within < duration {
+        return Err(Failure::usage(
+            "the limit of --until-covered is below the duration; see --duration",
+        ));
+    }
     faults
         .validate(layout.nodes(), duration)
         .map_err(Failure::config)?;
-    if args.output.is_some() && args.output == args.input {
-        return Err(Failure::usage(
-            "--input and --output must be different topics",
-        ));
-    }
-    let sink = args
-        .output
-        .clone()
-        .map(Sink::Topic)
-        .or(args.processed.as_ref().map(|_| Sink::File));
+    let seed = args
+        .seed
+        .or(plan.seed)
+        .unwrap_or_else(|| rand::random::<u32>().into());
     Ok(Settings {
-        seed: args
-            .seed
-            .or(plan.seed)
-            .unwrap_or_else(|| rand::random::<u32>().into()),
+        seed,
+        outputs: outputs(args)?,
+        rule: rule(args)?,
+        feed: feed::of(args, seed, faults.cover_within.or(duration))?,
         layout,
         topics,
         faults,
         duration,
         recovery: args.recovery.nanos(),
         instances: args.instances.into(),
-        rule: args.input.clone().zip(sink).map(|(input, sink)| Rule {
-            input,
-            sink,
-            is_exactly_once: args.expect == "exactly-once",
-        }),
         id_field: args.id_field.clone(),
-        feed: args.input.clone().zip(args.feed).map(|(topic, rate)| Feed {
-            topic,
-            rate,
-            value: args.feed_value.clone(),
-        }),
         allowed: args.allow.clone(),
+    })
+}
+
+fn rule(args: &Args) -> Result<Option<Rule>, Failure> {
+    let mut sinks = Vec::from_iter(args.output.iter().cloned().map(Sink::Topic));
+    sinks.extend(args.processed.as_ref().map(|_| Sink::File));
+    sinks.extend(args.processed_command.as_ref().map(|_| Sink::Command));
+    let Some(input) = args.input.clone().filter(|_| !sinks.is_empty()) else {
+        return Ok(None);
+    };
+    if args.output.contains(&input) {
+        return Err(Failure::usage(
+            "--input and --output must be different topics",
+        ));
+    }
+    if args.feed_keys.is_some() && args.id_field == IdField::Key {
+        return Err(Failure::usage(
+            "with --feed-keys, a key does not identify a record; add --match value or --match header:id",
+        ));
+    }
+    Ok(Some(Rule {
+        input,
+        sinks,
+        is_fan_out: args.fan_out,
+        is_exactly_once: args.expect == "exactly-once",
+        may_drop: args.may_drop.clone(),
+    }))
+}
+
+fn outputs(args: &Args) -> Result<OutputChecks, Failure> {
+    if BTreeSet::from_iter(&args.output).len() < args.output.len() {
+        return Err(Failure::usage("--output names a topic twice"));
+    }
+    if args.ordered && args.id_field == IdField::Key {
+        return Err(Failure::usage(
+            "--ordered compares the records of one key, so they need another id; add --match value or --match header:NAME",
+        ));
+    }
+    Ok(OutputChecks {
+        topics: args.output.clone(),
+        is_unique: args.unique,
+        is_ordered: args.ordered,
     })
 }
 
@@ -137,6 +172,7 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
         .flat_map(|how| Kind::select(&format!("instance-{how}")))
         .flatten();
     let selection = Selection {
+        cover_within: args.until_covered.map(Span::nanos),
         kinds: kinds
             .into_iter()
             .filter(is_selected)
@@ -155,6 +191,23 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
             .iter()
             .chain(selection.timed.iter().map(|fault| &fault.kind)),
     );
+    for (disruption, command, option) in [
+        (
+            Disruption::Pause,
+            &args.commands.pause_command,
+            "--pause-command",
+        ),
+        (
+            Disruption::Restart,
+            &args.commands.stop_command,
+            "--stop-command",
+        ),
+    ] {
+        let kind = Kind::Instance(disruption);
+        if args.commands.start_command.is_some() && command.is_none() && all.contains(&&kind) {
+            return Err(Failure::usage(format!("{} needs {option}", kind.name())));
+        }
+    }
     match all.iter().find(|kind| matches!(kind, Kind::Instance(_))) {
         _ if all.is_empty() => Err(Failure::config(
             "the plan, --faults and --without leave no fault to inject",

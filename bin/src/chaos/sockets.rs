@@ -1,24 +1,23 @@
 //! The brokers' real ports. Each connection has a thread that reads and one that writes, so a paused application blocks nothing else.
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_chaos::Process;
 use trialog_core::ids::NodeId;
 
 use super::instances::Owners;
+use super::link::Link;
 use crate::exit::Failure;
 
-/// All connections together carry this much to the brokers, whose disks are in memory.
-const BYTES_PER_SECOND: u32 = 512 << 10;
-/// An idle link saves up the bytes of this time.
-const BURST: Duration = Duration::from_millis(200);
+const READ_BYTES_MAX: usize = 128 << 10;
 
 /// An event of the socket with this number.
 pub struct SocketEvent(pub u64, pub Change);
@@ -29,25 +28,36 @@ pub enum Change {
         broker: NodeId,
         process: Option<Process>,
         writer: Sender<Bytes>,
+        /// The instance's port for each advertised one, if they differ.
+        ports: BTreeMap<u16, u16>,
     },
     Received(Vec<u8>),
     Closed,
 }
 
-/// One listener for each broker, with its port.
-pub struct Listeners(Vec<(TcpListener, u16)>);
+/// Sets of listeners, each with one for every broker. Either all instances share one set, or each
+/// has its own. The brokers advertise the first.
+pub struct Listeners {
+    sockets: Vec<TcpListener>,
+    ports: Vec<Vec<u16>>,
+}
 
 struct Shared<E> {
     events: SyncSender<E>,
     owners: Owners,
     sockets: AtomicU64,
-    /// When the bytes so far have passed the link.
-    busy_until: Mutex<Instant>,
+    link: Link,
+    ports: Vec<Vec<u16>>,
 }
 
 impl Listeners {
-    pub fn bind(address: IpAddr, first_port: u16, brokers: usize) -> Result<Listeners, Failure> {
-        let listeners = (0..).take(brokers).map(|nth| {
+    pub fn bind(
+        address: IpAddr,
+        first_port: u16,
+        brokers: usize,
+        sets: usize,
+    ) -> Result<Listeners, Failure> {
+        let listeners = (0..).take(brokers * sets).map(|nth| {
             let port = if first_port == 0 {
                 0
             } else {
@@ -62,25 +72,35 @@ impl Listeners {
             })?;
             Ok((listener, port))
         });
-        listeners.collect::<Result<_, _>>().map(Listeners)
+        let (sockets, ports): (_, Vec<u16>) = listeners.collect::<Result<_, Failure>>()?;
+        Ok(Listeners {
+            sockets,
+            ports: ports.chunks(brokers).map(<[u16]>::to_vec).collect(),
+        })
     }
 
-    pub fn ports(&self) -> impl Iterator<Item = u16> {
-        self.0.iter().map(|(_, port)| *port)
+    /// The ports of each set.
+    pub fn ports(&self) -> &[Vec<u16>] {
+        &self.ports
     }
 
     pub fn serve<E: From<SocketEvent> + Send + 'static>(
         self,
         events: &SyncSender<E>,
         owners: &Owners,
+        link: Link,
     ) {
+        let brokers = self.ports[0].len();
         let shared = Arc::new(Shared {
             events: events.clone(),
             owners: owners.clone(),
             sockets: AtomicU64::new(0),
-            busy_until: Mutex::new(Instant::now()),
+            link,
+            ports: self.ports,
         });
-        for ((listener, _), id) in self.0.into_iter().zip(1..) {
+        for (index, listener) in self.sockets.into_iter().enumerate() {
+            let set = index / brokers;
+            let broker = NodeId((index % brokers) as i32 + 1);
             let shared = Arc::clone(&shared);
             thread::spawn(move || {
                 for stream in listener.incoming() {
@@ -88,7 +108,7 @@ impl Listeners {
                     // Out of descriptors or threads: the client connects again.
                     if stream
                         .and_then(|stream| {
-                            thread::Builder::new().spawn(move || shared.read(stream, NodeId(id)))
+                            thread::Builder::new().spawn(move || shared.read(stream, broker, set))
                         })
                         .is_err()
                     {
@@ -101,7 +121,7 @@ impl Listeners {
 }
 
 impl<E: From<SocketEvent>> Shared<E> {
-    fn read(&self, stream: TcpStream, broker: NodeId) -> Option<()> {
+    fn read(&self, stream: TcpStream, broker: NodeId, set: usize) -> Option<()> {
         stream.set_nodelay(true).ok()?;
         let (stream, socket) = (
             Arc::new(stream),
@@ -112,34 +132,30 @@ impl<E: From<SocketEvent>> Shared<E> {
         thread::Builder::new()
             .spawn(move || write(&output, &queue))
             .ok()?;
+        let ports = std::iter::zip(self.ports[0].clone(), self.ports[set].clone());
         report(Change::Opened {
             broker,
-            process: self.owners.of(&stream),
+            process: match self.ports.len() {
+                1 => self.owners.of(&stream),
+                _ => self.owners.latest(set + 1),
+            },
+            ports: ports
+                .filter(|(advertised, port)| advertised != port)
+                .collect(),
             writer,
         })?;
-        let mut buffer = [0; 16 << 10];
+        let mut buffer = vec![0; READ_BYTES_MAX];
         loop {
-            match (&*stream).read(&mut buffer) {
+            let chunk_bytes = self.link.chunk_bytes().min(READ_BYTES_MAX);
+            match (&*stream).read(&mut buffer[..chunk_bytes]) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Ok(0) | Err(_) => return report(Change::Closed),
                 Ok(len) => {
-                    thread::sleep(self.reserve(len));
+                    thread::sleep(self.link.reserve(len));
                     report(Change::Received(buffer[..len].to_vec()))?;
                 }
             }
         }
-    }
-
-    /// How long these bytes must wait for the link.
-    fn reserve(&self, len: usize) -> Duration {
-        let (mut busy_until, now) = (
-            self.busy_until
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-            Instant::now(),
-        );
-        *busy_until = now.max(*busy_until) + Duration::from_secs(len as u64) / BYTES_PER_SECOND;
-        busy_until.saturating_duration_since(now + BURST)
     }
 }
 

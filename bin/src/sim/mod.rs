@@ -26,6 +26,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use clap::Subcommand;
+pub use summary::peak_memory;
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::trace::printable;
 use trialog_sim::{NODES_MAX, Nanos, Verdict};
@@ -144,6 +145,12 @@ impl FromStr for Span {
 pub struct Seeds {
     first: u64,
     last: u64,
+}
+
+impl Seeds {
+    pub fn range(self) -> std::ops::RangeInclusive<u64> {
+        self.first..=self.last
+    }
 }
 
 impl FromStr for Seeds {

@@ -358,7 +358,7 @@ fn spread(mut values: Vec<u64>) -> [u64; 5] {
 }
 
 /// The peak resident memory of this process in MiB, if the system reports it.
-fn peak_memory() -> Option<u64> {
+pub fn peak_memory() -> Option<u64> {
     let status = trialog_net::platform::read_proc("self/status")?;
     let line = status
         .lines()

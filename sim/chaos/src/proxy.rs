@@ -9,6 +9,7 @@ use trialog_core::wire::{
 };
 use trialog_sim_hosted::View;
 
+use crate::endpoints::Endpoints;
 use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};
 
 /// One connection. The history sees requests when the application sends them, and responses when it receives them.
@@ -21,6 +22,13 @@ pub struct Connection {
     pub requests: FrameDecoder,
     pub responses: FrameDecoder,
     in_flight: VecDeque<InFlight>,
+    pub endpoints: Endpoints,
+    /// A request that waits for the end of a failover. The later ones wait behind it.
+    pub held: Option<Bytes>,
+    /// The application has closed its end, but the run still needs a response.
+    pub is_abandoned: bool,
+    /// Whether the last request is in `in_flight`.
+    awaits_response: bool,
 }
 
 #[derive(Debug)]
@@ -50,6 +58,17 @@ impl Connection {
             requests: FrameDecoder::new(request_bytes_max),
             responses: FrameDecoder::new(u32::MAX),
             in_flight: VecDeque::new(),
+            endpoints: Endpoints::default(),
+            held: None,
+            is_abandoned: false,
+            awaits_response: false,
+        }
+    }
+
+    pub fn next_request(&mut self) -> Result<Option<Bytes>, FrameError> {
+        match self.held.take() {
+            None => self.requests.next_frame(),
+            held => Ok(held),
         }
     }
 
@@ -63,6 +82,7 @@ impl Connection {
     ) -> Option<(ClientNo, Action)> {
         let mut body = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut body).ok()?;
+        self.endpoints.on_request(&header);
         let client = *self.client.get_or_insert_with(|| {
             history.clients.connect(
                 header.client_id.as_deref().unwrap_or_default(),
@@ -77,6 +97,7 @@ impl Connection {
             version: header.version,
         };
         let (action, pending) = history.on_request(&exchange, header.api, body)?;
+        self.awaits_response = pending.is_some();
         if let Some(pending) = pending {
             self.in_flight.push_back(InFlight {
                 correlation_id: header.correlation_id,
@@ -86,6 +107,18 @@ impl Connection {
             });
         }
         Some((client, action?))
+    }
+
+    /// Whether the last request gets a response that a fault can lose.
+    pub fn awaits_response(&self) -> bool {
+        self.awaits_response
+    }
+
+    /// Whether the next response has the id of a new group member.
+    pub fn awaits_member_id(&self) -> bool {
+        self.in_flight
+            .front()
+            .is_some_and(|request| matches!(request.pending, Pending::FirstJoin(_)))
     }
 
     /// Has the connection break instead of delivering the response to the last request. False if none is due, as with `acks=0`.
@@ -125,7 +158,8 @@ impl Connection {
             };
             history.on_response(&exchange, request.pending, frame.clone());
         }
-        Ok(Some(with_length(&frame)))
+        let translated = self.endpoints.translate(&frame);
+        Ok(Some(translated.unwrap_or_else(|| with_length(&frame))))
     }
 
     pub fn on_close(self, now: u64, history: &mut History) {

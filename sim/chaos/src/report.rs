@@ -9,7 +9,7 @@ use trialog_sim_hosted::CALLER_ID;
 use trialog_sim_trace as trace;
 use trialog_sim_trace::{Event, Kind, Rank};
 
-use crate::faults::Injected;
+use crate::faults::{Coverage, Injected};
 use crate::history::{Activity, Clients};
 use crate::verdict::{Figures, Finding};
 
@@ -32,6 +32,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The reasons for which the run has tested too little.
     pub lacking: Vec<String>,
+    /// What it has tested, and what not.
+    pub coverage: Coverage,
     /// Counts of records.
     pub figures: Figures,
     /// The faults, in order.
@@ -132,6 +134,7 @@ impl Report {
             "hash": format!("{:016x}", self.hash),
             "verdict": self.verdict().name(),
             "lacking": self.lacking,
+            "coverage": self.coverage,
             "faults": self.fault_counts(),
             "replay": replay,
             "plan": Vec::from_iter(self.faults.iter().map(Injected::to_string)).join("\n"),

@@ -1,24 +1,33 @@
 //! One run: relays the application's traffic, and takes it from its first request through the faults to its recovery.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod scope;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, NodeId};
+use trialog_core::wire::{ApiKey, Reader, RequestHeader};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::machine::Incarnation;
 use trialog_sim_hosted::{Hosted, Layout, Received, Setup, Topic};
 
+use crate::endpoints::Endpoints;
 use crate::evictions::Evictions;
-use crate::faults::{Disruption, Injected, Injector, Kind, Planned, Schedule, Selection, Trigger};
+use crate::faults::{
+    Disruption, Hits, Injected, Injector, Kind, Planned, Readiness, Schedule, Selection, Trigger,
+};
 use crate::feed::Feeder;
-use crate::history::{Action, ClientNo, History, Id, Process};
+use crate::history::{Action, ClientNo, History, Id, Labeling, Process};
 use crate::proxy::{Broken, Connection, with_length};
 use crate::recovery::Recovery;
 use crate::report::{Report, Timeline, lanes};
-use crate::rule::{Feed, IdField, Rule};
+use crate::rule::{Feed, IdField, OutputChecks, Rule};
 use crate::verdict::{Cause, Ending, Evidence, Figures, Finding};
 
 const TICK: u64 = 100 * MILLISECOND;
+/// A leader is replaced within this time after the end of its session.
+const ELECTION_TIME: u64 = 5 * SECOND;
 /// The cluster recovers from any fault within this time.
 const HEALING_TIMEOUT: u64 = 120 * SECOND;
 
@@ -41,6 +50,8 @@ pub struct Settings {
     pub instances: usize,
     /// Its obligation.
     pub rule: Option<Rule>,
+    /// The checks of its results.
+    pub outputs: OutputChecks,
     /// The field by which the rule matches records.
     pub id_field: IdField,
     /// Its input.
@@ -67,13 +78,19 @@ pub struct Run {
     cluster: Hosted,
     connections: BTreeMap<ConnId, Connection>,
     history: History,
-    /// The kinds of request that the application has sent.
-    seen: BTreeSet<Action>,
+    hits: Hits,
+    readiness: Readiness,
+    /// The processes that have been replaced. Their members' ids may become known only later.
+    terminated: Vec<Process>,
+    /// The time of the latest fault that replaces a leader. It tests nothing unless it runs out.
+    failover: Range<u64>,
     phase: Phase,
     injector: Injector,
     evictions: Evictions,
     feeder: Option<Feeder>,
     timeline: Timeline,
+    /// When the cluster is repaired, if that is due.
+    heal_at: Option<u64>,
     next_tick: u64,
     outputs: Vec<Output>,
 }
@@ -85,11 +102,11 @@ enum Phase {
     Faults {
         schedule: Schedule,
         until: u64,
+        /// Faults that have not hit by `until` extend the phase up to this time.
+        limit: u64,
     },
     /// The cluster recovers.
-    Healing {
-        deadline: u64,
-    },
+    Healing { deadline: u64 },
     /// The application catches up.
     Recovery(Recovery),
     Complete {
@@ -122,7 +139,25 @@ impl Run {
             ..History::default()
         };
         history.clients.has_instances = settings.instances > 1;
+        history.logs.labelings = match &settings.rule {
+            Some(rule) => BTreeMap::from_iter(
+                rule.may_drop
+                    .clone()
+                    .map(|pattern| (rule.input.clone(), Labeling::Droppable(pattern))),
+            ),
+            None => {
+                let ordered = settings
+                    .outputs
+                    .topics
+                    .iter()
+                    .filter(|_| settings.outputs.is_ordered);
+                ordered
+                    .map(|topic| (topic.clone(), Labeling::Numbers))
+                    .collect()
+            }
+        };
         Ok(Run {
+            hits: Hits::new(&settings.faults, settings.layout.nodes()),
             feeder: settings
                 .feed
                 .clone()
@@ -132,7 +167,10 @@ impl Run {
             cluster,
             history,
             connections: BTreeMap::new(),
-            seen: BTreeSet::new(),
+            readiness: Readiness::default(),
+            terminated: Vec::new(),
+            failover: 0..0,
+            heal_at: None,
             phase: Phase::Waiting,
             injector: Injector::default(),
             evictions: Evictions::default(),
@@ -179,6 +217,12 @@ impl Run {
         self.cluster.view().failure().is_some()
     }
 
+    /// The number of batches that the application has sent.
+    #[must_use]
+    pub fn batches(&self) -> usize {
+        self.history.sends.attempts.len()
+    }
+
     /// The faults so far.
     #[must_use]
     pub fn faults(&self) -> &[Injected] {
@@ -204,11 +248,23 @@ impl Run {
         conn
     }
 
+    /// The responses on this connection advertise other ports: the values in place of the keys.
+    pub fn translate_ports(&mut self, conn: ConnId, ports: BTreeMap<u16, u16>) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            connection.endpoints = Endpoints::new(ports);
+        }
+    }
+
     /// The application has sent bytes.
     pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
         self.relay(conn, |run, connection| {
             connection.requests.push(bytes);
-            while let Some(frame) = connection.requests.next_frame()? {
+            while let Some(frame) = connection.next_request()? {
+                if run.would_hide_loss(&frame) {
+                    connection.held = Some(frame);
+                    break;
+                }
+
                 if let Some((client, action)) =
                     connection.on_request(&frame, run.now(), run.cluster.view(), &mut run.history)
                 {
@@ -222,31 +278,40 @@ impl Run {
 
     /// The application has closed a connection.
     pub fn on_close(&mut self, conn: ConnId) {
-        self.relay(conn, |_, _| Err(Broken));
+        self.relay(conn, |_, connection| {
+            // The member exists although its process may be dead, and its eviction needs its id.
+            connection.is_abandoned = true;
+            connection.awaits_member_id().then_some(()).ok_or(Broken)
+        });
     }
 
     /// The application has listed an id as processed.
     pub fn on_processed(&mut self, id: &[u8]) {
-        *self.history.processed.entry(Id::of(id)).or_default() += 1;
+        self.history.processed.push(Id::of(id));
+    }
+
+    /// Forgets the processed ids, because a complete list follows.
+    pub fn clear_processed(&mut self) {
+        self.history.processed.clear();
+    }
+
+    /// The processed ids cannot be read, so the checks that need them are left out.
+    pub fn skip_rule(&mut self) {
+        self.settings.rule = None;
+        self.settings.outputs.is_ordered = false;
     }
 
     /// A process of the application has ended, and will be replaced.
     pub fn on_terminated(&mut self, process: Process) {
         self.history.clients.terminate(process);
-        // Its successor takes the place of a static member.
-        let members = self
-            .history
-            .clients
-            .take_members_of(process)
-            .into_iter()
-            .filter(|member| !member.is_static);
-        self.evictions.add(members, self.cluster.now() + 5 * TICK);
+        self.readiness.on_disrupted(process, u64::MAX);
+        self.terminated.push(process);
     }
 
     /// Ends the faults and the feed, unless they have ended.
     pub fn end_faults(&mut self) {
         if !self.is_healed() {
-            self.cluster.heal();
+            self.heal_at = Some(self.failover.end);
             self.phase = Phase::Healing {
                 deadline: self.now().max(self.injector.pauses_end()) + HEALING_TIMEOUT,
             };
@@ -267,6 +332,19 @@ impl Run {
         self.complete();
     }
 
+    /// The run has reached a limit of its own, so the application is not to blame for work that it
+    /// has yet to complete.
+    pub fn abort(&mut self) {
+        if !self.is_complete() {
+            self.end_faults();
+            self.phase = Phase::Complete {
+                cutoff: 0,
+                at: self.now(),
+                ending: Ending::CaughtUp,
+            };
+        }
+    }
+
     /// Advances the time to `end`.
     pub fn advance(&mut self, end: u64) {
         while self.next_tick <= end {
@@ -285,6 +363,7 @@ impl Run {
             ..Finding::new(Cause::CommandFailed, message, self.now())
         });
         let is_settled = self.settle();
+        let unverified = self.history.logs.restore(&self.history.sends);
         let (view, figures) = (self.cluster.view(), Figures::of(&self.history));
         let (mut findings, mut lacking) = match view.failure() {
             Some(bug) => (
@@ -302,6 +381,10 @@ impl Run {
         {
             lacking.extend(feeder.untested(&self.history));
         }
+        if lacking.is_empty() {
+            lacking.extend(self.lack_of_faults());
+        }
+        lacking.extend(unverified);
         // The other findings may be consequences of the failure.
         findings.splice(..0, failure);
         for finding in &mut findings {
@@ -317,6 +400,7 @@ impl Run {
             events: view.events(),
             duration: self.now(),
             findings,
+            coverage: self.coverage(),
             lacking,
             figures,
             faults: self.faults().to_vec(),
@@ -344,7 +428,8 @@ impl Run {
         let (deadline, mut unsettled_at) = (self.now() + HEALING_TIMEOUT, self.now());
         while self.now() < deadline && !self.has_failed() {
             self.advance(self.next_tick);
-            if !self.cluster.view().is_healthy()
+            if self.heal_at.is_some()
+                || !self.cluster.view().is_healthy()
                 || !self.history.logs.is_complete(self.cluster.view())
             {
                 unsettled_at = self.now();
@@ -360,6 +445,7 @@ impl Run {
             history: &self.history,
             view: self.cluster.view(),
             rule: self.settings.rule.as_ref(),
+            outputs: &self.settings.outputs,
             faults: self.faults(),
             cutoff,
             now,
@@ -395,7 +481,11 @@ impl Run {
                 while let Some(frame) =
                     connection.next_response(run.now(), run.cluster.view(), &mut run.history)?
                 {
-                    run.outputs.push(Output::Send(conn, frame));
+                    if !connection.is_abandoned {
+                        run.outputs.push(Output::Send(conn, frame));
+                    } else if !connection.awaits_member_id() {
+                        return Err(Broken);
+                    }
                 }
                 Ok(())
             });
@@ -406,26 +496,87 @@ impl Run {
             .for_each(|event| self.timeline.add(event));
     }
 
+    /// Whether the request deletes topics while a failover decides over writes with weak acks.
+    fn would_hide_loss(&self, frame: &Bytes) -> bool {
+        let attempts = self.history.sends.attempts.iter().rev();
+        self.failover.contains(&self.now())
+            && RequestHeader::decode(&mut Reader::new(frame.clone()))
+                .is_ok_and(|header| header.api == ApiKey::DeleteTopics)
+            && attempts
+                .take_while(|attempt| attempt.sent_at >= self.failover.start)
+                .any(|attempt| attempt.acks != -1)
+    }
+
+    fn resume_held_requests(&mut self) {
+        let held = self
+            .connections
+            .iter()
+            .filter(|(_, connection)| connection.held.is_some());
+        for conn in Vec::from_iter(held.map(|(conn, _)| *conn)) {
+            self.on_bytes(conn, &[]);
+        }
+    }
+
+    fn evict_terminated_members(&mut self) {
+        for process in &self.terminated {
+            let members = self.history.clients.take_members_of(*process).into_iter();
+            // Its successor takes the place of a static member.
+            self.evictions.add(
+                members.filter(|member| !member.is_static),
+                self.cluster.now() + 5 * TICK,
+            );
+        }
+    }
+
+    /// Whether the faults have had their time at `until`, or must go on for their coverage.
+    fn may_end_faults(&self, until: u64, limit: u64) -> bool {
+        let now = self.now();
+        limit <= now
+            || (until <= now && self.hits.is_complete(now) && self.readiness.has_started(now))
+    }
+
+    fn session(&self) -> u64 {
+        self.cluster
+            .view()
+            .config()
+            .broker_session_timeout_ms()
+            .unsigned_abs()
+            * MILLISECOND
+    }
+
     fn tick(&mut self) {
         let (now, is_healed) = (self.now(), self.is_healed());
         self.history.follow_logs(now, self.cluster.view());
+        if self.heal_at.take_if(|at| *at <= now).is_some() {
+            self.cluster.heal();
+        }
+        self.resume_held_requests();
+        self.evict_terminated_members();
         self.evictions.advance(&mut self.cluster);
         if let Some(feeder) = &mut self.feeder {
             feeder.advance(&mut self.cluster, &self.history, !is_healed);
         }
         match self.phase {
-            Phase::Faults { until, .. } if until <= now => self.end_faults(),
+            Phase::Faults { until, limit, .. } if self.may_end_faults(until, limit) => {
+                self.end_faults()
+            }
             Phase::Faults {
                 ref mut schedule, ..
             } => {
-                schedule.advance(now, &self.seen);
-                while let Some(fault) = schedule.take_due(now, None) {
+                schedule.advance(now, &self.hits, self.readiness.has_started(now));
+                while let Some(fault) = schedule.take_due(now, None, |_| true) {
+                    let before = self.injector.injected.len();
                     self.injector.inject_untargeted(&mut self.cluster, &fault);
+                    // No node may have the role that a plan names.
+                    if self.injector.injected.len() > before {
+                        self.hits.on_injected(now, &fault, None);
+                    }
                 }
             }
             Phase::Healing { deadline } => {
                 let is_idle = self.feeder.as_ref().is_none_or(Feeder::is_idle)
                     && self.evictions.is_idle()
+                    && self.heal_at.is_none()
                     && self.injector.pauses_end() <= now;
                 if (is_idle && self.cluster.view().is_healthy()) || deadline <= now {
                     self.phase = Phase::Recovery(Recovery::new(now, self.settings.recovery));
@@ -448,7 +599,15 @@ impl Run {
 
     fn on_action(&mut self, connection: &mut Connection, client: ClientNo, action: Action) {
         let now = self.now();
-        self.seen.insert(action);
+        let process = self.history.clients[client].process;
+        // No fault could meet the commit with which a consumer closes.
+        if action != Action::Commit || !self.history.clients.is_stopping {
+            self.hits
+                .on_action(now, action, connection.awaits_response());
+        }
+        if let Some(process) = process {
+            self.readiness.on_action(now, process, action);
+        }
         if self.is_waiting() && matches!(action, Action::Read | Action::Write) {
             let Settings {
                 seed,
@@ -457,30 +616,33 @@ impl Run {
                 duration,
                 ..
             } = self.settings;
-            let session = self
-                .cluster
-                .view()
-                .config()
-                .broker_session_timeout_ms()
-                .unsigned_abs()
-                * MILLISECOND;
             let schedule = Schedule::new(
                 seed,
                 faults,
                 layout.nodes(),
-                session,
+                self.session(),
                 now,
                 duration.unwrap_or(60 * SECOND),
             );
             self.phase = Phase::Faults {
                 schedule,
                 until: duration.map_or(u64::MAX, |duration| now + duration),
+                limit: faults
+                    .cover_within
+                    .or(duration)
+                    .map_or(u64::MAX, |limit| now + limit),
             };
         }
+        let suits = |kind| match kind {
+            Kind::Instance(_) => process
+                .is_some_and(|process| self.readiness.may_disrupt(now, process, &self.history)),
+            Kind::LostResponse => connection.awaits_response(),
+            _ => true,
+        };
         // A request to a broker that is down would waste the fault.
         if let Phase::Faults { schedule, .. } = &mut self.phase
             && self.cluster.view().serves(connection.node)
-            && let Some(fault) = schedule.take_due(now, Some(action))
+            && let Some(fault) = schedule.take_due(now, Some(action), suits)
         {
             self.inject(&fault, connection, client, action);
         }
@@ -505,6 +667,9 @@ impl Run {
                 if disruption == Disruption::Pause {
                     self.evictions
                         .add(clients.take_members_of(process), now + 5 * TICK);
+                    self.readiness.on_disrupted(process, now + fault.duration);
+                } else {
+                    self.readiness.on_disrupted(process, u64::MAX);
                 }
             }
             _ => {}
@@ -517,5 +682,9 @@ impl Run {
         };
         self.injector
             .inject_targeted(&mut self.cluster, fault, &trigger);
+        self.hits.on_injected(now, fault, Some(action));
+        if fault.kind.outlasts_session() {
+            self.failover = now..now + fault.duration.min(self.session() + ELECTION_TIME);
+        }
     }
 }

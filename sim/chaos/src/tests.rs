@@ -28,12 +28,13 @@ fn settings(nodes: usize, fault: Kind) -> Settings {
         }],
         faults: Selection {
             kinds: [fault].into(),
-            timed: Vec::new(),
+            ..Selection::default()
         },
         duration: Some(10 * SECOND),
         recovery: 6 * SECOND,
         instances: 1,
         rule: None,
+        outputs: Default::default(),
         id_field: IdField::Key,
         feed: None,
         allowed: Vec::new(),
@@ -179,7 +180,7 @@ fn the_same_seed_and_requests_give_the_same_run() {
     let run = |seed| {
         let faults = Selection {
             kinds: Kind::defaults(),
-            timed: Vec::new(),
+            ..Selection::default()
         };
         let report = Producer::new(
             Settings {
@@ -216,7 +217,9 @@ fn a_rule_counts_the_results_of_each_record() {
     ] {
         let rule = Some(Rule {
             input: "orders".to_owned(),
-            sink: Sink::File,
+            sinks: vec![Sink::File],
+            is_fan_out: false,
+            may_drop: None,
             is_exactly_once,
         });
         let mut producer = Producer::new(
@@ -255,6 +258,7 @@ fn a_plan_of_the_simulator_loses_records_of_an_application() {
     let faults = Selection {
         kinds: plan.kinds.unwrap(),
         timed: plan.faults,
+        cover_within: None,
     };
     let mut producer = Producer::new(
         Settings {

@@ -170,7 +170,7 @@ impl Kind {
     }
 
     /// Whether its drawn duration is added to the broker session, so that the cluster fails over.
-    pub(super) fn outlasts_session(self) -> bool {
+    pub(crate) fn outlasts_session(self) -> bool {
         matches!(self, Kind::LeaderIsolation | Kind::LeaderPowerCut)
     }
 

@@ -1,13 +1,18 @@
 //! The faults of a chaos run: their kinds, when each is injected, and its effect.
 
+mod coverage;
 mod inject;
 mod kind;
+mod readiness;
 mod schedule;
 mod target;
 
+pub use coverage::Coverage;
+pub(crate) use coverage::Hits;
 pub use inject::Injected;
 pub(crate) use inject::{Injector, Trigger};
 pub use kind::{Disruption, Kind};
+pub(crate) use readiness::Readiness;
 pub(crate) use schedule::{Planned, Schedule};
 pub use schedule::{Selection, TimedFault};
 pub use target::Target;

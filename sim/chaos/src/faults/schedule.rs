@@ -10,7 +10,8 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::text::Nanos;
 use trialog_sim_env::plan::NodeTarget;
 
-use super::{Kind, Target};
+use super::coverage::Pair;
+use super::{Hits, Kind, Target};
 use crate::history::Action;
 
 /// A drawn fault is skipped if its request does not come in this time. Clients commit and send heartbeats every 5 s at most, by default.
@@ -25,6 +26,9 @@ pub struct Selection {
     pub kinds: BTreeSet<Kind>,
     /// The faults of a plan.
     pub timed: Vec<TimedFault>,
+    /// The faults continue until each kind has hit each kind of request that it can wait for, but
+    /// for at most this many nanoseconds.
+    pub cover_within: Option<u64>,
 }
 
 /// A fault of a plan. The seed draws the missing fields.
@@ -68,6 +72,8 @@ pub struct Schedule {
 struct Sequence {
     kinds: Vec<Kind>,
     details: Details,
+    /// The faults that have not hit yet come first.
+    seeks_coverage: bool,
     /// The faults of this round that are left, and the postponed ones of earlier rounds.
     round: Vec<Planned>,
     /// The untargeted kinds that the next rounds take.
@@ -166,6 +172,7 @@ impl Schedule {
                 Sequence {
                     kinds,
                     details,
+                    seeks_coverage: selection.cover_within.is_some(),
                     round: Vec::new(),
                     untargeted: Vec::new(),
                     armed: None,
@@ -198,14 +205,17 @@ impl Schedule {
         }
     }
 
-    /// Arms the faults whose time has come. `seen` holds the kinds of request that the application has sent.
-    pub fn advance(&mut self, now: u64, seen: &BTreeSet<Action>) {
-        for sequence in self
-            .sequences
-            .iter_mut()
-            .filter(|sequence| sequence.next_at <= now)
-        {
-            sequence.armed = sequence.take_next(seen);
+    /// Arms the faults whose time has come. An armed one keeps waiting while the application is not
+    /// at work.
+    pub fn advance(&mut self, now: u64, hits: &Hits, is_working: bool) {
+        for sequence in &mut self.sequences {
+            if sequence.armed.is_some() && !is_working {
+                sequence.next_at = now + TRIGGER_TIMEOUT;
+            }
+            if now < sequence.next_at {
+                continue;
+            }
+            sequence.armed = sequence.take_next(hits);
             sequence.next_at = now
                 + if sequence.armed.is_some() {
                     TRIGGER_TIMEOUT
@@ -216,7 +226,13 @@ impl Schedule {
     }
 
     /// Takes a fault that waits for this request, or (`None`) for no request.
-    pub fn take_due(&mut self, now: u64, action: Option<Action>) -> Option<Planned> {
+    /// A drawn one must also be of a kind that `suits` the moment.
+    pub fn take_due(
+        &mut self,
+        now: u64,
+        action: Option<Action>,
+        suits: impl Fn(Kind) -> bool,
+    ) -> Option<Planned> {
         let is_due = |fault: &Planned| {
             action.map_or(fault.actions.is_empty(), |action| {
                 fault.actions.contains(&action)
@@ -230,16 +246,31 @@ impl Schedule {
             return Some(self.timed.remove(index).1);
         }
         self.sequences.iter_mut().find_map(|sequence| {
-            let fault = sequence.armed.take_if(|fault| is_due(fault))?;
+            let fault = sequence
+                .armed
+                .take_if(|fault| is_due(fault) && suits(fault.kind))?;
             sequence.next_at = now + fault.duration + fault.gap;
             Some(fault)
         })
     }
 }
 
+impl Planned {
+    /// A drawn fault waits for at most one kind of request.
+    fn pair(&self) -> Pair {
+        (self.kind, self.actions.first().copied())
+    }
+}
+
 impl Sequence {
-    fn take_next(&mut self, seen: &BTreeSet<Action>) -> Option<Planned> {
-        let applies = |fault: &Planned| fault.actions.iter().all(|action| seen.contains(action));
+    fn take_next(&mut self, hits: &Hits) -> Option<Planned> {
+        let missing = Vec::from_iter(
+            hits.missing()
+                .filter(|(kind, _)| self.seeks_coverage && self.kinds.contains(kind)),
+        );
+        let applies = |fault: &Planned| {
+            hits.applies(fault.pair()) && (missing.is_empty() || missing.contains(&fault.pair()))
+        };
         if !self.round.iter().any(applies) {
             self.draw_round();
         }

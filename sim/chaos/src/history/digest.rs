@@ -25,7 +25,20 @@ pub struct Digest {
 
 impl Id {
     pub fn of(bytes: &[u8]) -> Id {
-        Id(hash(bytes.trim_ascii()))
+        let text = bytes.trim_ascii();
+        // In a binary id, the bytes of white space are digits like any other.
+        let is_text = !text.is_empty()
+            && str::from_utf8(text).is_ok()
+            && !text
+                .iter()
+                .any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
+        Id(hash(if is_text { text } else { bytes }))
+    }
+}
+
+impl Digest {
+    pub fn has_key(&self) -> bool {
+        self.key != hash(None::<&[u8]>)
     }
 }
 

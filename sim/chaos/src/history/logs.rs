@@ -1,5 +1,7 @@
 //! The committed records of the application's topics. They are copied as the run goes on, before retention or compaction removes them.
 
+mod removed;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -7,11 +9,15 @@ use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, ProducerId, Uuid};
 use trialog_core::wire::batch::{BatchHeader, BatchView};
 use trialog_core::work::ValidBatch;
+use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::{LeaderLog, View};
 
 use super::digest::{Digest, digests};
+use super::{Label, Labeling};
 use crate::rule::IdField;
 
+/// A client that retries at all does so within this time.
+const RETRY_TIME: u64 = 10 * SECOND;
 const INTERNAL_TOPICS: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
@@ -25,9 +31,11 @@ pub struct Partition {
     pub index: i32,
 }
 
-/// The logs of the topics that exist. No check applies to a deleted topic.
+/// The logs of the topics that exist or have existed.
 #[derive(Debug, Default)]
 pub struct Logs {
+    /// By topic.
+    pub labelings: BTreeMap<String, Labeling>,
     logs: BTreeMap<Partition, Log>,
     /// The topics in the newest metadata so far. They stay known while all nodes are down.
     ids: BTreeMap<String, Uuid>,
@@ -38,6 +46,9 @@ pub struct Logs {
 pub struct Log {
     /// As `topic-index`.
     pub name: String,
+    pub topic: String,
+    /// When the deletion of its topic was noticed.
+    pub deleted_at: Option<u64>,
     /// The offset after the last copied batch.
     pub end: i64,
     pub transactions: Vec<Transaction>,
@@ -47,6 +58,10 @@ pub struct Log {
     leader_epoch: Option<LeaderEpoch>,
     /// The segment and the position in it at which the last copy ended.
     cursor: (i64, usize),
+    /// When it last had a leader, and that leader's log end offset.
+    followed_at: u64,
+    leader_end: i64,
+    labeling: Labeling,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +70,7 @@ pub struct Stored {
     pub digest: Digest,
     /// When it was copied.
     pub at: u64,
+    pub label: Label,
     epoch: LeaderEpoch,
     origin: Origin,
 }
@@ -63,6 +79,8 @@ pub struct Stored {
 enum Origin {
     Plain,
     Transaction(usize),
+    /// It was removed before it could be copied, so its outcome is unknown.
+    UnknownTransaction,
     Marker(Option<usize>),
 }
 
@@ -97,33 +115,51 @@ impl Logs {
         self.ids.get(name).copied()
     }
 
+    /// Without the logs of deleted topics, in which no work is left to do.
+    pub fn existing(&self) -> impl Iterator<Item = (Partition, &Log)> {
+        self.iter().filter(|(_, log)| !log.is_deleted())
+    }
+
+    pub fn exists(&self, partition: Partition) -> bool {
+        self.get(partition).is_some_and(|log| !log.is_deleted())
+    }
+
+    /// Whether a send that failed at this time could be repeated before its topic was deleted.
+    pub fn allowed_retry(&self, partition: Partition, failed_at: u64) -> bool {
+        self.get(partition)
+            .is_some_and(|log| log.deleted_at.is_none_or(|at| failed_at + RETRY_TIME < at))
+    }
+
+    /// The logs of every topic that has had this name.
     pub fn of_topic(&self, name: &str) -> impl Iterator<Item = (Partition, &Log)> + use<'_> {
-        let id = self.topic_id(name);
-        self.iter()
-            .filter(move |(partition, _)| Some(partition.topic) == id)
+        let name = name.to_owned();
+        self.iter().filter(move |(_, log)| log.topic == name)
     }
 
     pub(super) fn find(
         &mut self,
+        now: u64,
         view: View<'_>,
         name: &str,
         id: Uuid,
         index: i32,
     ) -> Option<Partition> {
-        self.follow_topics(view);
+        self.follow_topics(now, view);
         let partition = Partition {
             topic: self.topic_id(name).unwrap_or(id),
             index,
         };
-        self.logs.contains_key(&partition).then_some(partition)
+        self.exists(partition).then_some(partition)
     }
 
     pub(super) fn follow(&mut self, now: u64, view: View<'_>, id_field: &IdField) {
-        self.follow_topics(view);
+        self.follow_topics(now, view);
         for (partition, log) in &mut self.logs {
             let Some(leader) = view.leader_log(partition.topic, partition.index) else {
                 continue;
             };
+            log.followed_at = now;
+            log.leader_end = leader.end;
             if log.leader_epoch.replace(leader.epoch) != Some(leader.epoch) {
                 log.roll_back(&leader);
             }
@@ -135,13 +171,13 @@ impl Logs {
 
     /// Whether every record that a leader has is committed and copied.
     pub fn is_complete(&self, view: View<'_>) -> bool {
-        self.iter().all(|(partition, log)| {
+        self.existing().all(|(partition, log)| {
             view.leader_log(partition.topic, partition.index)
                 .is_some_and(|leader| leader.end == log.end)
         })
     }
 
-    fn follow_topics(&mut self, view: View<'_>) {
+    fn follow_topics(&mut self, now: u64, view: View<'_>) {
         let Some(image) = view
             .image()
             .filter(|image| image.offset.0 > self.metadata_offset)
@@ -149,8 +185,11 @@ impl Logs {
             return;
         };
         self.metadata_offset = image.offset.0;
-        self.logs
-            .retain(|partition, _| image.topics.by_id(partition.topic).is_some());
+        for (partition, log) in &mut self.logs {
+            if image.topics.by_id(partition.topic).is_none() {
+                log.deleted_at.get_or_insert(now);
+            }
+        }
         self.ids.clear();
         for topic in image
             .topics
@@ -166,6 +205,12 @@ impl Logs {
                     })
                     .or_insert_with(|| Log {
                         name: format!("{}-{index}", topic.name),
+                        topic: topic.name.to_string(),
+                        labeling: self
+                            .labelings
+                            .get(topic.name.as_str())
+                            .cloned()
+                            .unwrap_or_default(),
                         ..Log::default()
                     });
             }
@@ -174,6 +219,16 @@ impl Logs {
 }
 
 impl Log {
+    pub fn is_deleted(&self) -> bool {
+        self.deleted_at.is_some()
+    }
+
+    /// The records that were removed before the outcome of their transaction could be seen.
+    pub fn undecided(&self) -> impl Iterator<Item = &Stored> {
+        self.records(0..self.end, Status::Open)
+            .filter(|record| self.is_deleted() || record.origin == Origin::UnknownTransaction)
+    }
+
     pub fn get(&self, offset: i64) -> Option<&Stored> {
         self.within(offset..offset.saturating_add(1)).first()
     }
@@ -200,6 +255,7 @@ impl Log {
     fn status(&self, record: &Stored) -> Status {
         match record.origin {
             Origin::Plain => Status::Visible,
+            Origin::UnknownTransaction => Status::Open,
             Origin::Marker(_) => Status::Marker,
             Origin::Transaction(index) => match self.transactions[index].end {
                 None => Status::Open,
@@ -298,11 +354,13 @@ impl Log {
         } else {
             Origin::Plain
         };
+        let mut labels = self.labeling.of_batch(&batch, id_field).into_iter();
         for (offset, digest) in digests(batch, id_field).unwrap_or_default() {
             self.records.push(Stored {
                 offset,
                 digest,
                 at: now,
+                label: labels.next().unwrap_or_default(),
                 epoch: header.leader_epoch,
                 origin,
             });
@@ -315,7 +373,7 @@ impl Stored {
     pub fn transaction(&self) -> Option<usize> {
         match self.origin {
             Origin::Transaction(index) => Some(index),
-            Origin::Plain | Origin::Marker(_) => None,
+            Origin::Plain | Origin::Marker(_) | Origin::UnknownTransaction => None,
         }
     }
 }

@@ -4,6 +4,7 @@
 
 mod clients;
 mod digest;
+mod labels;
 mod logs;
 mod reads;
 mod requests;
@@ -13,12 +14,14 @@ mod shares;
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use trialog_core::ids::{NodeId, Uuid};
 use trialog_sim_hosted::View;
 
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
 pub use digest::Id;
+pub use labels::{Label, Labeling};
 pub use logs::{Log, Logs, Partition, Status, Stored};
 pub use reads::{CommitKind, PartitionReads, Reads, ResetCause};
 pub use sends::{Attempt, Outcome, SendNo, Sends};
@@ -32,13 +35,19 @@ pub struct History {
     pub sends: Sends,
     pub reads: Reads,
     pub shares: Shares,
-    /// How often the application has listed each id as processed.
-    pub processed: BTreeMap<Id, usize>,
+    /// The ids that the application has listed as processed, in order.
+    pub processed: Vec<Id>,
+    /// A client has looked up the end of a log, as with `auto.offset.reset=latest`.
+    pub has_listed_latest: bool,
+    /// The offset that each group had when the application deleted the group or its offsets.
+    pub deleted_offsets: BTreeMap<Partition, BTreeMap<String, i64>>,
 }
 
 /// A kind of request that a fault can wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Action {
+    #[serde(rename = "fetch")]
     Read,
     Write,
     Commit,
@@ -80,6 +89,8 @@ pub enum Pending {
     ShareFetch {
         group: String,
     },
+    /// A JoinGroup without a member id. Below version 4, only its response has the id (KIP-394).
+    FirstJoin(Member),
     /// The response adds nothing to the history, but a fault can lose it.
     Other,
 }
@@ -108,6 +119,17 @@ impl History {
         }
     }
 
+    fn on_offsets_deleted(&mut self, group: &str) {
+        for (partition, reads) in &self.reads.partitions {
+            if let Some(offset) = reads.groups.get(group).and_then(|group| group.committed) {
+                self.deleted_offsets
+                    .entry(*partition)
+                    .or_default()
+                    .insert(group.to_owned(), offset);
+            }
+        }
+    }
+
     /// A message names a topic or gives its id, depending on its version.
     fn partition(
         &mut self,
@@ -116,11 +138,19 @@ impl History {
         id: Uuid,
         index: i32,
     ) -> Option<Partition> {
-        self.logs.find(exchange.view, name, id, index)
+        self.logs.find(exchange.now, exchange.view, name, id, index)
     }
 }
 
 impl Action {
+    /// Whether it is a write or a commit of any kind.
+    pub fn stores(self) -> bool {
+        matches!(
+            self,
+            Action::Write | Action::Commit | Action::EndTransaction
+        )
+    }
+
     pub fn describe(self) -> &'static str {
         match self {
             Action::Read => "a fetch",

@@ -9,6 +9,8 @@ use super::{
     Action, Activity, Attempt, CommitKind, Exchange, History, Member, Outcome, Pending, Protocol,
 };
 
+const LATEST_TIMESTAMP: i64 = -1;
+
 type Observed = (Option<Action>, Option<Pending>);
 
 /// The offsets of an OffsetCommit or TxnOffsetCommit request, which have the same fields.
@@ -73,7 +75,13 @@ impl History {
                 Some(Action::Read),
                 self.on_fetch(exchange, &decode(body, version)?),
             ),
-            ApiKey::ListOffsets => (None, Pending::ListOffsets),
+            ApiKey::ListOffsets => {
+                let request: wire::ListOffsetsRequest = decode(body, version)?;
+                let mut lookups = request.topics.iter().flat_map(|topic| &topic.partitions);
+                self.has_listed_latest |=
+                    lookups.any(|lookup| lookup.timestamp == LATEST_TIMESTAMP);
+                (None, Pending::ListOffsets)
+            }
             ApiKey::OffsetFetch => {
                 let request: wire::OffsetFetchRequest = decode(body, version)?;
                 (
@@ -131,7 +139,20 @@ impl History {
                     Pending::Other,
                 )
             }
-            ApiKey::DeleteRecords => {
+            ApiKey::JoinGroup => (None, self.on_join(exchange, &decode(body, version)?)?),
+            ApiKey::DeleteGroups => {
+                for group in decode::<wire::DeleteGroupsRequest>(body, version)?.groups_names {
+                    self.on_offsets_deleted(&group);
+                }
+                return None;
+            }
+            ApiKey::OffsetDelete => {
+                self.on_offsets_deleted(
+                    &decode::<wire::OffsetDeleteRequest>(body, version)?.group_id,
+                );
+                return None;
+            }
+            ApiKey::DeleteRecords | ApiKey::DeleteTopics => {
                 self.follow_logs(exchange.now, exchange.view);
                 return None;
             }
@@ -231,6 +252,21 @@ impl History {
         }
     }
 
+    fn on_join(
+        &mut self,
+        exchange: &Exchange<'_>,
+        request: &wire::JoinGroupRequest,
+    ) -> Option<Pending> {
+        let member = Member {
+            group: request.group_id.to_string(),
+            id: request.member_id.to_string(),
+            protocol: Protocol::Classic,
+            is_static: request.group_instance_id.is_some(),
+        };
+        self.clients.on_heartbeat(exchange.client, member.clone());
+        member.id.is_empty().then_some(Pending::FirstJoin(member))
+    }
+
     fn on_membership(
         &mut self,
         exchange: &Exchange<'_>,
@@ -240,16 +276,6 @@ impl History {
         let version = exchange.version;
         // The epoch is 0 in a join, and negative when the member leaves.
         let (protocol, group, id, instance, epoch) = match api {
-            ApiKey::JoinGroup => {
-                let request: wire::JoinGroupRequest = decode(body, version)?;
-                (
-                    Protocol::Classic,
-                    request.group_id,
-                    request.member_id,
-                    request.group_instance_id,
-                    0,
-                )
-            }
             ApiKey::Heartbeat => {
                 let request: wire::HeartbeatRequest = decode(body, version)?;
                 (

@@ -101,6 +101,12 @@ impl History {
                 &group,
                 &decode::<wire::ShareFetchRequest>(frame, version)?,
             ),
+            Pending::FirstJoin(mut member) => {
+                member.id = decode::<wire::JoinGroupRequest>(frame, version)?
+                    .member_id
+                    .to_string();
+                self.clients.on_heartbeat(exchange.client, member);
+            }
             Pending::Other => {}
         }
         Some(())

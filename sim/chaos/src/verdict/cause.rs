@@ -133,6 +133,15 @@ causes! {
     OutputWrittenTwice "repeated": "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
         "Set enable.idempotence=true, and leave all retries to the client.";
+    IdNotUnique "repeated": "wrote {} with the id of another record",
+        "An id was used again: after a restart, by another instance, or in a second send.",
+        "Reserve each id durably before its send, or store the progress in the same transaction as the records.";
+    ProcessedOutOfOrder "reordered": "processed {} after later ones with the same key",
+        "Records of one key were processed side by side, as in a thread pool, or a failed one was retried after its successors.",
+        "Give all records of a key to the same worker, and complete each one before the next.";
+    WrittenOutOfOrder "reordered": "wrote {} after ones with the same key and a higher number",
+        "Several threads or producers wrote the same key, or a failed record was sent again after its successors.",
+        "Send all records of a key from one thread, through one idempotent producer.";
     CommandFailed "command-failed": "{}",
         "The application has ended with an error.",
         "Read its output. If it relies on a supervisor to start it again, pass --restart.";

@@ -129,7 +129,7 @@ fn check_reads<'a>(log: &'a Log, reads: &PartitionReads, findings: &mut Findings
 
 fn unconsumed<'a>(evidence: &Evidence<'a>) -> Vec<Unconsumed<'a>> {
     let (history, mut unconsumed) = (evidence.history, Vec::new());
-    for (partition, log) in history.logs.iter() {
+    for (partition, log) in history.logs.existing() {
         let due = |from| {
             log.records(from..log.end, Status::Visible)
                 .filter(|record| record.at <= evidence.cutoff)

@@ -4,6 +4,7 @@ mod cause;
 mod consumers;
 mod figures;
 mod finding;
+mod outputs;
 mod producers;
 mod rule;
 mod transactions;
@@ -12,7 +13,7 @@ use trialog_sim_hosted::View;
 
 use crate::faults::Injected;
 use crate::history::History;
-use crate::rule::Rule;
+use crate::rule::{OutputChecks, Rule};
 pub use cause::{Cause, KINDS};
 pub use figures::Figures;
 pub use finding::Finding;
@@ -24,6 +25,7 @@ pub(crate) struct Evidence<'a> {
     pub history: &'a History,
     pub view: View<'a>,
     pub rule: Option<&'a Rule>,
+    pub outputs: &'a OutputChecks,
     pub faults: &'a [Injected],
     /// The application must complete the work that it had up to this time. Later work may be in progress when it is stopped.
     pub cutoff: u64,
@@ -71,7 +73,8 @@ impl Evidence<'_> {
         producers::check(self, ending, &mut findings);
         consumers::check(self, ending, &mut findings);
         transactions::check(self, ending, &mut findings);
-        let mut lacking = Vec::from_iter(rule::check(self, ending, &mut findings).err());
+        let mut lacking = rule::check(self, ending, &mut findings);
+        lacking.extend(outputs::check(self, &mut findings));
         if self.history.clients.iter().next().is_none() {
             lacking = vec!["no client connected; the application must use the addresses in KAFKA_BOOTSTRAP_SERVERS".to_owned()];
         } else if figures.sent + figures.delivered == 0 {

@@ -9,7 +9,6 @@ use trialog_core::wire::ErrorCode;
 use super::finding::{Findings, Occasion};
 use super::{Backlog, Cause, Ending, Evidence};
 use crate::history::{Attempt, History, Log, Outcome, SendNo, Sends};
-use crate::rule::Sink;
 
 const PERMANENT_ERRORS: [ErrorCode; 4] = [
     ErrorCode::MESSAGE_TOO_LARGE,
@@ -44,7 +43,7 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
         .attempts
         .iter()
         .enumerate()
-        .filter(|(_, attempt)| logs.get(attempt.partition).is_some())
+        .filter(|(_, attempt)| logs.exists(attempt.partition))
     {
         match attempt.outcome {
             Outcome::Acknowledged(_) => {
@@ -89,7 +88,7 @@ fn is_due(evidence: &Evidence<'_>, send: SendNo) -> bool {
     let first = &sends.attempts[sends.first_send(send).attempt];
     first.sent_at <= evidence.cutoff
         && !clients[first.client].is_terminated
-        && logs.get(first.partition).is_some()
+        && logs.allowed_retry(first.partition, sends.attempts[send.attempt].ended_at)
 }
 
 fn content(sends: &Sends, send: SendNo) -> (Uuid, u64) {
@@ -259,10 +258,11 @@ fn check_abandoned<'a>(
 ) {
     let History { sends, logs, .. } = evidence.history;
     // The application may process its input again, with another result. The rule decides whether that is enough.
-    let output = evidence.rule.and_then(|rule| match &rule.sink {
-        Sink::Topic(name) => logs.topic_id(name),
-        Sink::File => None,
-    });
+    let is_output = |log: &Log| {
+        evidence
+            .rule
+            .is_some_and(|rule| rule.has_output(&log.topic))
+    };
     for send in sends.unrepeated().filter(|send| is_due(evidence, *send)) {
         let attempt = &sends.attempts[send.attempt];
         // Another producer, such as a replacement of the failed one, may have written the record.
@@ -270,8 +270,8 @@ fn check_abandoned<'a>(
             .get(&content(sends, send))
             .is_some_and(|tally| tally.copies.is_empty());
         if is_absent
-            && Some(attempt.partition.topic) != output
             && let Some(log) = logs.get(attempt.partition)
+            && !is_output(log)
         {
             let (cause, occasion) = match attempt.outcome {
                 Outcome::Rejected(code) if PERMANENT_ERRORS.contains(&code) => {

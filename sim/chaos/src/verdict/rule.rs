@@ -1,12 +1,14 @@
 //! Checks the user's rule, and derives the cause of each missing or repeated result from the wire.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::collect::set_of;
 
 use super::finding::{Findings, Occasion};
 use super::{Backlog, Cause, Ending, Evidence};
-use crate::history::{ClientNo, CommitKind, History, Id, Log, Partition, ShareState, Stored};
+use crate::history::{
+    ClientNo, CommitKind, History, Id, Label, Log, Partition, ShareState, Stored,
+};
 use crate::rule::{Rule, Sink};
 
 #[derive(Clone, Copy)]
@@ -24,6 +26,7 @@ struct Comparison<'a> {
     repeated: Vec<Input<'a>>,
     inputs: usize,
     inputs_without_id: usize,
+    droppable: usize,
     results: usize,
     matched: usize,
 }
@@ -38,10 +41,13 @@ struct Trail {
 }
 
 pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
-    let missing = evidence
-        .rule
-        .map(|rule| compare(evidence, rule).missing)
-        .unwrap_or_default();
+    let Some(rule) = evidence.rule else {
+        return Backlog::default();
+    };
+    let missing = rule
+        .destinations()
+        .flat_map(|sinks| compare(evidence, rule, sinks).missing);
+    let missing = Vec::from_iter(missing.filter(|input| !input.log.is_deleted()));
     let passed = missing
         .iter()
         .filter(|input| is_passed(evidence.history, input))
@@ -52,16 +58,29 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     }
 }
 
-/// The error says why the rule, or a part of the input, was not tested.
+/// Returns the reasons for which the rule, or a part of the input, was not tested.
 pub fn check<'a>(
     evidence: &Evidence<'a>,
     ending: Ending,
     findings: &mut Findings<'a>,
-) -> Result<(), String> {
+) -> Vec<String> {
     let Some(rule) = evidence.rule else {
-        return Ok(());
+        return Vec::new();
     };
-    let (history, comparison) = (evidence.history, compare(evidence, rule));
+    let lacking = rule
+        .destinations()
+        .filter_map(|sinks| check_destination(evidence, rule, sinks, ending, findings).err());
+    Vec::from_iter(set_of(lacking))
+}
+
+fn check_destination<'a>(
+    evidence: &Evidence<'a>,
+    rule: &Rule,
+    sinks: &[Sink],
+    ending: Ending,
+    findings: &mut Findings<'a>,
+) -> Result<(), String> {
+    let (history, comparison) = (evidence.history, compare(evidence, rule, sinks));
     match comparison {
         Comparison { inputs: 0, .. } => {
             return Err(format!(
@@ -83,20 +102,31 @@ pub fn check<'a>(
             matched: 0,
             ..
         } => return Err("no result has the id of an input record; see --match".to_owned()),
-        Comparison { results: 0, .. } if rule.sink == Sink::File => {
+        Comparison { results: 0, .. } if sinks == [Sink::Command] => {
+            return Err("--processed-command printed no id".to_owned());
+        }
+        Comparison {
+            inputs,
+            droppable,
+            results,
+            ..
+        } if droppable == inputs && (results == 0 || !rule.is_exactly_once) => {
+            return Err(format!("--may-drop matches every record of {}", rule.input));
+        }
+        Comparison { results: 0, .. } if sinks == [Sink::File] => {
             return Err(
                 "the file of processed ids is missing or empty; see --processed".to_owned(),
             );
         }
         _ => {}
     }
-    let sent = sent_outputs(history, rule);
+    let sent = sent_outputs(history, sinks);
     let is_transactional = |input: &Input<'_>| sent.get(&input.record.digest.id?).copied();
     let mut unfinished = 0;
     for input in &comparison.missing {
         let (trail, is_passed) = (Trail::of(history, input), is_passed(history, input));
         let cause = match (trail.share_state, is_transactional(input)) {
-            _ if !is_passed && ending != Ending::Stalled => {
+            _ if !is_passed && (ending != Ending::Stalled || input.log.is_deleted()) => {
                 unfinished += 1;
                 continue;
             }
@@ -169,38 +199,42 @@ fn report<'a>(
     );
 }
 
-fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule) -> Comparison<'a> {
+fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule, sinks: &[Sink]) -> Comparison<'a> {
     let (history, mut comparison) = (evidence.history, Comparison::default());
-    let mut results = history.processed.clone();
-    comparison.results = results.len();
-    if let Sink::Topic(topic) = &rule.sink {
-        for record in history
-            .logs
-            .of_topic(topic)
-            .flat_map(|(_, log)| log.visible())
-        {
-            comparison.results += 1;
-            if let Some(id) = record.digest.id {
-                *results.entry(id).or_default() += 1;
+    let mut results: BTreeMap<Option<Id>, usize> = BTreeMap::new();
+    // These may be results, so their inputs are neither missing nor repeated.
+    let mut undecided = BTreeSet::new();
+    let mut count = |id| *results.entry(id).or_default() += 1;
+    for sink in sinks {
+        match sink {
+            Sink::Topic(topic) => {
+                for (_, log) in history.logs.of_topic(topic) {
+                    log.visible().for_each(|record| count(record.digest.id));
+                    undecided.extend(log.undecided().filter_map(|record| record.digest.id));
+                }
             }
+            Sink::File | Sink::Command => history.processed.iter().for_each(|id| count(Some(*id))),
         }
     }
+    comparison.results = results.values().sum();
     let mut inputs: BTreeMap<Id, Vec<Input<'a>>> = BTreeMap::new();
     for (partition, log) in history.logs.of_topic(&rule.input) {
         for record in log.visible() {
             comparison.inputs += 1;
+            comparison.droppable += usize::from(record.label == Label::Droppable);
             match record.digest.id {
                 Some(id) => inputs.entry(id).or_default().push(Input {
                     partition,
                     log,
                     record,
                 }),
+                None if record.label == Label::Droppable => {}
                 None => comparison.inputs_without_id += 1,
             }
         }
     }
     for (id, inputs) in inputs {
-        let count = results.get(&id).copied().unwrap_or(0);
+        let count = results.get(&Some(id)).copied().unwrap_or(0);
         comparison.matched += count;
         comparison
             .repeated
@@ -209,6 +243,7 @@ fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule) -> Comparison<'a> {
             inputs
                 .into_iter()
                 .filter(|input| input.record.at <= evidence.cutoff)
+                .filter(|input| input.record.label != Label::Droppable && !undecided.contains(&id))
                 .skip(count),
         );
     }
@@ -216,15 +251,17 @@ fn compare<'a>(evidence: &Evidence<'a>, rule: &Rule) -> Comparison<'a> {
 }
 
 /// The ids of the results that the application has sent, and whether it did so in a transaction.
-fn sent_outputs(history: &History, rule: &Rule) -> BTreeMap<Id, bool> {
-    let Sink::Topic(topic) = &rule.sink else {
-        return BTreeMap::new();
-    };
+fn sent_outputs(history: &History, sinks: &[Sink]) -> BTreeMap<Id, bool> {
+    let logs = sinks
+        .iter()
+        .filter_map(Sink::topic)
+        .flat_map(|topic| history.logs.of_topic(topic));
+    let partitions = set_of(logs.map(|(partition, _)| partition));
     let attempts = history
         .sends
         .attempts
         .iter()
-        .filter(|attempt| Some(attempt.partition.topic) == history.logs.topic_id(topic));
+        .filter(|attempt| partitions.contains(&attempt.partition));
     attempts
         .flat_map(|attempt| {
             attempt
@@ -243,7 +280,14 @@ fn is_passed(history: &History, input: &Input<'_>) -> bool {
         .partitions
         .get(&input.partition)
         .into_iter()
-        .flat_map(|reads| reads.groups.values());
+        .flat_map(|reads| &reads.groups);
+    let deleted = |name| {
+        history
+            .deleted_offsets
+            .get(&input.partition)?
+            .get(name)
+            .copied()
+    };
     let shares = history
         .shares
         .partitions
@@ -255,7 +299,7 @@ fn is_passed(history: &History, input: &Input<'_>) -> bool {
         None => records.keys().next().is_some_and(|first| *first > offset),
     });
     groups
-        .map(|group| group.committed > Some(offset))
+        .map(|(name, group)| group.committed.or_else(|| deleted(name)) > Some(offset))
         .chain(by_shares)
         .reduce(|all, one| all && one)
         .unwrap_or(false)

@@ -14,7 +14,7 @@ pub fn backlog(evidence: &Evidence<'_>) -> usize {
     let transactions = evidence
         .history
         .logs
-        .iter()
+        .existing()
         .flat_map(|(_, log)| &log.transactions);
     transactions
         .filter(|transaction| {
@@ -27,7 +27,7 @@ pub fn backlog(evidence: &Evidence<'_>) -> usize {
 
 pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
     let history = evidence.history;
-    for (_, log) in history.logs.iter() {
+    for (_, log) in history.logs.existing() {
         for (index, transaction) in log.transactions.iter().enumerate() {
             let ended_at = transaction.end.map_or(evidence.now, |(at, _)| at);
             let is_deserted = transaction.end.is_none() && ending == Ending::Exited;

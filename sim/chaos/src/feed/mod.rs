@@ -1,11 +1,12 @@
-//! An idempotent producer that writes numbered records to the application's input.
+//! An idempotent producer that writes records to the application's input.
 //!
 //! A partition gets its first record once the application has a position in it, so a consumer that starts at the end misses nothing.
+
+mod records;
 
 use std::collections::BTreeMap;
 use std::task::Poll;
 
-use bytes::Bytes;
 use trialog_core::ids::ProducerId;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch, increment_sequence};
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
@@ -15,26 +16,21 @@ use trialog_sim_hosted::{Call, Hosted};
 
 use crate::history::{History, Partition};
 use crate::rule::{Feed, IdField};
+use records::Records;
 
 /// Far above the ids that the cluster allocates.
 const PRODUCER: ProducerId = ProducerId(1 << 40);
-const BATCH_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub struct Feeder {
+    topic: String,
+    rate: u32,
+    wall_ms: i64,
     records: Records,
     partitions: BTreeMap<Partition, Writer>,
     advanced_at: u64,
     /// The error that the last batch got, if a retry cannot help.
     rejection: Option<ErrorCode>,
-}
-
-#[derive(Debug)]
-struct Records {
-    feed: Feed,
-    header: String,
-    wall_ms: i64,
-    last_id: u64,
 }
 
 #[derive(Debug, Default)]
@@ -50,17 +46,11 @@ struct Writer {
 impl Feeder {
     /// `wall_ms` is the wall-clock time at which the cluster started.
     pub fn new(feed: Feed, id_field: &IdField, wall_ms: i64) -> Feeder {
-        let header = match id_field {
-            IdField::Header(name) => name.clone(),
-            IdField::Key | IdField::Value => "id".to_owned(),
-        };
         Feeder {
-            records: Records {
-                feed,
-                header,
-                wall_ms,
-                last_id: 0,
-            },
+            topic: feed.topic,
+            rate: feed.rate,
+            wall_ms,
+            records: Records::new(feed.source, id_field),
             partitions: BTreeMap::new(),
             advanced_at: 0,
             rejection: None,
@@ -73,6 +63,11 @@ impl Feeder {
             .all(|writer| writer.unacknowledged.is_empty())
     }
 
+    /// Whether listed records have yet to be fed. `None` for a feed without an end.
+    pub fn has_more(&self) -> Option<bool> {
+        self.records.has_more()
+    }
+
     /// Why a part of the input has not been tested.
     pub fn untested(&self, history: &History) -> Option<String> {
         if let Some(code) = self.rejection {
@@ -80,7 +75,8 @@ impl Feeder {
         }
         history
             .logs
-            .of_topic(&self.records.feed.topic)
+            .of_topic(&self.topic)
+            .filter(|(_, log)| !log.is_deleted())
             .find_map(|(partition, log)| {
                 let Some(reads) = history
                     .reads
@@ -115,7 +111,8 @@ impl Feeder {
         let partitions = Vec::from_iter(
             history
                 .logs
-                .of_topic(&self.records.feed.topic)
+                .of_topic(&self.topic)
+                .filter(|(_, log)| !log.is_deleted())
                 .map(|(partition, _)| partition),
         );
         for partition in partitions
@@ -125,31 +122,21 @@ impl Feeder {
             let writer = self.partitions.entry(*partition).or_default();
             self.rejection = writer.complete(cluster).or(self.rejection);
             if is_open && writer.unacknowledged.is_empty() {
-                writer.credit +=
-                    elapsed * u64::from(self.records.feed.rate) / partitions.len() as u64;
-                writer.unacknowledged = self.records.draw(writer.credit / SECOND, now);
+                writer.credit += elapsed * u64::from(self.rate) / partitions.len() as u64;
+                writer.unacknowledged = self.records.draw(
+                    partition.index as usize,
+                    partitions.len(),
+                    writer.credit / SECOND,
+                );
+                for record in &mut writer.unacknowledged {
+                    record.timestamp = self.wall_ms + (now / MILLISECOND).cast_signed();
+                }
                 writer.credit %= SECOND;
             }
-            writer.send(cluster, &self.records.feed.topic, *partition);
+            writer.send(cluster, &self.topic, *partition);
         }
         self.partitions
             .retain(|partition, _| partitions.contains(partition));
-    }
-}
-
-impl Records {
-    fn draw(&mut self, count: u64, now: u64) -> Vec<RecordToWrite> {
-        let count_max = 1 + BATCH_BYTES_MAX / (self.feed.value.len() + 32);
-        Vec::from_iter((0..count).take(count_max).map(|_| {
-            self.last_id += 1;
-            let id = self.last_id.to_string();
-            RecordToWrite {
-                timestamp: self.wall_ms + (now / MILLISECOND).cast_signed(),
-                value: Some(self.feed.value.replace("{id}", &id).into()),
-                headers: vec![(self.header.clone(), Some(id.clone().into()))],
-                key: Some(Bytes::from(id)),
-            }
-        }))
     }
 }
 

@@ -1,0 +1,65 @@
+//! The result of one seed, as the terminal and JUnit show it.
+
+use serde::Deserialize;
+use trialog_sim::Verdict;
+
+/// These are fields of a run's JSON object.
+#[derive(Default, Deserialize)]
+pub struct Outcome {
+    pub seed: u64,
+    pub wall_ms: u64,
+    pub violation: Option<Violation>,
+    pub lacking: Vec<String>,
+    /// The verdict and the counts, in one line.
+    pub summary: String,
+    #[serde(rename = "story")]
+    trace: Vec<String>,
+    coverage: Coverage,
+    report: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub struct Violation {
+    pub invariant: String,
+    pub message: String,
+}
+
+#[derive(Default, Deserialize)]
+struct Coverage {
+    covered: Vec<String>,
+    not_covered: Vec<String>,
+}
+
+impl Outcome {
+    /// A run that has ended without a result.
+    pub fn absent(seed: u64, why: String) -> Outcome {
+        Outcome {
+            seed,
+            summary: format!("seed {seed}: no verdict"),
+            lacking: vec![why],
+            ..Outcome::default()
+        }
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        match self.violation {
+            Some(_) => Verdict::Violated,
+            None if self.lacking.is_empty() => Verdict::Passed,
+            None => Verdict::Inconclusive,
+        }
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = self.trace.clone();
+        lines.push(self.summary.clone());
+        for (label, texts) in [
+            ("not tested", self.lacking.as_slice()),
+            ("covered", &self.coverage.covered),
+            ("not covered", &self.coverage.not_covered),
+            ("report", self.report.as_slice()),
+        ] {
+            lines.extend(texts.iter().map(|text| format!("  {label}: {text}")));
+        }
+        lines
+    }
+}

@@ -1,0 +1,188 @@
+//! Counts which fault has hit which kind of request, and so what a run has tested.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use serde::Serialize;
+
+use super::{Injected, Kind, Planned, Selection};
+use crate::history::Action;
+
+/// A kind of fault at a kind of request, or (`None`) at any time.
+pub type Pair = (Kind, Option<Action>);
+
+/// What a run has tested. These are its fields in JSON.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Coverage {
+    /// Each selected fault, at each kind of request that the application sends.
+    pub faults: Vec<PairCount>,
+    /// The faults and checks that the run had, in words.
+    pub covered: Vec<String>,
+    /// Those that it did not have.
+    pub not_covered: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct PairCount {
+    pub kind: &'static str,
+    pub request: Option<Action>,
+    pub hits: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Hits {
+    counts: BTreeMap<Pair, u64>,
+    /// The kinds of request that the application has sent.
+    seen: BTreeSet<Action>,
+    /// It has sent a write that gets a response, unlike one with `acks=0`.
+    awaits_writes: bool,
+    /// The times of its first and last write or commit.
+    storing: Option<RangeInclusive<u64>>,
+    /// When the first fault of each pair so far has ended.
+    first_hits_end: u64,
+    /// The selected kinds that need more nodes.
+    impossible: Vec<Kind>,
+}
+
+impl Hits {
+    pub fn new(selection: &Selection, nodes: usize) -> Hits {
+        let mut hits = Hits::default();
+        for &kind in &selection.kinds {
+            match kind.actions() {
+                _ if kind.nodes_min() > nodes => hits.impossible.push(kind),
+                [] => hits.counts.extend([((kind, None), 0)]),
+                actions => hits
+                    .counts
+                    .extend(actions.iter().map(|action| ((kind, Some(*action)), 0))),
+            }
+        }
+        // A fault of a plan comes once, at the first request that suits it.
+        let timed = selection
+            .timed
+            .iter()
+            .filter(|fault| !selection.kinds.contains(&fault.kind));
+        hits.counts
+            .extend(timed.map(|fault| ((fault.kind, None), 0)));
+        hits
+    }
+
+    pub fn on_action(&mut self, now: u64, action: Action, gets_response: bool) {
+        self.seen.insert(action);
+        self.awaits_writes |= action == Action::Write && gets_response;
+        if action.stores() {
+            let first = self.storing.as_ref().map_or(now, |times| *times.start());
+            self.storing = Some(first..=now);
+        }
+    }
+
+    pub fn on_injected(&mut self, now: u64, fault: &Planned, action: Option<Action>) {
+        let kind = fault.kind;
+        if action.is_some() {
+            self.counts.remove(&(kind, None));
+        }
+        let hits = self.counts.entry((kind, action)).or_default();
+        *hits += 1;
+        if *hits == 1 {
+            self.first_hits_end = self.first_hits_end.max(now + fault.duration);
+        }
+    }
+
+    /// Whether each applicable pair has had a fault of full length.
+    pub fn is_complete(&self, now: u64) -> bool {
+        self.missing().next().is_none() && self.first_hits_end <= now
+    }
+
+    /// Whether the application sends the request that the pair needs.
+    pub fn applies(&self, pair: Pair) -> bool {
+        match pair {
+            (Kind::LostResponse, Some(Action::Write)) => self.awaits_writes,
+            (_, action) => action.is_none_or(|action| self.seen.contains(&action)),
+        }
+    }
+
+    /// The applicable pairs without a hit.
+    pub fn missing(&self) -> impl Iterator<Item = Pair> {
+        self.applicable()
+            .filter(|(_, hits)| *hits == 0)
+            .map(|(pair, _)| pair)
+    }
+
+    /// Whether the application writes or commits, and no fault has met such a request. If none of
+    /// the selected faults waits for one, any fault between the first and the last one counts.
+    pub fn spared_writes(&self, faults: &[Injected]) -> bool {
+        let Some(times) = &self.storing else {
+            return false;
+        };
+        let targeted = self
+            .applicable()
+            .filter(|((_, action), _)| action.is_some_and(Action::stores));
+        match targeted.map(|(_, hits)| hits).max() {
+            Some(hits) => hits == 0,
+            None => !faults
+                .iter()
+                .any(|fault| *times.start() <= fault.end() && fault.at_ns <= *times.end()),
+        }
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        let mut not_covered = describe(self.missing());
+        not_covered.extend(
+            self.impossible
+                .iter()
+                .map(|kind| format!("{}, which needs more nodes", kind.name())),
+        );
+        let unseen = [
+            Action::Read,
+            Action::Write,
+            Action::Commit,
+            Action::EndTransaction,
+            Action::Heartbeat,
+        ]
+        .into_iter()
+        .filter(|action| !self.seen.contains(action));
+        let unseen = Vec::from_iter(unseen.map(Action::describe)).join(", ");
+        if !unseen.is_empty() {
+            not_covered.push(format!(
+                "requests that the application did not send: {unseen}"
+            ));
+        }
+        if !self
+            .counts
+            .keys()
+            .any(|(kind, _)| matches!(kind, Kind::Instance(_)))
+        {
+            not_covered.push("a crash or pause of the application; see --disrupt".to_owned());
+        }
+        let faults = self.applicable().map(|((kind, request), hits)| PairCount {
+            kind: kind.name(),
+            request,
+            hits,
+        });
+        let hit = self.applicable().filter(|(_, hits)| *hits > 0);
+        Coverage {
+            faults: faults.collect(),
+            covered: describe(hit.map(|(pair, _)| pair)),
+            not_covered,
+        }
+    }
+
+    fn applicable(&self) -> impl Iterator<Item = (Pair, u64)> {
+        let counts = self.counts.iter().map(|(pair, hits)| (*pair, *hits));
+        counts.filter(|(pair, _)| self.applies(*pair))
+    }
+}
+
+/// One line for each kind of request.
+fn describe(pairs: impl Iterator<Item = Pair>) -> Vec<String> {
+    let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (kind, action) in pairs {
+        kinds.entry(action).or_default().push(kind.name());
+    }
+    Vec::from_iter(kinds.into_iter().map(|(action, names)| {
+        format!(
+            "at {}: {}",
+            action.map_or("any time", Action::describe),
+            names.join(", ")
+        )
+    }))
+}

@@ -1,0 +1,90 @@
+//! Decides whether a process of the application is at work, so that a fault of it tests something.
+//!
+//! A client often fetches long before its application has started. A process that is killed at
+//! such a fetch, again and again, never gets to a write or a commit.
+
+use std::collections::BTreeMap;
+
+use trialog_sim_base::clock::SECOND;
+
+use crate::history::{Action, History, Process};
+
+/// A process makes progress for this long before a fault may hit it.
+const HEAD_START: u64 = SECOND;
+/// An application that has only fetched for this long is taken to do nothing else.
+const READ_ONLY_AFTER: u64 = 12 * SECOND;
+
+#[derive(Debug, Default)]
+pub struct Readiness {
+    processes: BTreeMap<Process, State>,
+    /// Some process has written or committed.
+    has_stored: bool,
+    has_disrupted: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Fetching {
+        since: u64,
+    },
+    Storing {
+        since: u64,
+    },
+    /// Its requests until then were sent before its fault.
+    Absent {
+        until: u64,
+    },
+}
+
+impl Readiness {
+    pub fn on_action(&mut self, now: u64, process: Process, action: Action) {
+        self.has_stored |= action.stores();
+        let state = self
+            .processes
+            .entry(process)
+            .or_insert(State::Absent { until: now });
+        *state = match *state {
+            State::Absent { until } if now < until => return,
+            State::Absent { .. } | State::Fetching { .. } if action.stores() => {
+                State::Storing { since: now }
+            }
+            State::Absent { .. } if action == Action::Read => State::Fetching { since: now },
+            unchanged => unchanged,
+        };
+    }
+
+    /// The process is paused until then, or (`u64::MAX`) has ended.
+    pub fn on_disrupted(&mut self, process: Process, until: u64) {
+        self.has_disrupted = true;
+        self.processes.insert(process, State::Absent { until });
+    }
+
+    /// Whether some process is at work. That is assumed if the run knows none of them.
+    pub fn has_started(&self, now: u64) -> bool {
+        self.processes.is_empty()
+            || self
+                .processes
+                .values()
+                .any(|state| self.is_working(now, *state))
+    }
+
+    /// A consumer that starts at the end of a log skips records if it dies before its first commit.
+    /// So the first fault of a run does not wait for that commit.
+    pub fn may_disrupt(&self, now: u64, process: Process, history: &History) -> bool {
+        let tests_reset = history.has_listed_latest && !self.has_disrupted && !self.has_stored;
+        self.processes
+            .get(&process)
+            .is_some_and(|state| match *state {
+                State::Fetching { since } if tests_reset => since + HEAD_START <= now,
+                state => self.is_working(now, state),
+            })
+    }
+
+    fn is_working(&self, now: u64, state: State) -> bool {
+        match state {
+            State::Fetching { since } => !self.has_stored && since + READ_ONLY_AFTER <= now,
+            State::Storing { since } => since + HEAD_START <= now,
+            State::Absent { .. } => false,
+        }
+    }
+}

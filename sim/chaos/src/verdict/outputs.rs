@@ -1,0 +1,157 @@
+//! The optional checks of an application's results: unique ids, and the order of each key.
+//!
+//! Only the first result of an id has a position in the order. So 1, 2, 3, 2, 3 is in order, as
+//! after a restart, while 1, 3, 2 is not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::finding::{Findings, Occasion};
+use super::{Cause, Evidence};
+use crate::history::{History, Id, Label, Log, Stored};
+use crate::rule::{Rule, Sink};
+
+/// A record that must follow those of its key with a lower rank.
+#[derive(Clone, Copy)]
+struct Ranked<'a> {
+    log: &'a Log,
+    record: &'a Stored,
+    rank: u64,
+}
+
+/// Returns the reasons for which a check has tested nothing.
+pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>) -> Vec<String> {
+    let (history, checks) = (evidence.history, evidence.outputs);
+    let mut lacking = Vec::new();
+    if checks.is_unique {
+        lacking.extend(check_unique(history, &checks.topics, findings).err());
+    }
+    if checks.is_ordered {
+        let (cause, sequences) = match evidence.rule {
+            Some(rule) => (Cause::ProcessedOutOfOrder, by_input_offset(history, rule)),
+            None => (Cause::WrittenOutOfOrder, by_number(history, &checks.topics)),
+        };
+        let pairs: usize = sequences
+            .iter()
+            .map(|sequence| check_order(sequence, cause, findings))
+            .sum();
+        if pairs == 0 {
+            let advice = match evidence.rule {
+                Some(_) => "see --feed-keys and --match",
+                None => "each needs a key, and a number in its id; see --match",
+            };
+            lacking.push(format!(
+                "--ordered found no two results of one key to compare; {advice}"
+            ));
+        }
+    }
+    lacking
+}
+
+fn check_unique<'a>(
+    history: &'a History,
+    topics: &[String],
+    findings: &mut Findings<'a>,
+) -> Result<(), String> {
+    let mut ids = BTreeSet::new();
+    let mut without_id = None;
+    for (partition, log) in topics.iter().flat_map(|topic| history.logs.of_topic(topic)) {
+        for record in log.visible() {
+            match record.digest.id {
+                Some(id) if ids.insert((partition.topic, id)) => {}
+                Some(_) => findings.add(
+                    Cause::IdNotUnique,
+                    None,
+                    log,
+                    Some(record.offset),
+                    Occasion::After(record.at),
+                ),
+                None => without_id = Some(&log.topic),
+            }
+        }
+    }
+    match without_id {
+        Some(topic) => Err(format!(
+            "records of {topic} lack the field that --unique compares; see --match"
+        )),
+        None if ids.is_empty() => Err(format!("--unique found no record in {}", topics.join(", "))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the number of records that had a predecessor to compare with.
+fn check_order<'a>(sequence: &[Ranked<'a>], cause: Cause, findings: &mut Findings<'a>) -> usize {
+    let mut keys: BTreeMap<_, BTreeSet<u64>> = BTreeMap::new();
+    for &Ranked { log, record, rank } in sequence
+        .iter()
+        .filter(|entry| entry.record.digest.has_key())
+    {
+        let ranks = keys
+            .entry((&log.name, log.deleted_at, record.digest.key))
+            .or_default();
+        if ranks.insert(rank) && ranks.last() != Some(&rank) {
+            findings.add(
+                cause,
+                None,
+                log,
+                Some(record.offset),
+                Occasion::After(record.at),
+            );
+        }
+    }
+    keys.values().map(|ranks| ranks.len() - 1).sum()
+}
+
+/// The records of each partition, ranked by the numbers in their ids.
+fn by_number<'a>(history: &'a History, topics: &[String]) -> Vec<Vec<Ranked<'a>>> {
+    let logs = topics.iter().flat_map(|topic| history.logs.of_topic(topic));
+    Vec::from_iter(logs.map(|(_, log)| {
+        Vec::from_iter(log.visible().filter_map(|record| match record.label {
+            Label::Number(rank) => Some(Ranked { log, record, rank }),
+            Label::None | Label::Droppable => None,
+        }))
+    }))
+}
+
+/// The inputs in the order of their results, for each output partition and for the list of ids.
+fn by_input_offset<'a>(history: &'a History, rule: &Rule) -> Vec<Vec<Ranked<'a>>> {
+    // An id that the input has twice has no rank.
+    let mut inputs: BTreeMap<Id, Option<Ranked<'a>>> = BTreeMap::new();
+    for (_, log) in history.logs.of_topic(&rule.input) {
+        for record in log.visible() {
+            if let Some(id) = record.digest.id {
+                let rank = record.offset.unsigned_abs();
+                inputs
+                    .entry(id)
+                    .and_modify(|input| *input = None)
+                    .or_insert(Some(Ranked { log, record, rank }));
+            }
+        }
+    }
+    let mut ranked = Vec::new();
+    for sinks in rule.destinations() {
+        let sequences = Vec::from_iter(sinks.iter().flat_map(|sink| ids_of(history, sink)));
+        // A repetition may take another route, where it would look like a late first result.
+        let mut routes: BTreeMap<Id, BTreeSet<usize>> = BTreeMap::new();
+        for (route, ids) in sequences.iter().enumerate() {
+            for id in ids {
+                routes.entry(*id).or_default().insert(route);
+            }
+        }
+        ranked.extend(sequences.iter().map(|ids| {
+            let ids = ids.iter().filter(|id| routes[*id].len() == 1);
+            Vec::from_iter(ids.filter_map(|id| *inputs.get(id)?))
+        }));
+    }
+    ranked
+}
+
+fn ids_of(history: &History, sink: &Sink) -> Vec<Vec<Id>> {
+    match sink {
+        Sink::Topic(topic) => {
+            Vec::from_iter(history.logs.of_topic(topic).map(|(_, log)| {
+                Vec::from_iter(log.visible().filter_map(|record| record.digest.id))
+            }))
+        }
+        Sink::File | Sink::Command => vec![history.processed.clone()],
+    }
+}
