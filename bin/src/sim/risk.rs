@@ -5,6 +5,7 @@ mod outcome;
 use std::path::PathBuf;
 
 use comfy_table::ContentArrangement;
+use trialog_core::config::broker_key;
 use trialog_sim::plan::Incident;
 
 use super::source::Source;
@@ -12,6 +13,9 @@ use super::{Seeds, pool, print, summary};
 use crate::exit::{self, Failure};
 use crate::properties::Override;
 use outcome::{Outcome, Status};
+
+/// More records than an incident writes. Kafka's own default, the largest number, counts as unset.
+const KAFKA_FLUSH_MESSAGES: &str = "1000000000";
 
 /// The arguments of `trialog sim risk`.
 #[derive(clap::Args)]
@@ -22,6 +26,10 @@ pub struct Args {
     /// Set a broker property in all files, or `acks` for the producers. Repeatable.
     #[arg(short = 'X', value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
+    /// Acknowledge records without fsync, as Apache Kafka does, unless a file or -X sets
+    /// log.flush.interval.messages.
+    #[arg(long)]
+    kafka_flushing: bool,
     /// Only these incidents, separated by commas: broker-dies, disk-lost, rack-lost, power-fails,
     /// network-splits, rolling-restart, broker-then-broker, broker-then-disk, broker-then-power,
     /// store-outage.
@@ -66,7 +74,7 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
     let mut are_tiered = true;
     let mut planners = Vec::new();
     for file in &args.files {
-        let planner = Source::of_incident(incidents[0], file, &args.overrides).planner()?;
+        let mut planner = Source::of_incident(incidents[0], file, &args.overrides).planner()?;
         let example = planner
             .draw(first)
             .map_err(|Failure { code, message }| Failure {
@@ -75,6 +83,14 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
             })?;
         planner.warn_of_ineffective_settings(&example.plan);
         are_tiered &= example.plan.properties.contains_key("trialog.remote.url");
+        let flush = broker_key::LOG_FLUSH_INTERVAL_MESSAGES.name;
+        let messages = example.plan.properties.get(flush);
+        if args.kafka_flushing && messages.is_none_or(|count| count.parse() == Ok(i64::MAX)) {
+            let mut overrides = args.overrides.clone();
+            overrides.retain(|flag| flag.name() != flush);
+            overrides.push(Override::new(flush, KAFKA_FLUSH_MESSAGES.to_owned()));
+            planner = Source::of_incident(incidents[0], file, &overrides).planner()?;
+        }
         planners.push((file, planner));
     }
     let mut cells = Vec::new();
@@ -134,7 +150,18 @@ fn text(args: &Args, outcomes: &[Outcome]) -> String {
         "Each figure is the worst of the seeds {first}..{last}: acknowledged records that were lost, the longest time without writes to a\n\
          partition, and records that retries wrote twice. The topic has the file's default.replication.factor."
     );
-    let mut sections = vec![table.trim_fmt(), legend];
+    let duplicates = "Half of the producers are not idempotent, and the duplicates are theirs. Idempotence (enable.idempotence=true, with\n\
+         acks=all) removes them, as long as producer.id.expiration.ms outlasts the retries.";
+    let flushing = if args.kafka_flushing {
+        format!(
+            "Kafka's flushing: log.flush.interval.messages={KAFKA_FLUSH_MESSAGES} stands for its default, which acknowledges records without fsync.\n\
+             The brokers are still Trialog's. A real kernel also writes pages back by itself, and may lose fewer records."
+        )
+    } else {
+        "A power failure without a loss rests on fsync: unless log.flush.* relaxes it, Trialog syncs records before it acknowledges\n\
+         them. Apache Kafka by default does not. --kafka-flushing shows this table with Kafka's flushing.".to_owned()
+    };
+    let mut sections = vec![table.trim_fmt(), legend, duplicates.to_owned(), flushing];
     sections.extend(outcomes.iter().filter_map(Outcome::explanation));
     sections.join("\n\n")
 }

@@ -201,6 +201,24 @@ fn unclean_elections_risk_more_than_clean_ones() {
 }
 
 #[test]
+fn kafkas_flushing_loses_records_in_a_power_failure_unless_the_file_syncs() {
+    let home = Home::new();
+    home.write("default.properties", SAFE);
+    home.write(
+        "synced.properties",
+        &format!("{SAFE}\nlog.flush.interval.messages=1"),
+    );
+    let cells = home.json(0, "risk default.properties synced.properties --kafka-flushing --incident power-fails --seeds 1..1");
+    assert_eq!(cells[0]["figures"]["losses"][0]["cause"], "loose-flush");
+    let replay = cells[0]["replay"].as_str().expect("a command");
+    assert!(
+        replay.contains("-X log.flush.interval.messages="),
+        "{replay}"
+    );
+    assert_eq!(cells[1]["figures"]["lost_records"], 0);
+}
+
+#[test]
 fn the_table_names_the_setting_that_permits_a_loss() {
     let home = Home::new();
     home.write(
@@ -210,6 +228,8 @@ fn the_table_names_the_setting_that_permits_a_loss() {
     let command = "trialog sim risk a.properties --incident power-fails --seeds 1..1";
     let (out, _) = home.run(0, command);
     for expected in [
+        "enable.idempotence=true",
+        "rests on fsync",
         "as log.flush.interval.ms=60000 permits",
         "replay with: trialog sim replay 1 --incident power-fails -c a.properties --expect no-loss",
     ] {
