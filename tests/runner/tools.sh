@@ -19,6 +19,7 @@ needs kafka clusters::{cli,cluster,groups,rebalance,replication,secure_commands,
 needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other}
 needs kafka {storage::power,tiered::lifecycle}::apache_kafka
 needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
+needs kcat searches::report::a_chaos_report
 needs loop storage::power_ext4::
 needs openssl manual::readme::the_secured_cluster
 needs packaging packaging

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use regex::bytes::{Regex, RegexBuilder};
 use trialog_chaos::faults::Kind;
+use trialog_chaos::library::LIBRARIES;
 use trialog_chaos::rule::IdField;
 use trialog_chaos::verdict::KINDS;
 use trialog_sim::hosted::Topic;
@@ -160,10 +161,13 @@ pub struct Args {
     /// Report these kinds of finding without failing.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = KINDS, help_heading = VERDICT)]
     pub allow: Vec<String>,
+    /// Give advice in the names of this client library. Default: the one that each client's requests show.
+    #[arg(long, value_name = "NAME", value_parser = LIBRARIES.map(|library| library.name), help_heading = VERDICT)]
+    pub library: Option<String>,
     /// Save the report and the recordings in a new directory below this one.
     #[arg(long, value_name = "DIR", default_value = "chaos-runs", help_heading = VERDICT)]
     pub out: PathBuf,
-    /// Keep the keys, values and headers of records in the recordings.
+    /// Keep the keys, values and headers of records in the recordings, their ids in findings, and the command's output in the report.
     #[arg(long, help_heading = VERDICT)]
     pub record_payloads: bool,
     /// Print the result as one JSON object. The command's output then goes to stderr.

@@ -126,6 +126,7 @@ impl<'a> Driver<'a> {
             self.load.on_idle(now - idle_since);
             let step = (now - std::mem::replace(&mut advanced, now)).min(STEP_MAX);
             self.run.advance(self.run.now() + step.as_nanos() as u64);
+            self.instances.capture.set_time(self.run.now());
             match event {
                 Ok(Event::Socket(event)) => self.on_socket(event)?,
                 Ok(Event::Interrupt) => self.on_interrupt()?,

@@ -13,6 +13,7 @@ use trialog_chaos::Process;
 use trialog_chaos::faults::Disruption;
 
 use super::args::Args;
+use super::capture::Capture;
 use super::control::Control;
 use super::procfs;
 use super::shell::Environment;
@@ -27,6 +28,7 @@ pub struct Instances<'a> {
     access: &'a Access,
     list: Vec<Instance>,
     owners: Owners,
+    pub capture: Capture,
     /// Describes the first instance that has failed.
     pub failure: Option<String>,
     /// Describes the first of the user's instance commands that has failed.
@@ -132,6 +134,7 @@ impl<'a> Instances<'a> {
             control_failure: None,
             list: list.collect(),
             owners: Owners::default(),
+            capture: Capture::default(),
             failure: None,
         }
     }
@@ -160,7 +163,12 @@ impl<'a> Instances<'a> {
         let mut owners = self.owners.lock();
         for instance in &mut self.list {
             if matches!(instance.state, State::Down { until } if until <= Instant::now()) {
-                let group = Group::start(self.args, self.access, instance.process.instance)?;
+                let group = Group::start(
+                    self.args,
+                    self.access,
+                    &self.capture,
+                    instance.process.instance,
+                )?;
                 owners.insert(instance.process.instance, (group.id(), instance.process));
                 (instance.group, instance.state) = (Some(group), State::Running);
             }
@@ -312,7 +320,12 @@ fn is_stopped(status: ExitStatus) -> bool {
 }
 
 impl Group {
-    fn start(args: &Args, access: &Access, instance: usize) -> Result<Group, Failure> {
+    fn start(
+        args: &Args,
+        access: &Access,
+        capture: &Capture,
+        instance: usize,
+    ) -> Result<Group, Failure> {
         let environment = access.environment(instance);
         let mut command = Command::new(&args.command[0]);
         command
@@ -327,10 +340,13 @@ impl Group {
         if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
             command.stdin(Stdio::null());
         }
-        if args.json {
-            command.stdout(io::stderr());
-        }
-        let leader = command.spawn().map_err(|error| {
+        let leader = match (args.record_payloads, args.json) {
+            (true, true) => capture.spawn(&mut command, instance, io::stderr()),
+            (true, false) => capture.spawn(&mut command, instance, io::stdout()),
+            (false, true) => command.stdout(io::stderr()).spawn(),
+            (false, false) => command.spawn(),
+        };
+        let leader = leader.map_err(|error| {
             Failure::usage(format_args!("cannot run {}: {error}", args.command[0]))
         })?;
         let mut watchdog = Command::new("sh");

@@ -3,6 +3,7 @@
 //! Owns the sockets, processes, files and wall time of a run. The faults and the verdict come from `trialog_chaos`.
 
 mod args;
+mod capture;
 mod control;
 mod driver;
 mod feed;
@@ -131,6 +132,7 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
     };
     let load = Load::new(args);
     let mut instances = Instances::new(args, &access);
+    let capture = instances.capture.clone();
     listeners.serve(&sender, &instances.owners(), load.link());
     // A command that cannot start leaves no empty run behind.
     instances
@@ -159,6 +161,8 @@ fn run_seed(args: &Args, settings: Settings) -> Result<(), Failure> {
     )
     .drive(&events)?;
     let mut report = run.finish(observed.failure);
+    report.command = capture::command_name(&args.command);
+    report.transcript = args.record_payloads.then(|| capture.finish());
     // A rejection matters only as the reason for a run that has tested too little.
     if !report.lacking.is_empty() {
         report.lacking.splice(..0, observed.rejections);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_chaos::Settings;
 use trialog_chaos::faults::{Disruption, Kind, Selection};
+use trialog_chaos::library::Library;
 use trialog_chaos::plan::Plan;
 use trialog_chaos::rule::{IdField, OutputChecks, Rule, Sink};
 use trialog_sim::clock::SECOND;
@@ -70,6 +71,8 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         instances: args.instances.into(),
         id_field: args.id_field.clone(),
         allowed: args.allow.clone(),
+        library: args.library.as_deref().and_then(Library::named),
+        keeps_payloads: args.record_payloads,
     })
 }
 

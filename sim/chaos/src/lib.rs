@@ -9,6 +9,7 @@ mod evictions;
 pub mod faults;
 mod feed;
 mod history;
+pub mod library;
 pub mod plan;
 mod proxy;
 mod recovery;
@@ -17,8 +18,10 @@ pub mod rule;
 mod run;
 #[cfg(test)]
 mod tests;
+mod transcript;
 pub mod verdict;
 
 pub use history::Process;
 pub use report::Report;
 pub use run::{Output, Run, Settings};
+pub use transcript::Transcript;

@@ -11,6 +11,7 @@ use trialog_sim_trace::{Event, Kind, Rank};
 
 use crate::faults::{Coverage, Injected};
 use crate::history::{Activity, Clients};
+use crate::transcript::Transcript;
 use crate::verdict::{Figures, Finding};
 
 /// The page keeps this many events of each rank below that of a change.
@@ -38,6 +39,10 @@ pub struct Report {
     pub figures: Figures,
     /// The faults, in order.
     pub faults: Vec<Injected>,
+    /// The name of the application's command.
+    pub command: Option<String>,
+    /// Its output, if the run keeps payloads.
+    pub transcript: Option<Transcript>,
     pub(crate) rule: Option<String>,
     pub(crate) lanes: Value,
     pub(crate) timeline: Timeline,
@@ -120,13 +125,21 @@ impl Report {
     #[must_use]
     pub fn html(&self, replay: &str) -> String {
         let findings = self.findings.iter().map(|finding| {
+            let focus = finding.focus.as_ref();
+            let fault = focus
+                .and_then(|focus| focus.fault.as_ref())
+                .or(finding.faults.first());
+            let at = finding.at_ms * MILLISECOND;
+            let times = fault.map(|fault| fault.at_ns).into_iter().chain([at]);
             json!({
                 "kind": finding.kind,
                 "allowed": finding.allowed,
                 "message": finding.message,
                 "details": finding.details(),
-                "partition": finding.records.keys().next(),
-                "at": finding.at_ms * MILLISECOND,
+                "partition": focus.map(|focus| &focus.partition),
+                "at": at,
+                "fault": fault.map(|fault| [fault.at_ns, fault.end()]),
+                "output": self.transcript.as_ref().map(|lines| lines.around(times)),
             })
         });
         let run = json!({
@@ -139,6 +152,7 @@ impl Report {
             "replay": replay,
             "plan": Vec::from_iter(self.faults.iter().map(Injected::to_string)).join("\n"),
             "description": "",
+            "command": self.command,
             "figures": format!("{}.", self.figures),
             "rule": self.rule,
             "findings": Vec::from_iter(findings),

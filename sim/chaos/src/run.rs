@@ -19,6 +19,7 @@ use crate::faults::{
 };
 use crate::feed::Feeder;
 use crate::history::{Action, ClientNo, History, Id, Labeling, Process};
+use crate::library::Library;
 use crate::proxy::{Broken, Connection, with_length};
 use crate::recovery::Recovery;
 use crate::report::{Report, Timeline, lanes};
@@ -58,6 +59,10 @@ pub struct Settings {
     pub feed: Option<Feed>,
     /// The kinds of finding that do not fail the run.
     pub allowed: Vec<String>,
+    /// The library of its clients. `None`: their requests show it.
+    pub library: Option<&'static Library>,
+    /// Findings may show the ids of records.
+    pub keeps_payloads: bool,
 }
 
 /// A task for the driver.
@@ -139,6 +144,8 @@ impl Run {
             ..History::default()
         };
         history.clients.has_instances = settings.instances > 1;
+        history.clients.library = settings.library;
+        history.logs.id_texts.is_enabled = settings.keeps_payloads;
         history.logs.labelings = match &settings.rule {
             Some(rule) => BTreeMap::from_iter(
                 rule.may_drop
@@ -388,7 +395,7 @@ impl Run {
         // The other findings may be consequences of the failure.
         findings.splice(..0, failure);
         for finding in &mut findings {
-            finding.allowed = self
+            finding.allowed |= self
                 .settings
                 .allowed
                 .iter()
@@ -405,6 +412,8 @@ impl Run {
             figures,
             faults: self.faults().to_vec(),
             rule: self.settings.rule.as_ref().map(Rule::to_string),
+            command: None,
+            transcript: None,
             lanes: lanes(&self.history.clients),
             timeline: std::mem::take(&mut self.timeline),
         }

@@ -1,5 +1,7 @@
 //! Runs in simulated time, with a scripted application.
 
+mod diagnosis;
+
 use bytes::Bytes;
 use trialog_core::ids::{NodeId, ProducerId};
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
@@ -38,6 +40,8 @@ fn settings(nodes: usize, fault: Kind) -> Settings {
         id_field: IdField::Key,
         feed: None,
         allowed: Vec::new(),
+        library: None,
+        keeps_payloads: false,
     }
 }
 

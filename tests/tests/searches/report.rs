@@ -6,7 +6,7 @@ use std::time::Duration;
 use trialog_core::mutant;
 use trialog_sim::trace::Rank;
 use trialog_sim::{Subject, html, trace_plan};
-use trialog_tests::broker::{binary, root, run};
+use trialog_tests::broker::{binary, finish, root, run};
 
 use crate::simulation::explain::failing;
 
@@ -16,9 +16,12 @@ const HOSTILE: &str =
 
 /// Checks the page in a window of this width, and returns its markup up to the scripts.
 fn operate(page: &str, width: u32) -> String {
+    operate_with(include_str!("../../browser/report.js"), page, width)
+}
+
+fn operate_with(script: &str, page: &str, width: u32) -> String {
     let home = tempfile::tempdir().expect("a directory");
     let file = home.path().join("report.html");
-    let script = include_str!("../../browser/report.js");
     std::fs::write(&file, format!("{page}<script>{script}</script>")).expect("a file");
     let mut browser = Command::new(std::env::var_os("CHROMIUM").unwrap_or("chromium".into()));
     browser
@@ -113,4 +116,28 @@ fn hostile_names_stay_text_in_a_narrow_window() {
     ] {
         assert!(markup.contains(&expected), "{expected}");
     }
+}
+
+#[test]
+fn a_chaos_report_opens_on_the_finding_with_the_applications_words() {
+    let home = tempfile::tempdir().expect("a directory");
+    let script = r#"echo "$HOSTILE"; n=0
+        while n=$((n + 1)); do echo "order-$n" | kcat -b "$KAFKA_BOOTSTRAP_SERVERS" -P -E -t orders -p 2; sleep 0.2; done"#;
+    std::fs::write(home.path().join("shop.sh"), script).expect("a file");
+    let arguments = "chaos --seed 1 --nodes 1 --topic orders:3 --faults lost-response --duration 8s \
+        --record-payloads -- sh shop.sh --password=SECRET";
+    let mut command = Command::new(binary());
+    command
+        .current_dir(home.path())
+        .env("HOSTILE", HOSTILE)
+        .args(arguments.split(' '));
+    let (_, out, err) = finish(&mut command, TIMEOUT);
+    assert!(
+        out.contains(HOSTILE) && out.contains("library  librdkafka"),
+        "{out}{err}"
+    );
+    let page = std::fs::read_to_string(home.path().join("chaos-runs/seed-1/report.html"))
+        .expect("the report");
+    assert!(!page.contains("SECRET"));
+    operate_with(include_str!("../../browser/chaos.js"), &page, 1400);
 }

@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
+use trialog_core::wire::{ApiKey, Reader};
 use trialog_sim_base::clock::SECOND;
+
+use super::Exchange;
+use crate::library::{Library, Signs, Software};
 
 /// One start of one instance of the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +26,8 @@ pub struct ClientNo(usize);
 pub struct Clients {
     /// Whether the application has several instances, which names must distinguish.
     pub has_instances: bool,
+    /// The library of all clients, if the user has named it.
+    pub library: Option<&'static Library>,
     /// The observation is over. A member that leaves now was stopped, and its group stays responsible for its backlog.
     pub is_stopping: bool,
     list: Vec<Client>,
@@ -40,6 +46,7 @@ pub struct Client {
     /// By the second of the run.
     pub activity: BTreeMap<u64, Activity>,
     members: BTreeSet<Member>,
+    signs: Signs,
 }
 
 /// A later variant hides an earlier one in the same second.
@@ -85,6 +92,7 @@ impl Clients {
                 self.list.push(Client {
                     name,
                     process,
+                    signs: Signs::new(client_id),
                     ..Client::default()
                 });
                 ClientNo(self.list.len() - 1)
@@ -95,6 +103,26 @@ impl Clients {
 
     pub(super) fn disconnect(&mut self, client: ClientNo) {
         self.list[client.0].connections -= 1;
+    }
+
+    pub(super) fn on_request(&mut self, exchange: &Exchange<'_>, api: ApiKey, body: &Reader) {
+        self.list[exchange.client.0]
+            .signs
+            .on_request(api, exchange.version, body);
+    }
+
+    pub(crate) fn software(&self, client: ClientNo) -> Option<Software<'_>> {
+        self[client].signs.software(self.library)
+    }
+
+    /// The library of the application, unless it has several.
+    pub(crate) fn common_software(&self) -> Option<Software<'_>> {
+        let mut all = self
+            .iter()
+            .filter_map(|client| client.signs.software(self.library));
+        let first = all.next()?;
+        all.all(|other| other.library.name == first.library.name)
+            .then_some(first)
     }
 
     pub(super) fn note(&mut self, client: ClientNo, now: u64, activity: Activity) {

@@ -13,6 +13,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_hosted::{LeaderLog, View};
 
 use super::digest::{Digest, digests};
+use super::id_texts::IdTexts;
 use super::{Label, Labeling};
 use crate::rule::IdField;
 
@@ -36,6 +37,7 @@ pub struct Partition {
 pub struct Logs {
     /// By topic.
     pub labelings: BTreeMap<String, Labeling>,
+    pub id_texts: IdTexts,
     logs: BTreeMap<Partition, Log>,
     /// The topics in the newest metadata so far. They stay known while all nodes are down.
     ids: BTreeMap<String, Uuid>,
@@ -164,7 +166,7 @@ impl Logs {
                 log.roll_back(&leader);
             }
             if log.end < leader.high_watermark {
-                log.copy(now, &leader, id_field);
+                log.copy(now, &leader, id_field, &mut self.id_texts);
             }
         }
     }
@@ -295,7 +297,13 @@ impl Log {
             .collect();
     }
 
-    fn copy(&mut self, now: u64, leader: &LeaderLog<'_>, id_field: &IdField) {
+    fn copy(
+        &mut self,
+        now: u64,
+        leader: &LeaderLog<'_>,
+        id_field: &IdField,
+        id_texts: &mut IdTexts,
+    ) {
         let segments = leader.segments();
         let first = segments
             .partition_point(|(base, _)| *base <= self.end)
@@ -317,7 +325,9 @@ impl Log {
                 self.cursor = (base, at + header.size());
                 if header.next_offset().0 > self.end {
                     let bytes = Bytes::copy_from_slice(&bytes[at..self.cursor.1]);
-                    self.append(now, BatchView { header, bytes, at }, id_field);
+                    let batch = BatchView { header, bytes, at };
+                    id_texts.note(&batch, id_field);
+                    self.append(now, batch, id_field);
                 }
             }
         }

@@ -1,9 +1,10 @@
 //! The evidence of a run: the requests that the application sent, the responses that it received, and the records that the logs committed.
 //!
-//! It holds digests of records, never their content. [`crate::verdict`] draws the conclusions.
+//! It holds digests of records, and their ids only on request. [`crate::verdict`] draws the conclusions.
 
 mod clients;
 mod digest;
+mod id_texts;
 mod labels;
 mod logs;
 mod reads;
@@ -20,10 +21,10 @@ use trialog_sim_hosted::View;
 
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
-pub use digest::Id;
+pub use digest::{Digest, Id};
 pub use labels::{Label, Labeling};
 pub use logs::{Log, Logs, Partition, Status, Stored};
-pub use reads::{CommitKind, PartitionReads, Reads, ResetCause};
+pub use reads::{CommitKind, PartitionReads, Reads, ResetCause, Rewind};
 pub use sends::{Attempt, Outcome, SendNo, Sends};
 pub use shares::{ShareState, Shares};
 

@@ -22,6 +22,7 @@ pub struct PartitionReads {
     pub groups: BTreeMap<String, Group>,
     pub resets: Vec<(Jump, ResetCause)>,
     pub commits_ahead: Vec<Jump>,
+    pub rewinds: Vec<Rewind>,
     readers: BTreeMap<ClientNo, Reader>,
 }
 
@@ -60,6 +61,25 @@ pub struct Jump {
     pub offsets: Range<i64>,
 }
 
+/// A client has returned to an offset below its own commit, and no response has sent it there.
+///
+/// Any lesser step back is normal: a client drops its prefetched records when it pauses.
+#[derive(Clone, Copy, Debug)]
+pub struct Rewind {
+    pub client: ClientNo,
+    pub at: u64,
+    pub from: i64,
+    pub to: i64,
+    pub committed: i64,
+}
+
+/// An accepted commit outside a transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Commit {
+    pub at: u64,
+    pub offset: i64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetCause {
     NoOffset,
@@ -73,6 +93,10 @@ struct Reader {
     reached: Option<i64>,
     /// It has no valid position. The set holds the offsets that it has looked up since.
     reset: Option<(ResetCause, BTreeSet<i64>)>,
+    /// The offset that it has last fetched from its group, or its highest commit since.
+    committed: Option<i64>,
+    /// Those of its commits that were higher than all before.
+    commits: Vec<Commit>,
 }
 
 impl Reads {
@@ -150,10 +174,35 @@ impl PartitionReads {
             .filter(move |delivery| delivery.offsets.contains(&offset))
     }
 
+    /// In the order of both time and offset.
+    pub fn commits_of(&self, client: ClientNo) -> &[Commit] {
+        self.readers
+            .get(&client)
+            .map_or(&[], |reader| &reader.commits)
+    }
+
     pub(super) fn on_fetch(&mut self, client: ClientNo, now: u64, offset: i64) {
         self.has_position = true;
         let reached = self.reached(&self.peers(client));
         let reader = self.readers.entry(client).or_default();
+        // Consumers of different groups may share a client id, and then alternate between offsets.
+        let groups = self
+            .groups
+            .values()
+            .filter(|group| group.readers.contains(&client));
+        if let Some(committed) = reader.committed
+            && offset < committed.min(reader.fetch_offset)
+            && reader.reset.is_none()
+            && groups.count() == 1
+        {
+            self.rewinds.push(Rewind {
+                client,
+                at: now,
+                from: reader.fetch_offset,
+                to: offset,
+                committed,
+            });
+        }
         (reader.fetch_offset, reader.reached) = (offset, reader.reached.max(Some(offset)));
         if let Some((cause, listed)) = reader.reset.take()
             && listed.contains(&offset)
@@ -208,6 +257,7 @@ impl PartitionReads {
         let group = self.groups.entry(group.to_owned()).or_default();
         group.readers.insert(client);
         group.committed = (offset >= 0).then_some(offset);
+        self.readers.entry(client).or_default().committed = group.committed;
         if offset < 0 {
             self.on_invalid_position(client, ResetCause::NoOffset);
         }
@@ -226,6 +276,17 @@ impl PartitionReads {
         group.readers.insert(client);
         group.commit_kinds.insert(kind);
         let committed = group.committed.unwrap_or(0);
+        if kind == CommitKind::Plain {
+            let reader = self.readers.entry(client).or_default();
+            reader.committed = reader.committed.max(Some(offset));
+            if reader
+                .commits
+                .last()
+                .is_none_or(|last| last.offset < offset)
+            {
+                reader.commits.push(Commit { at: now, offset });
+            }
+        }
         let Some(reached) = self.reached(&self.groups[name].readers) else {
             return;
         };

@@ -68,6 +68,7 @@ impl History {
     ) -> Option<Observed> {
         self.clients
             .note(exchange.client, exchange.now, Activity::Requests);
+        self.clients.on_request(exchange, api, &body);
         let (body, version) = (&mut body, exchange.version);
         let (action, pending) = match api {
             ApiKey::Produce => return Some(self.on_produce(exchange, &decode(body, version)?)),
@@ -168,6 +169,7 @@ impl History {
                 let partition =
                     self.partition(exchange, &topic.name, topic.topic_id, data.index)?;
                 let batch = batch::batches(data.records.as_ref()?).next()?.ok()?;
+                self.logs.id_texts.note(&batch, &self.id_field);
                 Some(
                     self.sends.begin(Attempt {
                         client: exchange.client,
@@ -175,6 +177,8 @@ impl History {
                         partition,
                         acks: request.acks,
                         producer: batch.header.producer_id,
+                        epoch: batch.header.producer_epoch,
+                        sequence: batch.header.base_sequence,
                         is_transactional: batch.header.is_transactional(),
                         records: digests(batch, &self.id_field)?
                             .into_iter()

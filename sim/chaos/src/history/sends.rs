@@ -30,6 +30,9 @@ pub struct Attempt {
     pub partition: Partition,
     pub acks: i16,
     pub producer: ProducerId,
+    pub epoch: i16,
+    /// The sequence number of its first record.
+    pub sequence: i32,
     pub is_transactional: bool,
     pub records: Vec<Digest>,
     pub sent_at: u64,
@@ -52,6 +55,21 @@ pub enum Outcome {
 pub struct SendNo {
     pub attempt: usize,
     pub record: usize,
+}
+
+impl Attempt {
+    /// Whether the broker has rejected its records themselves, so that no retry can succeed.
+    pub fn is_invalid(&self) -> bool {
+        matches!(
+            self.outcome,
+            Outcome::Rejected(
+                ErrorCode::MESSAGE_TOO_LARGE
+                    | ErrorCode::RECORD_LIST_TOO_LARGE
+                    | ErrorCode::INVALID_RECORD
+                    | ErrorCode::INVALID_TIMESTAMP
+            )
+        )
+    }
 }
 
 impl Sends {

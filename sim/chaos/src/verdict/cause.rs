@@ -1,4 +1,6 @@
-//! The causes of findings: the client setting or habit behind each, and the change that removes it.
+//! The causes of findings: where each lies, and the change that removes it.
+//!
+//! Advice names a client's settings only as `{term}`, which [`crate::library`] fills in.
 
 use serde::Serialize;
 
@@ -19,7 +21,7 @@ pub const KINDS: [&str; 12] = [
 ];
 
 macro_rules! causes {
-    ($($name:ident $kind:literal: $problem:literal, $why:literal, $advice:literal;)+) => {
+    ($($name:ident $kind:literal [$($culprit:ident),+]: $problem:literal, $why:literal, $advice:literal;)+) => {
         /// The cause of a finding. Findings are reported in this order, which has a cause before its consequences.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
         #[serde(rename_all = "kebab-case")]
@@ -28,17 +30,80 @@ macro_rules! causes {
         }
 
         impl Cause {
-            pub(super) fn texts(self) -> Texts {
+            #[cfg(test)]
+            pub(crate) const ALL: &[Cause] = &[$(Cause::$name),+];
+
+            pub(crate) fn texts(self) -> Texts {
                 match self {
-                    $(Cause::$name => Texts { kind: $kind, problem: $problem, why: $why, advice: $advice },)+
+                    $(Cause::$name => Texts { kind: $kind, culprits: &[$(Culprit::$culprit),+], problem: $problem, why: $why, advice: $advice },)+
                 }
             }
         }
     };
 }
 
-pub(super) struct Texts {
+/// Where a cause lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Culprit {
+    /// In the user's code.
+    Application,
+    /// In the configuration of a client, a topic or the brokers.
+    Setting,
+    /// In the client library.
+    Library,
+    /// In the brokers.
+    Trialog,
+}
+
+/// A cause, and the requests that show it for one record.
+#[derive(Clone, Debug)]
+pub(super) struct Diagnosis {
+    pub cause: Cause,
+    pub evidence: Option<String>,
+}
+
+impl Culprit {
+    pub(super) fn describe(self) -> &'static str {
+        match self {
+            Culprit::Application => "the application",
+            Culprit::Setting => "a setting",
+            Culprit::Library => "the library",
+            Culprit::Trialog => "Trialog",
+        }
+    }
+}
+
+impl Cause {
+    /// A rewind, and its consequences.
+    pub(crate) const REWINDS: [Cause; 4] = [
+        Cause::Rewind,
+        Cause::StalledByRewind,
+        Cause::EndlessRewind,
+        Cause::RepeatedAfterRewind,
+    ];
+
+    pub(super) fn because(self, evidence: String) -> Diagnosis {
+        Diagnosis {
+            cause: self,
+            evidence: Some(evidence),
+        }
+    }
+}
+
+impl From<Cause> for Diagnosis {
+    fn from(cause: Cause) -> Diagnosis {
+        Diagnosis {
+            cause,
+            evidence: None,
+        }
+    }
+}
+
+pub(crate) struct Texts {
     pub kind: &'static str,
+    /// Several, if the wire does not distinguish them.
+    pub culprits: &'static [Culprit],
     /// Follows the client's name. `{}` stands for the number of records.
     pub problem: &'static str,
     pub why: &'static str,
@@ -46,103 +111,154 @@ pub(super) struct Texts {
 }
 
 causes! {
-    BrokerBug "node-invariant": "{}",
+    BrokerBug "node-invariant" [Trialog]: "{}",
         "A node has broken one of its own invariants. This is a bug in Trialog, not in the application.",
         "Please report it, with the saved run.";
-    AcksZero "lost": "sent {} that the log does not have",
+    AcksZero "lost" [Setting]: "sent {} that the log does not have",
         "With acks=0, a producer never learns that a write has failed.",
-        "Set acks=all and enable.idempotence=true.";
-    AcksOne "lost": "lost {} that the broker had acknowledged",
+        "{acks} {idempotence}";
+    AcksOne "lost" [Setting]: "lost {} that the broker had acknowledged",
         "With acks=1, a leader acknowledges records before its followers have them.",
-        "Set acks=all and enable.idempotence=true.";
-    TopicSettings "lost": "lost {} that the broker had acknowledged with acks=all",
-        "Only an unclean election, or a power loss with flush.ms or flush.messages, may lose committed records.",
-        "Set unclean.leader.election.enable=false, and remove the flush properties. If the topic has neither, please report a bug in Trialog.";
-    RetryWithoutIdempotence "duplicated": "wrote {} again in a retry",
+        "{acks} {idempotence}";
+    TopicSettings "lost" [Setting]: "lost {} that the broker had acknowledged with acks=all",
+        "An unclean election, or a power loss with flush.ms or flush.messages, may lose committed records.",
+        "For the topic and the brokers, set unclean.leader.election.enable=false, and remove the flush properties.";
+    ReusedSequence "lost" [Library]: "lost {} that the broker had acknowledged with acks=all",
+        "The library gave two different batches one sequence number. A broker takes the second for a retry, and acknowledges it without storing it.",
+        "Upgrade or replace the library, or report this run to its maintainers.";
+    UnexplainedLoss "lost" [Setting, Trialog]: "lost {} that the broker had acknowledged with acks=all",
+        "Neither the client's sequence numbers nor the topic's settings at the end of the run explain the loss.",
+        "Unless the topic had an unclean election or flush properties during the run, please report a bug in Trialog, with the saved run.";
+    RetryWithoutIdempotence "duplicated" [Setting]: "wrote {} again in a retry",
         "The first write had succeeded, but its response was lost. Without idempotence, a broker cannot recognize the retry.",
-        "Set enable.idempotence=true.";
-    ResendAfterTimeout "duplicated": "wrote {} again after a send had failed",
+        "{idempotence} Leave all retries to the library.";
+    RenumberedRetry "duplicated" [Library]: "wrote {} twice despite idempotence",
+        "The library retried a stored record with another sequence number, so the broker could not recognize it.",
+        "Upgrade or replace the library, or report this run to its maintainers.";
+    RetryInNewEpoch "duplicated" [Library]: "wrote {} twice despite idempotence",
+        "The library started a new producer epoch while a write was in doubt, and retried the write in it. A broker recognizes retries only within an epoch.",
+        "A transaction prevents this; otherwise let the readers skip repeated ids. An expired record can start a new epoch. {retries}";
+    ResendAfterTimeout "duplicated" [Application]: "wrote {} again after a send had failed",
         "Idempotence covers only the client's own retries. A send that times out may have succeeded, and a new send is a new record.",
-        "Do not send a failed record again yourself. Raise delivery.timeout.ms so that the client keeps retrying, or use a transaction.";
-    OvertakenRetry "reordered": "wrote {} after later ones with the same key",
+        "Do not send a failed record again yourself, or use a transaction. {retries}";
+    UnexplainedResend "duplicated" [Application, Library]: "wrote {} twice despite idempotence",
+        "A stored record was sent again with new sequence numbers: as a new send by the application, or as a faulty retry by the library.",
+        "If the application sends failed records again, leave that to the library. {retries} If it does not, report this run to the library's maintainers.";
+    ForgottenProducer "duplicated" [Setting, Trialog]: "wrote {} twice despite idempotence",
+        "The broker did not recognize a correct retry, as if it had forgotten the producer.",
+        "Keep the brokers' producer.id.expiration.ms and the topic's retention above the time that a client retries. If they are, please report a bug in Trialog.";
+    OvertakenRetry "reordered" [Setting, Application]: "wrote {} after later ones with the same key",
         "Later records were written while a failed one waited for its retry.",
-        "Set enable.idempotence=true, and leave all retries to the client.";
-    NoRetry "abandoned": "failed to write {}, and never tried again",
-        "The client gave up: it has too few retries, a short delivery timeout, or was closed without a flush.",
-        "Leave retries and delivery.timeout.ms at their defaults, check the result of every send, and flush before the process ends.";
-    InvalidRecord "abandoned": "sent {} that the broker rejected as too large or invalid",
+        "{idempotence} Leave all retries to the library.";
+    RenumberedOvertakenRetry "reordered" [Library]: "wrote {} after later ones with the same key",
+        "The library retried a failed record with another sequence number, behind later records.",
+        "Upgrade or replace the library, or report this run to its maintainers.";
+    OvertakenResend "reordered" [Application]: "wrote {} after later ones with the same key",
+        "The application sent a failed record again. Idempotence keeps the order only in the library's own retries.",
+        "Do not send a failed record again yourself. {retries}";
+    UnexplainedOrder "reordered" [Application, Library]: "wrote {} after later ones with the same key",
+        "A failed record was sent again behind later ones, despite idempotence.",
+        "If the application sends failed records again, leave that to the library. {retries} If it does not, report this run to the library's maintainers.";
+    RebatchedRetry "abandoned" [Library]: "gave up on {} after a sequence error",
+        "The library sent a different batch under the sequence numbers of one that was in doubt. A broker recognizes only an identical retry.",
+        "Upgrade or replace the library, or report this run to its maintainers.";
+    BrokenSequence "abandoned" [Library]: "gave up on {} after a sequence error",
+        "The library skipped or repeated sequence numbers, so the broker had to reject its batch.",
+        "Upgrade or replace the library, or report this run to its maintainers.";
+    RejectedSequence "abandoned" [Library, Setting, Trialog]: "gave up on {} after a sequence error",
+        "The broker rejected the sequence number that followed the acknowledged ones, and the library did not recover.",
+        "Look for lost records, a short producer.id.expiration.ms on the brokers, or a newer epoch of this producer in the report. Create a new producer after this error.";
+    NoRetry "abandoned" [Setting, Application, Library]: "failed to write {}, and never tried again",
+        "The client gave up: it has too few retries or a short timeout, was closed without a flush, or does not retry this error.",
+        "{retries} {await_sends}";
+    InvalidRecord "abandoned" [Application]: "sent {} that the broker rejected as too large or invalid",
         "No retry can help such a record.",
         "Check the result of every send, and compare the records with the topic's limits, such as max.message.bytes.";
-    CommitAhead "committed-ahead": "committed offsets beyond {} that its group had not received",
+    CommitAhead "committed-ahead" [Application]: "committed offsets beyond {} that its group had not received",
         "After a restart or a rebalance, the group continues at the committed offset, and skips these records.",
         "Commit the offset of the last processed record plus one, in that record's partition.";
-    ResetToLatest "skipped": "skipped {} in an offset reset",
-        "The group had no committed offset when its partition moved, so auto.offset.reset=latest jumped to the end.",
-        "Set auto.offset.reset=earliest, and commit offsets.";
-    OffsetOutOfRange "skipped": "skipped {} in an offset reset",
+    ResetToLatest "skipped" [Setting]: "skipped {} in an offset reset",
+        "The group had no committed offset when its partition moved, so the consumer started at the end.",
+        "{earliest} Commit offsets.";
+    OffsetOutOfRange "skipped" [Setting]: "skipped {} in an offset reset",
         "Its position was no longer in the log, usually because of retention.",
-        "Raise the topic's retention. Set auto.offset.reset=earliest to skip less, or none to get an error.";
-    ReadUncommitted "aborted-read": "received {} of aborted transactions",
-        "With isolation.level=read_uncommitted, the default of most clients, a consumer receives aborted records.",
-        "Set isolation.level=read_committed. For a share group, set the group property share.isolation.level.";
-    UnfinishedTransaction "open-transaction": "left a transaction with {} open",
-        "An open transaction blocks all read_committed consumers of its partitions until transaction.timeout.ms has passed.",
+        "Raise the topic's retention. {earliest}";
+    ReadUncommitted "aborted-read" [Setting]: "received {} of aborted transactions",
+        "The consumer reads uncommitted records, as most clients do by default.",
+        "{read_committed} For a share group, set the group property share.isolation.level.";
+    UnfinishedTransaction "open-transaction" [Application]: "left a transaction with {} open",
+        "An open transaction blocks all read_committed consumers of its partitions until its timeout.",
         "Commit or abort on every path, also after an error and before the process ends.";
-    ChangingTransactionalId "open-transaction": "left a transaction with {} open when it was restarted",
-        "Only a producer with the same transactional.id aborts it at once. Until its timeout, it blocks all read_committed consumers.",
-        "Give each instance a transactional.id that stays the same across restarts, or lower transaction.timeout.ms to about 10 s.";
-    StalledGroup "stalled": "has not consumed {}, although the cluster has recovered",
-        "The consumer has stopped polling, usually after an error from a poll or a commit, or its group rebalances without end. A librdkafka consumer that lost a connection just before it joined waits for its next metadata refresh.",
-        "Keep polling after an error, or exit so that the process is restarted. Keep the work between two polls below max.poll.interval.ms. With librdkafka, lower topic.metadata.refresh.interval.ms.";
-    DeliveryLimit "discarded": "used up the delivery attempts of {}",
+    ChangingTransactionalId "open-transaction" [Setting]: "left a transaction with {} open when it was restarted",
+        "Only a producer with the same transactional id aborts it at once. Until its timeout, it blocks all read_committed consumers.",
+        "{transactional_id}";
+    StalledByRewind "stalled" [Application, Library]: "keeps rewinding, and has not consumed {}",
+        "The consumer still fetches, but keeps returning to records that it has committed. A seek and a library that loses its position look the same on the wire.",
+        "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
+    StalledGroup "stalled" [Application, Setting, Library]: "has not consumed {}, although the cluster has recovered",
+        "The consumer has stopped polling, usually after an error from a poll or a commit, or its group rebalances without end.",
+        "Keep polling after an error, or exit so that the process is restarted. {keep_polling}";
+    DeliveryLimit "discarded" [Application, Setting]: "used up the delivery attempts of {}",
         "A share group drops a record that reaches share.delivery.count.limit without being accepted.",
         "Acknowledge or renew each record before its lock expires, and set the group property errors.deadletterqueue.topic.name.";
-    OutputNotStored "missing": "consumed {} whose output was sent, but is not in the log",
+    UnawaitedSend "missing" [Application]: "committed {} without waiting for the output",
+        "The application moves on to further records without waiting for its sends. An output that is still queued, or fails, is lost once its input is committed.",
+        "Wait for the output of a record before its offset can be committed. {await_sends}";
+    OutputNotStored "missing" [Application, Setting, Library]: "consumed {} whose output was sent, but is not in the log",
         "The input was committed although the write of its output had failed, or was lost.",
-        "Write with acks=all, and commit an offset only after every send before it has succeeded.";
-    NoRewindAfterAbort "missing": "consumed {} whose output was aborted",
+        "Remove the cause of any lost records first. Commit an offset only after every send before it has succeeded. {await_sends}";
+    NoRewindAfterAbort "missing" [Application]: "consumed {} whose output was aborted",
         "After an abort, the consumer continued from its position, or had committed its offsets outside the transaction.",
-        "Commit with sendOffsetsToTransaction, and seek back to the committed offsets after each abort.";
-    CommitBeforeProcessing "missing": "committed {} without a result",
-        "The offset was committed before the record was processed, by hand or by enable.auto.commit.",
-        "Set enable.auto.commit=false, and commit only after the results are stored.";
-    AcknowledgeBeforeProcessing "missing": "acknowledged {} without a result",
+        "{transaction} Seek back to the committed offsets after each abort.";
+    CommitBeforeProcessing "missing" [Application, Setting]: "committed {} without a result",
+        "The offset was committed, by hand or automatically, while the record was unprocessed or its output was queued. Or the application has dropped the record.",
+        "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit}";
+    AcknowledgeBeforeProcessing "missing" [Application, Setting]: "acknowledged {} without a result",
         "The record was accepted before it was processed, or was rejected. In implicit mode, the next poll accepts all records.",
-        "Set share.acknowledgement.mode=explicit. Accept a record after its result is stored, and release it after a temporary error.";
-    NeverDelivered "missing": "never received {} of its input",
+        "{explicit_accept} Accept a record after its result is stored, and release it after a temporary error.";
+    NeverDelivered "missing" [Setting, Application, Library]: "never received {} of its input",
         "The consumer started behind these records, or moved past them.",
-        "Set auto.offset.reset=earliest (for a share group, share.auto.offset.reset), and check every seek and commit.";
-    NotProcessed "missing": "has no result for {}, although the cluster has recovered",
-        "The application has stopped processing, or has dropped these records.",
+        "{earliest} For a share group, set the group property share.auto.offset.reset. Check every seek and commit.";
+    EndlessRewind "missing" [Application, Library]: "keeps rewinding, and has no result for {}",
+        "The consumer still fetches, but keeps returning to records that it has committed. A seek and a library that loses its position look the same on the wire.",
+        "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
+    NotProcessed "missing" [Application, Library]: "has no result for {}, although the cluster has recovered",
+        "The application has stopped processing or has dropped these records, or its library no longer passes them on.",
         "Look for an error in its output. Retry after an error, or exit so that the process is restarted.";
-    ReprocessedWithoutTransaction "repeated": "processed {} more than once",
+    RepeatedAfterRewind "repeated" [Application, Library]: "processed {} again after a rewind",
+        "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
+        "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
+    ReprocessedWithoutTransaction "repeated" [Application, Setting]: "processed {} more than once",
         "After a restart or a rebalance, a group repeats the records since its last commit.",
-        "Write the output and the offsets in one transaction (in Kafka Streams, processing.guarantee=exactly_once_v2).";
-    OffsetsOutsideTransaction "repeated": "processed {} more than once",
+        "Write the output and the offsets in one transaction. {transaction}";
+    OffsetsOutsideTransaction "repeated" [Application]: "processed {} more than once",
         "The output's transaction was committed, but the separate commit of the input was not.",
-        "Set enable.auto.commit=false, and commit the offsets with sendOffsetsToTransaction.";
-    UnfencedZombie "repeated": "processed {} more than once",
+        "{transaction}";
+    UnfencedZombie "repeated" [Application, Library]: "processed {} more than once",
         "The offsets in its transactions have no group generation, so a member that has lost its partitions can still commit.",
-        "Pass consumer.groupMetadata() to sendOffsetsToTransaction, not just the group id.";
-    RepeatedTransaction "repeated": "processed {} more than once",
+        "{fencing}";
+    RepeatedTransaction "repeated" [Application]: "processed {} more than once",
         "A transaction was committed with records from before a rebalance, or was repeated after a commit had timed out.",
         "Abort the transaction when partitions are revoked. After a timeout, retry the commit itself.";
-    ExternalEffect "repeated": "processed {} more than once",
+    ExternalEffect "repeated" [Application]: "processed {} more than once",
         "A group repeats records after a restart or a rebalance. No Kafka transaction covers a file, a database or a share group.",
         "Store each record's id or offset together with its result, and skip the records that you already have.";
-    OutputWrittenTwice "repeated": "has several results for {} that it received once",
+    OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
-        "Set enable.idempotence=true, and leave all retries to the client.";
-    IdNotUnique "repeated": "wrote {} with the id of another record",
+        "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";
+    IdNotUnique "repeated" [Application]: "wrote {} with the id of another record",
         "An id was used again: after a restart, by another instance, or in a second send.",
         "Reserve each id durably before its send, or store the progress in the same transaction as the records.";
-    ProcessedOutOfOrder "reordered": "processed {} after later ones with the same key",
+    ProcessedOutOfOrder "reordered" [Application]: "processed {} after later ones with the same key",
         "Records of one key were processed side by side, as in a thread pool, or a failed one was retried after its successors.",
         "Give all records of a key to the same worker, and complete each one before the next.";
-    WrittenOutOfOrder "reordered": "wrote {} after ones with the same key and a higher number",
+    WrittenOutOfOrder "reordered" [Application]: "wrote {} after ones with the same key and a higher number",
         "Several threads or producers wrote the same key, or a failed record was sent again after its successors.",
         "Send all records of a key from one thread, through one idempotent producer.";
-    CommandFailed "command-failed": "{}",
+    Rewind "rewound" [Application, Library]: "fetched {} again after their commit",
+        "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
+        "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";
+    CommandFailed "command-failed" [Application, Library]: "{}",
         "The application has ended with an error.",
         "Read its output. If it relies on a supervisor to start it again, pass --restart.";
 }

@@ -1,6 +1,7 @@
 //! Compares the deliveries to consumers with the logs: skipped, aborted and discarded records, and groups that stall.
 
 use super::finding::{Findings, Occasion};
+use super::habits::describe_rewind;
 use super::{Cause, Ending, Evidence};
 use crate::history::{
     ClientNo, Log, PartitionReads, ResetCause, ShareState, Shares, Status, Stored,
@@ -78,6 +79,24 @@ pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Finding
 }
 
 fn check_reads<'a>(log: &'a Log, reads: &PartitionReads, findings: &mut Findings<'a>) {
+    let mut reported = 0..0;
+    for rewind in &reads.rewinds {
+        // A consumer may return to the same offset thousands of times.
+        if !reported.contains(&rewind.to) {
+            reported = rewind.to..rewind.to;
+        }
+        let diagnosis = Cause::Rewind.because(describe_rewind(rewind, reads));
+        for record in log.records(reported.end..rewind.committed, Status::Visible) {
+            findings.add(
+                diagnosis.clone(),
+                Some(rewind.client),
+                log,
+                Some(record.offset),
+                Occasion::Habit(rewind.at),
+            );
+        }
+        reported.end = reported.end.max(rewind.committed);
+    }
     for jump in &reads.commits_ahead {
         for record in log.records(jump.offsets.clone(), Status::Visible) {
             findings.add(

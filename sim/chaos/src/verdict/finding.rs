@@ -6,13 +6,19 @@ use serde::Serialize;
 use trialog_core::ids::NodeId;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
-use super::{Cause, Evidence};
+use super::cause::Diagnosis;
+use super::habits::Habits;
+use super::{Cause, Culprit, Evidence};
 use crate::faults::Injected;
-use crate::history::{ClientNo, Log};
+use crate::history::{ClientNo, Digest, Log, SendNo};
+use crate::library::{JAVA, Software};
 use crate::report::counted;
 
 /// The text of a finding lists this many partitions, ranges of each, and faults. Its JSON has all.
 const LISTED_MAX: usize = 3;
+/// A finding keeps this many ids, and its text lists this many.
+const IDS_MAX: usize = 1000;
+const IDS_LISTED_MAX: usize = 10;
 /// Clients notice the end of a fault within this time.
 const AFTERMATH: u64 = SECOND;
 
@@ -23,7 +29,7 @@ pub struct Finding {
     pub kind: &'static str,
     /// The setting or habit behind it.
     pub cause: Cause,
-    /// The user accepts this kind, so it does not fail the run.
+    /// The user accepts this kind, or it is no damage in itself, so it does not fail the run.
     pub allowed: bool,
     /// The client id, with its instance if there are several.
     pub client: Option<String>,
@@ -40,7 +46,29 @@ pub struct Finding {
     /// Why it happens.
     pub explanation: &'static str,
     /// The change that removes it.
-    pub advice: &'static str,
+    pub advice: String,
+    /// Where the cause lies. It has several entries if the evidence does not decide.
+    pub culprits: Vec<Culprit>,
+    /// The client's library, with its version if the client has sent it.
+    pub library: Option<String>,
+    /// The requests that show the cause, for one of the records.
+    pub evidence: Option<String>,
+    /// A bug of that library that looks the same on the wire.
+    pub known_bug: Option<&'static str>,
+    /// The ids of the first records, if the run keeps payloads.
+    pub ids: Vec<String>,
+    #[serde(skip)]
+    pub(crate) is_library_guessed: bool,
+    #[serde(skip)]
+    pub(crate) focus: Option<Focus>,
+}
+
+/// The first affected record, on which the report opens.
+#[derive(Clone, Debug)]
+pub struct Focus {
+    pub partition: String,
+    pub at: u64,
+    pub fault: Option<Injected>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -66,14 +94,26 @@ pub enum Occasion {
 
 pub struct Findings<'a> {
     evidence: Evidence<'a>,
+    habits: Habits<'a>,
     drafts: BTreeMap<(Cause, Option<&'a str>), Draft<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct Affected<'a> {
+    log: &'a Log,
+    offset: Option<i64>,
+    digest: Option<&'a Digest>,
 }
 
 #[derive(Default)]
 struct Draft<'a> {
     /// By partition: offsets, and the number of records without one.
     records: BTreeMap<&'a str, (BTreeSet<i64>, u64)>,
-    at: Option<u64>,
+    client: Option<ClientNo>,
+    focus: Option<Focus>,
+    /// That of the record in focus.
+    evidence: Option<String>,
+    ids: Vec<&'a str>,
     faults: BTreeSet<usize>,
 }
 
@@ -81,41 +121,116 @@ impl<'a> Findings<'a> {
     pub(super) fn new(evidence: &Evidence<'a>) -> Findings<'a> {
         Findings {
             evidence: *evidence,
+            habits: Habits::new(evidence.history),
             drafts: BTreeMap::new(),
         }
     }
 
+    /// Adds a record of a log.
     pub(super) fn add(
         &mut self,
-        cause: Cause,
+        diagnosis: impl Into<Diagnosis>,
         client: Option<ClientNo>,
         log: &'a Log,
         offset: Option<i64>,
         occasion: Occasion,
     ) {
-        let history = self.evidence.history;
-        let client = client.map(|client| &history.clients[client]);
-        let draft = self
-            .drafts
-            .entry((cause, client.map(|client| client.name.as_str())))
-            .or_default();
-        let (offsets, unwritten) = draft.records.entry(&log.name).or_default();
-        offsets.extend(offset);
-        *unwritten += u64::from(offset.is_none());
+        let diagnosis = diagnosis.into();
+        let narrowed = offset.and_then(|offset| self.habits.narrow(diagnosis.cause, log, offset));
+        let digest = offset
+            .and_then(|offset| log.get(offset))
+            .map(|record| &record.digest);
+        self.insert(
+            narrowed.unwrap_or(diagnosis),
+            client,
+            Affected {
+                log,
+                offset,
+                digest,
+            },
+            occasion,
+        );
+    }
+
+    /// Adds a record that a producer has sent. The log may have another one at `offset`.
+    pub(super) fn add_send(
+        &mut self,
+        diagnosis: Diagnosis,
+        send: SendNo,
+        log: &'a Log,
+        offset: Option<i64>,
+        occasion: Occasion,
+    ) {
+        let sends = &self.evidence.history.sends;
+        let (client, digest) = (
+            sends.attempts[send.attempt].client,
+            Some(sends.digest(send)),
+        );
+        self.insert(
+            diagnosis,
+            Some(client),
+            Affected {
+                log,
+                offset,
+                digest,
+            },
+            occasion,
+        );
+    }
+
+    fn insert(
+        &mut self,
+        diagnosis: Diagnosis,
+        client: Option<ClientNo>,
+        record: Affected<'a>,
+        occasion: Occasion,
+    ) {
+        let Evidence {
+            history, faults, ..
+        } = self.evidence;
+        let name = client.map(|client| history.clients[client].name.as_str());
+        let draft = self.drafts.entry((diagnosis.cause, name)).or_default();
+        let (offsets, unwritten) = draft.records.entry(&record.log.name).or_default();
+        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset));
+        *unwritten += u64::from(record.offset.is_none());
+        if is_new && draft.ids.len() < IDS_MAX {
+            draft.ids.extend(
+                record
+                    .digest
+                    .and_then(|digest| history.logs.id_texts.get(digest)),
+            );
+        }
         let (Occasion::Exchange(at, _)
         | Occasion::After(at)
         | Occasion::Interrupted(at)
         | Occasion::Habit(at)) = occasion;
-        draft.at = Some(draft.at.map_or(at, |first| first.min(at)));
-        let instance = client
-            .and_then(|client| client.process)
-            .map_or(1, |process| process.instance);
-        draft
-            .faults
-            .extend(occasion.fault(self.evidence.faults, instance));
+        let process = client.and_then(|client| history.clients[client].process);
+        let fault = occasion
+            .fault(faults, process.map_or(1, |process| process.instance))
+            .filter(|_| !Cause::REWINDS.contains(&diagnosis.cause));
+        draft.faults.extend(fault);
+        if draft.focus.as_ref().is_none_or(|focus| at < focus.at) {
+            let partition = record.log.name.clone();
+            draft.client = client;
+            draft.evidence = diagnosis
+                .evidence
+                .map(|text| format!("{partition}: {text}"));
+            draft.focus = Some(Focus {
+                partition,
+                at,
+                fault: fault.map(|index| faults[index].clone()),
+            });
+        }
     }
 
-    pub(super) fn finish(self) -> Vec<Finding> {
+    pub(super) fn finish(mut self) -> Vec<Finding> {
+        // A finding about the damage of a rewind says all that the rewind's own would.
+        for (cause, client) in Vec::from_iter(self.drafts.keys().copied()) {
+            if cause != Cause::Rewind && Cause::REWINDS.contains(&cause) {
+                self.drafts.remove(&(Cause::Rewind, client));
+            }
+        }
+        let clients = &self.evidence.history.clients;
         let findings = self.drafts.into_iter().map(|((cause, client), draft)| {
             let count = draft
                 .records
@@ -138,7 +253,15 @@ impl<'a> Findings<'a> {
                         },
                     )
                 });
-            Finding {
+            let at = draft.focus.as_ref().map_or(0, |focus| focus.at);
+            let software = draft.client.map_or_else(
+                || clients.common_software(),
+                |client| clients.software(client),
+            );
+            let mut finding = Finding {
+                evidence: draft.evidence,
+                focus: draft.focus,
+                ids: draft.ids.into_iter().map(str::to_owned).collect(),
                 client: client.map(str::to_owned),
                 count,
                 records: records.collect(),
@@ -150,9 +273,13 @@ impl<'a> Findings<'a> {
                 ..Finding::new(
                     cause,
                     format!("{} {problem}", client.unwrap_or("the application")),
-                    draft.at.unwrap_or(0),
+                    at,
                 )
+            };
+            if let Some(software) = software {
+                finding.adapt_to(software);
             }
+            finding
         });
         findings.collect()
     }
@@ -205,7 +332,7 @@ impl Finding {
         Finding {
             kind: texts.kind,
             cause,
-            allowed: false,
+            allowed: cause == Cause::Rewind,
             client: None,
             message,
             count: 0,
@@ -213,8 +340,66 @@ impl Finding {
             at_ms: at / MILLISECOND,
             faults: Vec::new(),
             explanation: texts.why,
-            advice: texts.advice,
+            advice: JAVA.terms.fill(texts.advice),
+            culprits: texts.culprits.to_vec(),
+            library: None,
+            evidence: None,
+            known_bug: None,
+            ids: Vec::new(),
+            is_library_guessed: false,
+            focus: None,
         }
+    }
+
+    fn adapt_to(&mut self, software: Software<'_>) {
+        self.library = Some(software.to_string());
+        self.is_library_guessed = software.is_guess;
+        self.advice = software.library.terms.fill(self.cause.texts().advice);
+        self.known_bug = software.known_bug(self.cause);
+        if self.known_bug.is_some() {
+            self.culprits
+                .sort_by_key(|culprit| *culprit != Culprit::Library);
+        }
+        let needs_idempotence = matches!(
+            self.cause,
+            Cause::RetryWithoutIdempotence | Cause::OvertakenRetry
+        );
+        if needs_idempotence && !software.library.has_idempotence {
+            self.culprits.retain(|culprit| *culprit != Culprit::Setting);
+            self.culprits.insert(0, Culprit::Library);
+        }
+    }
+
+    fn describe_culprits(&self) -> String {
+        let names = Vec::from_iter(self.culprits.iter().map(|culprit| culprit.describe()));
+        match &names[..] {
+            [only] => (*only).to_owned(),
+            [first, others @ ..] if self.known_bug.is_some() => format!(
+                "probably {first}, but the evidence does not rule out {}",
+                others.join(" or ")
+            ),
+            _ => format!("{}; the evidence does not decide", names.join(" or ")),
+        }
+    }
+
+    fn describe_library(&self) -> Option<String> {
+        match &self.library {
+            Some(name) if self.is_library_guessed => Some(format!(
+                "{name}, by the look of its requests; --library names another"
+            )),
+            None if self.advice != self.cause.texts().advice => Some(
+                "not recognized, so the settings have Java's names; --library names one".to_owned(),
+            ),
+            name => name.clone(),
+        }
+    }
+
+    fn describe_ids(&self) -> Option<String> {
+        let listed = self.ids.chunks(IDS_LISTED_MAX).next()?;
+        Some(match self.count.saturating_sub(listed.len() as u64) {
+            0 => listed.join(", "),
+            more => format!("{}, and {more} more", listed.join(", ")),
+        })
     }
 
     /// The lines below its message, each with a label.
@@ -235,15 +420,25 @@ impl Finding {
         });
         let mut details =
             Vec::from_iter(abridged(records).into_iter().map(|line| ("records", line)));
+        details.extend(self.describe_ids().map(|ids| ("ids", ids)));
         details.extend(
             abridged(self.faults.iter().map(Injected::to_string))
                 .into_iter()
                 .map(|line| ("fault", line)),
         );
-        details.extend([
-            ("cause", self.explanation.to_owned()),
-            ("change", self.advice.to_owned()),
-        ]);
+        let diagnosis = [
+            ("library", self.describe_library()),
+            ("culprit", Some(self.describe_culprits())),
+            ("cause", Some(self.explanation.to_owned())),
+            ("evidence", self.evidence.clone()),
+            ("known", self.known_bug.map(str::to_owned)),
+            ("change", Some(self.advice.clone())),
+        ];
+        details.extend(
+            diagnosis
+                .into_iter()
+                .filter_map(|(label, text)| Some((label, text?))),
+        );
         details
     }
 }

@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use trialog_core::collect::set_of;
+use trialog_core::config::LogConfig;
 use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::wire::ErrorCode;
+use trialog_core::metadata::Resource;
+use trialog_sim_hosted::View;
 
+use super::cause::Diagnosis;
 use super::finding::{Findings, Occasion};
+use super::sequences::{Resend, Sequences};
 use super::{Backlog, Cause, Ending, Evidence};
 use crate::history::{Attempt, History, Log, Outcome, SendNo, Sends};
-
-const PERMANENT_ERRORS: [ErrorCode; 4] = [
-    ErrorCode::MESSAGE_TOO_LARGE,
-    ErrorCode::RECORD_LIST_TOO_LARGE,
-    ErrorCode::INVALID_RECORD,
-    ErrorCode::INVALID_TIMESTAMP,
-];
+use crate::report::seconds;
 
 /// An application may send equal records on purpose, so the checks compare counts: by topic and content.
 type Tallies<'a> = BTreeMap<(Uuid, u64), Tally<'a>>;
@@ -69,11 +67,12 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
 
 pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
     let mut tallies = tally(evidence.history);
-    check_losses(evidence.history, &mut tallies, findings);
-    check_duplicates(evidence.history, &mut tallies, findings);
-    check_order(evidence.history, &tallies, findings);
+    let sequences = Sequences::new(evidence.history);
+    check_losses(evidence, &sequences, &mut tallies, findings);
+    check_duplicates(evidence.history, &sequences, &mut tallies, findings);
+    check_order(evidence.history, &sequences, &tallies, findings);
     if ending != Ending::Slow {
-        check_abandoned(evidence, &tallies, findings);
+        check_abandoned(evidence, &sequences, &tallies, findings);
     }
 }
 
@@ -141,7 +140,13 @@ impl Tally<'_> {
     }
 }
 
-fn check_losses<'a>(history: &'a History, tallies: &mut Tallies<'a>, findings: &mut Findings<'a>) {
+fn check_losses<'a>(
+    evidence: &Evidence<'a>,
+    sequences: &Sequences<'_>,
+    tallies: &mut Tallies<'a>,
+    findings: &mut Findings<'a>,
+) {
+    let history = evidence.history;
     let sends = &history.sends;
     for send in sends.iter() {
         let (attempt, offset) = (&sends.attempts[send.attempt], sends.offset(send));
@@ -154,51 +159,81 @@ fn check_losses<'a>(history: &'a History, tallies: &mut Tallies<'a>, findings: &
                 stored.digest != *sends.digest(send)
             })
         };
-        let cause = match attempt.acks {
-            0 => Cause::AcksZero,
-            _ if !offset.is_some_and(is_replaced) => continue,
-            1 => Cause::AcksOne,
-            _ => Cause::TopicSettings,
-        };
+        if attempt.acks != 0 && !offset.is_some_and(is_replaced) {
+            continue;
+        }
         // An earlier attempt may have stored the record.
         if tallies
             .get_mut(&content(sends, send))
             .is_none_or(Tally::take_missing)
         {
-            findings.add(cause, Some(attempt.client), log, offset, exchange(attempt));
+            let diagnosis = match attempt.acks {
+                0 => Cause::AcksZero.into(),
+                1 => Cause::AcksOne.into(),
+                _ => offset
+                    .and_then(|offset| sequences.explain_loss(send, log.get(offset)?))
+                    .or_else(|| unsafe_setting(evidence.view, attempt.partition.topic))
+                    .unwrap_or(Cause::UnexplainedLoss.into()),
+            };
+            findings.add_send(diagnosis, send, log, offset, exchange(attempt));
         }
     }
 }
 
+/// The settings by which a topic may lose committed records.
+fn unsafe_setting(view: View<'_>, topic: Uuid) -> Option<Diagnosis> {
+    let image = view.image()?;
+    let resource = Resource::topic(image.topics.by_id(topic)?.name.clone());
+    let config = LogConfig::resolve(view.config(), image.config(&resource));
+    let is_relaxed = trialog_core::log::LogConfig::from(&config).has_relaxed_flush();
+    let settings = match (config.unclean_leader_election_enable, is_relaxed) {
+        (true, true) => "unclean elections and relaxed flushing",
+        (true, false) => "unclean elections",
+        (false, true) => "relaxed flushing",
+        (false, false) => return None,
+    };
+    Some(Cause::TopicSettings.because(format!("The topic has {settings}.")))
+}
+
 fn check_duplicates<'a>(
     history: &'a History,
+    sequences: &Sequences<'_>,
     tallies: &mut Tallies<'a>,
     findings: &mut Findings<'a>,
 ) {
     let sends = &history.sends;
+    let last_retries =
+        BTreeMap::from_iter(sends.retries.iter().map(|(retry, first)| (*first, *retry)));
     for first in sends.retries.values() {
         let attempt = &sends.attempts[first.attempt];
         if let Some(tally) = tallies.get_mut(&content(sends, *first))
             && let Some(&(log, offset)) = tally.copies.get(tally.intended + tally.reported)
         {
             tally.reported += 1;
-            let cause = if attempt.producer == ProducerId::NONE {
-                Cause::RetryWithoutIdempotence
+            let diagnosis = if attempt.producer == ProducerId::NONE {
+                Cause::RetryWithoutIdempotence.into()
             } else {
-                Cause::ResendAfterTimeout
+                let (resend, evidence) = sequences.explain_resend(*first, last_retries[first]);
+                let cause = match resend {
+                    Resend::Unchanged => Cause::ForgottenProducer,
+                    Resend::Renumbered => Cause::RenumberedRetry,
+                    Resend::NewEpoch => Cause::RetryInNewEpoch,
+                    Resend::ByApplication => Cause::ResendAfterTimeout,
+                    Resend::Unknown => Cause::UnexplainedResend,
+                };
+                cause.because(evidence)
             };
-            findings.add(
-                cause,
-                Some(attempt.client),
-                log,
-                Some(offset),
-                exchange(attempt),
-            );
+            findings.add_send(diagnosis, *first, log, Some(offset), exchange(attempt));
         }
     }
 }
 
-fn check_order<'a>(history: &'a History, tallies: &Tallies<'a>, findings: &mut Findings<'a>) {
+fn check_order<'a>(
+    history: &'a History,
+    sequences: &Sequences<'_>,
+    tallies: &Tallies<'a>,
+    findings: &mut Findings<'a>,
+) {
     let sends = &history.sends;
     let stream = |send: SendNo| {
         (
@@ -240,23 +275,30 @@ fn check_order<'a>(history: &'a History, tallies: &Tallies<'a>, findings: &mut F
             && !is_sequenced
             && is_only_copy()
         {
-            findings.add(
-                Cause::OvertakenRetry,
-                Some(attempt.client),
-                log,
-                Some(offset),
-                exchange(attempt),
-            );
+            let diagnosis = if attempt.producer == ProducerId::NONE {
+                Cause::OvertakenRetry.into()
+            } else {
+                let (resend, evidence) = sequences.explain_resend(first, send);
+                let cause = match resend {
+                    Resend::Renumbered | Resend::NewEpoch => Cause::RenumberedOvertakenRetry,
+                    Resend::ByApplication => Cause::OvertakenResend,
+                    Resend::Unchanged | Resend::Unknown => Cause::UnexplainedOrder,
+                };
+                cause.because(evidence)
+            };
+            findings.add_send(diagnosis, first, log, Some(offset), exchange(attempt));
         }
     }
 }
 
 fn check_abandoned<'a>(
     evidence: &Evidence<'a>,
+    sequences: &Sequences<'_>,
     tallies: &Tallies<'a>,
     findings: &mut Findings<'a>,
 ) {
     let History { sends, logs, .. } = evidence.history;
+    let mut diagnoses = BTreeMap::new();
     // The application may process its input again, with another result. The rule decides whether that is enough.
     let is_output = |log: &Log| {
         evidence
@@ -273,13 +315,31 @@ fn check_abandoned<'a>(
             && let Some(log) = logs.get(attempt.partition)
             && !is_output(log)
         {
-            let (cause, occasion) = match attempt.outcome {
-                Outcome::Rejected(code) if PERMANENT_ERRORS.contains(&code) => {
-                    (Cause::InvalidRecord, Occasion::Habit(attempt.ended_at))
-                }
-                _ => (Cause::NoRetry, exchange(attempt)),
+            let (diagnosis, occasion) = if attempt.is_invalid() {
+                (
+                    Cause::InvalidRecord.into(),
+                    Occasion::Habit(attempt.ended_at),
+                )
+            } else {
+                let diagnosis = diagnoses.entry(send.attempt).or_insert_with(|| {
+                    sequences
+                        .explain_rejection(send.attempt)
+                        .unwrap_or_else(|| last_failure(attempt))
+                });
+                (diagnosis.clone(), exchange(attempt))
             };
-            findings.add(cause, Some(attempt.client), log, None, occasion);
+            findings.add_send(diagnosis, send, log, None, occasion);
         }
     }
+}
+
+fn last_failure(attempt: &Attempt) -> Diagnosis {
+    let failure = match attempt.outcome {
+        Outcome::Rejected(code) => code.to_string(),
+        _ => "a closed connection".to_owned(),
+    };
+    Cause::NoRetry.because(format!(
+        "The last attempt ended with {failure} at {}.",
+        seconds(attempt.ended_at)
+    ))
 }

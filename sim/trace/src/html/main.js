@@ -163,5 +163,5 @@ if (failure) {
   byId('zoom-failure').hidden = true;
   byId('mode').options[0].remove();
   setSubject(partitions.reduce((best, name) => (activity(name) > activity(best) ? name : best)), '', 'changes');
-  if (run.findings?.length) goToFinding(run.findings[0]);
+  if (run.findings?.length) goToFinding(mainFinding());
 }

@@ -1,0 +1,463 @@
+//! Replays the wire patterns of real libraries, and checks the culprit and the advice.
+
+use bytes::Bytes;
+use trialog_core::ids::{NodeId, ProducerId};
+use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_core::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_core::wire::offset_fetch_request::OffsetFetchRequestTopic;
+use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
+use trialog_core::wire::{self, ProduceRequest, Request};
+use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
+use trialog_sim_hosted::Topic;
+
+use super::causes;
+use crate::faults::{Kind, Selection};
+use crate::library::{LIBRARIES, Library};
+use crate::rule::{IdField, Rule, Sink};
+use crate::verdict::{Cause, Culprit};
+use crate::{Report, Run, Settings};
+
+/// A client of one broker without faults. It loses responses by closing its connection.
+struct Client {
+    run: Run,
+    topic: &'static str,
+    producer: ProducerId,
+    epoch: i16,
+    timestamp: i64,
+}
+
+fn settings() -> Settings {
+    let topic = |name: &str| Topic {
+        name: name.to_owned(),
+        partitions: Some(1),
+        ..Topic::default()
+    };
+    Settings {
+        faults: Selection::default(),
+        topics: vec![topic("orders"), topic("invoices")],
+        id_field: IdField::Value,
+        keeps_payloads: true,
+        ..super::settings(1, Kind::LostResponse)
+    }
+}
+
+impl Client {
+    fn new(settings: Settings) -> Client {
+        Client {
+            run: Run::start(settings, &[], EPOCH_MS).unwrap(),
+            topic: "orders",
+            producer: ProducerId(7),
+            epoch: 0,
+            timestamp: EPOCH_MS,
+        }
+    }
+
+    fn with_software(mut self, name: &'static str, version: &'static str) -> Client {
+        let request = wire::ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: version.into(),
+            ..Default::default()
+        };
+        self.call(3, &request);
+        self
+    }
+
+    fn with_versions(mut self, api_versions: i16, metadata: i16) -> Client {
+        self.call(api_versions, &wire::ApiVersionsRequest::default());
+        self.call(metadata, &wire::MetadataRequest::default());
+        self
+    }
+
+    /// Has fetched the records a to f, which must reach `invoices`.
+    fn pipeline(version: &'static str, is_exactly_once: bool) -> Client {
+        let rule = Some(Rule {
+            input: "orders".to_owned(),
+            sinks: vec![Sink::Topic("invoices".to_owned())],
+            is_fan_out: false,
+            may_drop: None,
+            is_exactly_once,
+        });
+        let mut client = Client::new(Settings { rule, ..settings() })
+            .with_software("confluent-kafka-python", version);
+        client.exchange(
+            1,
+            &wire::FindCoordinatorRequest {
+                key: "billing".into(),
+                ..Default::default()
+            },
+            SECOND,
+        );
+        client.send(0, "abcdef");
+        client.fetch(0);
+        client.fetch(6);
+        client.topic = "invoices";
+        client
+    }
+
+    fn exchange<R: Request>(&mut self, version: i16, request: &R, timeout: u64) {
+        let frame = wire::request_frame(version, 1, Some("shop".into()), request).unwrap();
+        let conn = self.run.on_open(NodeId(1), None);
+        self.run.advance(self.run.now() + 50 * MILLISECOND);
+        self.run.on_bytes(conn, &frame.to_bytes());
+        self.run.advance(self.run.now() + timeout);
+        self.run.on_close(conn);
+    }
+
+    fn call<R: Request>(&mut self, version: i16, request: &R) {
+        self.exchange(version, request, 200 * MILLISECOND);
+    }
+
+    /// Each letter is a record.
+    fn batch(&self, sequence: i32, letters: &str) -> ProduceRequest {
+        let options = BatchOptions {
+            attributes: 0,
+            producer_id: self.producer,
+            producer_epoch: self.epoch,
+            base_sequence: sequence,
+        };
+        let records = letters.bytes().map(|letter| RecordToWrite {
+            timestamp: self.timestamp,
+            value: Some(Bytes::from(vec![letter])),
+            ..Default::default()
+        });
+        let data = PartitionProduceData {
+            records: Some(encode_batch(options, &Vec::from_iter(records))),
+            ..Default::default()
+        };
+        let topic = TopicProduceData {
+            name: self.topic.into(),
+            partition_data: vec![data],
+            ..Default::default()
+        };
+        ProduceRequest {
+            acks: -1,
+            timeout_ms: 1000,
+            topic_data: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    fn send(&mut self, sequence: i32, letters: &str) {
+        self.call(8, &self.batch(sequence, letters));
+    }
+
+    fn send_without_response(&mut self, sequence: i32, letters: &str) {
+        self.exchange(8, &self.batch(sequence, letters), 0);
+    }
+
+    fn fetch(&mut self, fetch_offset: i64) {
+        let partitions = vec![FetchPartition {
+            fetch_offset,
+            partition_max_bytes: 10_000,
+            ..Default::default()
+        }];
+        let topics = vec![FetchTopic {
+            topic: "orders".into(),
+            partitions,
+            ..Default::default()
+        }];
+        self.call(
+            11,
+            &wire::FetchRequest {
+                topics,
+                ..Default::default()
+            },
+        );
+    }
+
+    fn commit(&mut self, committed_offset: i64) {
+        let partitions = vec![OffsetCommitRequestPartition {
+            committed_offset,
+            ..Default::default()
+        }];
+        let topics = vec![OffsetCommitRequestTopic {
+            name: "orders".into(),
+            partitions,
+            ..Default::default()
+        }];
+        self.call(
+            7,
+            &wire::OffsetCommitRequest {
+                group_id: "billing".into(),
+                topics,
+                ..Default::default()
+            },
+        );
+    }
+
+    fn fetch_committed(&mut self) {
+        let topics = Some(vec![OffsetFetchRequestTopic {
+            name: "orders".into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        }]);
+        self.call(
+            5,
+            &wire::OffsetFetchRequest {
+                group_id: "billing".into(),
+                topics,
+                ..Default::default()
+            },
+        );
+    }
+
+    fn finish(mut self) -> Report {
+        self.run.advance(self.run.now() + 20 * SECOND);
+        self.run.finish(None)
+    }
+}
+
+/// A line of the first finding.
+fn detail(report: &Report, label: &str) -> String {
+    let mut details = report.findings[0].details().into_iter();
+    details
+        .find(|detail| detail.0 == label)
+        .unwrap_or_default()
+        .1
+}
+
+#[test]
+fn kafkajs_gives_the_number_of_a_failed_request_to_a_concurrent_send() {
+    for keeps_payloads in [true, false] {
+        let mut client = Client::new(Settings {
+            keeps_payloads,
+            ..settings()
+        })
+        .with_versions(2, 6);
+        client.send_without_response(0, "a");
+        client.timestamp += 1;
+        client.send(0, "b");
+        client.send(1, "a");
+        let report = client.finish();
+        assert_eq!(
+            causes(&report),
+            [Cause::ReusedSequence, Cause::RenumberedRetry]
+        );
+        assert!(
+            report
+                .findings
+                .iter()
+                .all(|finding| finding.culprits == [Culprit::Library])
+        );
+        assert!(detail(&report, "known").starts_with("kafkajs 2.2.4"));
+        assert_eq!(
+            detail(&report, "ids"),
+            if keeps_payloads { "b" } else { "" }
+        );
+    }
+}
+
+#[test]
+fn kafkajs_retries_a_record_behind_the_one_that_took_its_number() {
+    let mut client = Client::new(settings()).with_versions(2, 6);
+    client.send(0, "a");
+    client.send(2, "b");
+    client.timestamp += 1;
+    client.send(1, "c");
+    client.send(2, "d");
+    client.send(3, "b");
+    assert_eq!(causes(&client.finish()), [Cause::RenumberedOvertakenRetry]);
+}
+
+#[test]
+fn sarama_enlarges_a_batch_in_its_retry_and_keeps_old_numbers_in_a_new_epoch() {
+    let mut client = Client::new(settings()).with_software("sarama", "dev");
+    client.send(0, "a");
+    client.send_without_response(1, "b");
+    client.timestamp += 1;
+    client.send(1, "bc");
+    client.epoch = 2;
+    client.send(3, "d");
+    let report = client.finish();
+    assert_eq!(
+        causes(&report),
+        [Cause::RebatchedRetry, Cause::BrokenSequence]
+    );
+    assert_eq!(detail(&report, "culprit"), "the library");
+    assert_eq!(detail(&report, "library"), "sarama");
+    assert!(detail(&report, "known").contains("2803"));
+}
+
+#[test]
+fn a_sequence_error_behind_a_failed_batch_is_no_bug_of_the_library() {
+    let mut client = Client::new(settings());
+    client.send(0, "a");
+    client.timestamp = i64::MAX;
+    client.send(1, "b");
+    client.timestamp = EPOCH_MS;
+    client.send(2, "c");
+    assert_eq!(
+        causes(&client.finish()),
+        [Cause::NoRetry, Cause::InvalidRecord]
+    );
+}
+
+#[test]
+fn a_duplicate_in_a_new_epoch_has_a_culprit_only_with_evidence() {
+    for (software, delay_ms, has_sequence_error, cause, culprit) in [
+        (
+            "librdkafka",
+            0,
+            false,
+            Cause::RetryInNewEpoch,
+            "the library",
+        ),
+        (
+            "librdkafka",
+            1,
+            false,
+            Cause::ResendAfterTimeout,
+            "the application",
+        ),
+        ("sarama", 1, true, Cause::RetryInNewEpoch, "the library"),
+        (
+            "sarama",
+            1,
+            false,
+            Cause::UnexplainedResend,
+            "the application or the library; the evidence does not decide",
+        ),
+    ] {
+        let mut client = Client::new(settings()).with_software(software, "2.3.0");
+        client.send_without_response(0, "a");
+        if has_sequence_error {
+            client.send(5, "b");
+        }
+        client.epoch = 1;
+        client.timestamp += delay_ms;
+        client.send(0, "a");
+        client.send(1, "b");
+        let report = client.finish();
+        assert_eq!(causes(&report), [cause]);
+        assert_eq!(detail(&report, "culprit"), culprit);
+    }
+}
+
+#[test]
+fn librdkafka_returns_to_the_offset_of_its_last_pause_at_each_resume() {
+    for (version, culprit) in [
+        ("2.3.0-rdkafka-2.3.0", "probably the library"),
+        ("2.3.0-rdkafka-2.10.0", "the application or the library"),
+    ] {
+        let mut client = Client::pipeline(version, true);
+        client.send(0, "abcd");
+        client.commit(4);
+        for sequence in [4, 6] {
+            client.fetch(2);
+            client.fetch(6);
+            client.send(sequence, "cd");
+        }
+        let report = client.finish();
+        assert_eq!(
+            causes(&report),
+            [Cause::EndlessRewind, Cause::RepeatedAfterRewind]
+        );
+        assert!(detail(&report, "culprit").starts_with(culprit));
+        assert!(detail(&report, "evidence").contains("from offset 6 back to 2"));
+    }
+}
+
+#[test]
+fn only_a_step_behind_the_groups_offset_is_a_rewind_and_it_fails_no_run() {
+    for (offset, is_reassigned, expected) in [
+        (4, false, None),
+        (2, true, None),
+        (2, false, Some(Cause::Rewind)),
+    ] {
+        let mut client = Client::pipeline("2.3.0", false);
+        client.send(0, "abcdef");
+        client.commit(4);
+        if is_reassigned {
+            client.commit(2);
+            client.fetch_committed();
+        }
+        client.fetch(offset);
+        let report = client.finish();
+        assert_eq!(causes(&report), Vec::from_iter(expected));
+        assert!(report.violation().is_none());
+    }
+}
+
+#[test]
+fn commits_that_overtake_an_output_show_a_send_that_was_not_awaited() {
+    for (commits, cause) in [
+        (1..=2, Cause::UnawaitedSend),
+        (2..=2, Cause::CommitBeforeProcessing),
+    ] {
+        let mut client = Client::pipeline("2.3.0", false);
+        commits.for_each(|offset| client.commit(offset));
+        client.send(0, "ab");
+        client.commit(6);
+        let report = client.finish();
+        assert_eq!(causes(&report), [cause]);
+        assert!(!detail(&report, "change").contains("enable.auto.commit"));
+    }
+}
+
+#[test]
+fn advice_has_the_names_of_the_recognized_or_named_library() {
+    for (metadata, named, library, advice, culprit) in [
+        (
+            8,
+            None,
+            "kafka-go, by",
+            "kafka-go has no idempotent",
+            "the library",
+        ),
+        (
+            8,
+            Library::named("sarama"),
+            "sarama",
+            "Set Producer.Idempotent",
+            "a setting",
+        ),
+        (
+            7,
+            None,
+            "not recognized",
+            "Set enable.idempotence",
+            "a setting",
+        ),
+    ] {
+        let mut client = Client::new(Settings {
+            library: named,
+            ..settings()
+        })
+        .with_versions(0, metadata);
+        client.producer = ProducerId::NONE;
+        client.epoch = -1;
+        client.send_without_response(-1, "a");
+        client.send(-1, "a");
+        let report = client.finish();
+        assert!(detail(&report, "library").starts_with(library));
+        assert!(detail(&report, "change").starts_with(advice));
+        assert_eq!(detail(&report, "culprit"), culprit);
+    }
+}
+
+#[test]
+fn no_text_has_a_java_setting_that_the_library_lacks() {
+    let settings = [
+        "enable.idem",
+        "enable.auto",
+        " auto.offset",
+        " isolation.level",
+        "timeout.ms",
+        "max.poll",
+        "transactional.id",
+    ];
+    for library in LIBRARIES {
+        for texts in Cause::ALL.iter().map(|cause| cause.texts()) {
+            let text = format!("{} {}", texts.why, library.terms.fill(texts.advice));
+            let has_java_names = settings.iter().any(|name| text.contains(name));
+            assert!(!text.contains('{'), "{text}");
+            assert!(
+                !has_java_names || ["java", "librdkafka"].contains(&library.name),
+                "{text}"
+            );
+        }
+    }
+}

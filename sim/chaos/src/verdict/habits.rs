@@ -1,0 +1,115 @@
+//! Narrows the cause of a consumer's finding by what it did with the partition's other records:
+//! whether it rewinds, and whether it commits without waiting for its sends.
+
+use std::collections::BTreeMap;
+
+use super::cause::{Cause, Diagnosis};
+use crate::history::{History, Id, Log, Outcome, Partition, PartitionReads, Rewind};
+use crate::report::{counted, seconds};
+
+/// Examines each partition once, and only if it has a finding.
+pub struct Habits<'a> {
+    history: &'a History,
+    /// By the name of the log.
+    partitions: BTreeMap<&'a str, (Partition, &'a PartitionReads)>,
+    unawaited_sends: BTreeMap<Partition, Option<String>>,
+}
+
+impl<'a> Habits<'a> {
+    pub fn new(history: &'a History) -> Habits<'a> {
+        let partitions = history.logs.iter().filter_map(|(partition, log)| {
+            Some((
+                log.name.as_str(),
+                (partition, history.reads.partitions.get(&partition)?),
+            ))
+        });
+        Habits {
+            history,
+            partitions: partitions.collect(),
+            unawaited_sends: BTreeMap::new(),
+        }
+    }
+
+    /// A better explanation than `cause` for the record at `offset`, if there is one.
+    pub fn narrow(&mut self, cause: Cause, log: &Log, offset: i64) -> Option<Diagnosis> {
+        let &(partition, reads) = self.partitions.get(log.name.as_str())?;
+        let rewinds = &reads.rewinds;
+        // One rewind only delays a record. It takes repeated ones to keep the consumer from it.
+        let endless = || {
+            let [.., previous, last] = &rewinds[..] else {
+                return None;
+            };
+            (previous.at >= log.get(offset)?.at).then_some(last)
+        };
+        let (cause, rewind) = match cause {
+            Cause::NotProcessed => (Cause::EndlessRewind, endless()?),
+            Cause::StalledGroup => (Cause::StalledByRewind, endless()?),
+            Cause::ExternalEffect
+            | Cause::ReprocessedWithoutTransaction
+            | Cause::RepeatedTransaction => {
+                let rewind = rewinds
+                    .iter()
+                    .find(|rewind| (rewind.to..rewind.from).contains(&offset));
+                (Cause::RepeatedAfterRewind, rewind?)
+            }
+            Cause::CommitBeforeProcessing | Cause::OutputNotStored => {
+                let evidence = self
+                    .unawaited_sends
+                    .entry(partition)
+                    .or_insert_with(|| unawaited_send(self.history, partition, log, reads));
+                return Some(Cause::UnawaitedSend.because(evidence.clone()?));
+            }
+            _ => return None,
+        };
+        Some(cause.because(describe_rewind(rewind, reads)))
+    }
+}
+
+pub fn describe_rewind(rewind: &Rewind, reads: &PartitionReads) -> String {
+    format!(
+        "At {}, its fetches went from offset {} back to {}, although it had committed {}. No new assignment or offset error came before. The partition had {}.",
+        seconds(rewind.at),
+        rewind.from,
+        rewind.to,
+        rewind.committed,
+        counted(reads.rewinds.len() as u64, "such rewind")
+    )
+}
+
+/// Describes an output that was acknowledged only after two commits beyond its input.
+///
+/// One such commit proves nothing: an automatic one can fall into any wait. The second has a higher
+/// offset, so the consumer has taken further records meanwhile.
+fn unawaited_send(
+    history: &History,
+    input: Partition,
+    log: &Log,
+    reads: &PartitionReads,
+) -> Option<String> {
+    // If an id repeats, its last offset is the one that proves the least.
+    let offsets: BTreeMap<Id, i64> = log
+        .visible()
+        .filter_map(|record| Some((record.digest.id?, record.offset)))
+        .collect();
+    let mut outputs = history.sends.attempts.iter().filter(|attempt| {
+        attempt.partition.topic != input.topic
+            && matches!(attempt.outcome, Outcome::Acknowledged(_))
+    });
+    outputs.find_map(|attempt| {
+        let offset = attempt.records.iter().filter_map(|digest| offsets.get(&digest.id?)).min()?;
+        let consumer = reads.deliveries_of(*offset).rfind(|delivery| delivery.at <= attempt.sent_at)?;
+        let commits = reads.commits_of(consumer.client);
+        let [first, second, ..] = &commits[commits.partition_point(|commit| commit.offset <= *offset)..] else {
+            return None;
+        };
+        let is_same_process = history.clients[consumer.client].process == history.clients[attempt.client].process;
+        (is_same_process && consumer.at <= first.at && second.at < attempt.ended_at).then(|| {
+            format!(
+                "It had committed offset {}, and then {}, before the output for offset {offset} was acknowledged at {}.",
+                first.offset,
+                second.offset,
+                seconds(attempt.ended_at)
+            )
+        })
+    })
+}
