@@ -20,6 +20,7 @@ needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other
 needs kafka {storage::power,tiered::lifecycle}::apache_kafka
 needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
 needs kcat searches::report::a_chaos_report
+needs kcat clusters::chaos_shapes::kcat
 needs loop storage::power_ext4::
 needs openssl manual::readme::the_secured_cluster
 needs packaging packaging
@@ -27,6 +28,7 @@ needs previous migrations::{rolling::the_previous_release,rollback::}
 needs prometheus deployment::prometheus::
 needs python clients::{python::,state_limits::,transactions::kafka_python}
 needs python clusters::{chaos::python,cluster::,groups::,security::}
+needs python clusters::chaos_shapes::python
 needs seaweedfs tiered::lifecycle::a_cluster
 needs tmpfs storage::journal_damage::records_get_most tiered::full_disk::
 needs upstream sample upstream

@@ -288,7 +288,7 @@ impl<'a> Driver<'a> {
     fn stop(&mut self) {
         let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
         if !has_exited {
-            self.lacking.extend(self.load.limit());
+            self.lacking.extend(self.load.limit(Instant::now()));
         }
         if !self.lacking.is_empty() || self.instances.control_failure.is_some() {
             self.run.abort();

@@ -98,12 +98,12 @@ impl Load {
     }
 
     /// The limit that has held the application back during the last seconds.
-    pub fn limit(&self) -> Option<String> {
+    pub fn limit(&self, now: Instant) -> Option<String> {
         let (since, before) = self
             .samples
             .front()
             .filter(|_| self.samples.len() > SAMPLES)?;
-        let elapsed = since.elapsed();
+        let elapsed = now - *since;
         let rate = ((self.total.bytes - before.bytes) as f64 / elapsed.as_secs_f64()) as u64;
         if rate >= self.bandwidth / 10 * 9 {
             Some(format!(
@@ -125,5 +125,34 @@ fn size(bytes: u64) -> String {
     match bytes {
         ..10_000_000 => format!("{} kB", bytes / 1000),
         _ => format!("{} MB", bytes / 1_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_link_or_a_busy_cluster_is_a_limit() {
+        let window = Duration::from_secs(3);
+        let limit = |bytes_per_second: u64, idle| {
+            let start = Instant::now();
+            let load = Load {
+                link: Link::new(SLOW_RATE),
+                bandwidth: 2_000_000,
+                memory: u64::MAX,
+                is_memory_spent: false,
+                total: Totals {
+                    bytes: bytes_per_second * window.as_secs(),
+                    idle,
+                },
+                samples: [(start, Totals::default()); SAMPLES + 1].into(),
+            };
+            load.limit(start + window).unwrap_or_default()
+        };
+        assert!(limit(2_000_000, window / 2).contains("limit of 2000 kB a second"));
+        assert!(limit(1_000_000, Duration::ZERO).contains("CPU time"));
+        assert_eq!(limit(1_000_000, window / 2), "");
+        assert_eq!(limit(1000, Duration::ZERO), "");
     }
 }

@@ -572,7 +572,7 @@ impl Run {
             Phase::Faults {
                 ref mut schedule, ..
             } => {
-                schedule.advance(now, &self.hits, self.readiness.has_started(now));
+                schedule.advance(now, &self.hits, self.readiness.is_any_working(now));
                 while let Some(fault) = schedule.take_due(now, None, |_| true) {
                     let before = self.injector.injected.len();
                     self.injector.inject_untargeted(&mut self.cluster, &fault);

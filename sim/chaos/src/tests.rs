@@ -1,6 +1,7 @@
 //! Runs in simulated time, with a scripted application.
 
 mod diagnosis;
+mod scope;
 
 use bytes::Bytes;
 use trialog_core::ids::{NodeId, ProducerId};
@@ -15,7 +16,7 @@ use crate::faults::{Kind, Selection, Target};
 use crate::plan::Plan;
 use crate::rule::{IdField, Rule, Sink};
 use crate::verdict::Cause;
-use crate::{Output, Report, Run, Settings};
+use crate::{Output, Process, Report, Run, Settings};
 
 const VERSION: i16 = 9;
 
@@ -52,6 +53,7 @@ struct Producer {
     broker: i32,
     acks: i16,
     is_idempotent: bool,
+    process: Option<Process>,
 }
 
 impl Producer {
@@ -60,6 +62,7 @@ impl Producer {
             brokers: settings.layout.brokers() as i32,
             run: Run::start(settings, &[], EPOCH_MS).unwrap(),
             broker: 1,
+            process: None,
             acks,
             is_idempotent,
         }
@@ -95,7 +98,7 @@ impl Producer {
             topic_data: vec![topic],
             ..Default::default()
         };
-        let conn = self.run.on_open(NodeId(self.broker), None);
+        let conn = self.run.on_open(NodeId(self.broker), self.process);
         self.run.on_bytes(
             conn,
             &wire::request_frame(VERSION, 1, Some("shop".into()), &request)

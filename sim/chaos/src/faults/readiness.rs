@@ -59,8 +59,13 @@ impl Readiness {
         self.processes.insert(process, State::Absent { until });
     }
 
-    /// Whether some process is at work. That is assumed if the run knows none of them.
+    /// Whether the application has got far enough to show which requests it sends.
     pub fn has_started(&self, now: u64) -> bool {
+        self.has_stored || self.is_any_working(now)
+    }
+
+    /// Whether some process is at work. That is assumed if the run knows none of them.
+    pub fn is_any_working(&self, now: u64) -> bool {
         self.processes.is_empty()
             || self
                 .processes

@@ -74,6 +74,8 @@ struct Sequence {
     details: Details,
     /// The faults that have not hit yet come first.
     seeks_coverage: bool,
+    /// It has armed a fault that waits for a write or a commit.
+    has_targeted_store: bool,
     /// The faults of this round that are left, and the postponed ones of earlier rounds.
     round: Vec<Planned>,
     /// The untargeted kinds that the next rounds take.
@@ -176,6 +178,7 @@ impl Schedule {
                     round: Vec::new(),
                     untargeted: Vec::new(),
                     armed: None,
+                    has_targeted_store: false,
                     next_at,
                 }
             });
@@ -256,6 +259,10 @@ impl Schedule {
 }
 
 impl Planned {
+    fn waits_for_store(&self) -> bool {
+        self.actions.iter().any(|action| action.stores())
+    }
+
     /// A drawn fault waits for at most one kind of request.
     fn pair(&self) -> Pair {
         (self.kind, self.actions.first().copied())
@@ -274,7 +281,15 @@ impl Sequence {
         if !self.round.iter().any(applies) {
             self.draw_round();
         }
-        let index = self.round.iter().position(applies)?;
+        // A fault at a write or a commit tests the most, so a short run begins with one.
+        let is_urgent =
+            |fault: &Planned| !self.has_targeted_store && fault.waits_for_store() && applies(fault);
+        let index = self
+            .round
+            .iter()
+            .position(is_urgent)
+            .or_else(|| self.round.iter().position(applies))?;
+        self.has_targeted_store |= self.round[index].waits_for_store();
         Some(self.round.remove(index))
     }
 

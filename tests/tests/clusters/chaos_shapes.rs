@@ -1,0 +1,160 @@
+//! `trialog chaos` with each shape of application, with its limits, and with wrong options.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use trialog_tests::broker::{binary, finish, full_or_smoke, root};
+
+/// Each example, the kind of its finding, and a fault that exposes it.
+const SHAPES: [(&str, &str, &str); 10] = [
+    ("filter", "missing", "instance-kill"),
+    ("dead_letters", "missing", "instance-kill"),
+    ("fan_out", "missing", "instance-kill"),
+    ("database", "repeated", "instance-kill"),
+    ("thread_pool", "reordered", "instance-kill"),
+    ("protobuf", "missing", "instance-kill"),
+    ("unique_ids", "repeated", "instance-kill"),
+    ("key_order", "reordered", "lost-response"),
+    ("secured", "duplicated", "lost-response"),
+    ("container", "missing", "instance-kill"),
+];
+
+/// The exit code and all output of a shell command.
+fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
+    let script = format!(
+        "mkdir -p bin; ln -sf \"$0\" bin/trialog; PATH=$PWD/bin:$1/.cache/python/bin:$PATH\n{text}"
+    );
+    let mut command = Command::new("sh");
+    command.args(["-c", &script]).arg(binary()).arg(root());
+    let (status, out, err) = finish(command.current_dir(home), Duration::from_secs(1800));
+    (status.code(), out + &err)
+}
+
+fn check_shape((shape, kind, fault): (&str, &str, &str), is_fixed: bool) {
+    let home = tempfile::tempdir().expect("a directory");
+    let small = format!("--nodes 1 --duration 1s --faults {fault} --without instance-pause");
+    let run = |variant, first, last| {
+        let options = full_or_smoke("", &small);
+        let (code, out) = shell(
+            home.path(),
+            &format!(
+                "\"$1/sim/examples/chaos/shapes/run\" {shape} {variant} --seeds {first}..{last} --until-covered --junit \"$PWD/junit.xml\" {options}"
+            ),
+        );
+        let xml = std::fs::read_to_string(home.path().join("junit.xml")).expect(&out);
+        (code, xml + &out)
+    };
+    if is_fixed {
+        let seeds = full_or_smoke(10, 1);
+        let (code, out) = run("fixed", 1, seeds);
+        assert!(
+            code == Some(0) && out.contains(&format!(r#"tests="{seeds}" failures="0" errors="0""#)),
+            "{shape}: {out}"
+        );
+    } else {
+        // A small run has only one fault of each kind, and the application's timing varies.
+        let is_caught = (1..=full_or_smoke(2, 6)).any(|seed| {
+            let (code, out) = run("faulty", seed, seed);
+            code == Some(1) && out.contains(&format!(r#"<failure type="{kind}""#))
+        });
+        assert!(is_caught, "{shape}");
+    }
+}
+
+#[test]
+fn python_shapes_pass_only_without_their_mistakes() {
+    for shapes in SHAPES.chunks(full_or_smoke(1, SHAPES.len())) {
+        std::thread::scope(|scope| {
+            for shape in shapes {
+                scope.spawn(|| check_shape(*shape, true));
+                scope.spawn(|| check_shape(*shape, false));
+            }
+        });
+    }
+}
+
+fn check_all(cases: &[(&str, i32, &str)]) {
+    std::thread::scope(|scope| {
+        for (arguments, code, text) in cases {
+            scope.spawn(move || {
+                let home = tempfile::tempdir().expect("a directory");
+                let (status, out) =
+                    shell(home.path(), &format!("trialog chaos --nodes 1 {arguments}"));
+                assert!(
+                    status == Some(*code) && out.contains(text),
+                    "{arguments}: {status:?} {out}"
+                );
+            });
+        }
+    });
+}
+
+#[test]
+fn limits_and_broken_commands_are_named() {
+    check_all(&[
+        ("--memory 1MB -- sleep 1000", 2, "memory limit of 1000 kB"),
+        (
+            "--input a --processed-command false -- true",
+            2,
+            "the rule was not checked",
+        ),
+        (
+            "--startup 1s --start-command true --kill-command false",
+            2,
+            "--kill-command ended with",
+        ),
+        (
+            "--seeds 1..3 -- sh -c 'mkdir mine && test $TRIALOG_SEED != 2'",
+            1,
+            "3 seeds: 2 inconclusive (1, 3), 1 violated (2)",
+        ),
+        ("--seeds 1..2 -- ./absent", 64, "cannot run ./absent"),
+        (
+            "--seeds 1..2 --input a --processed out/ids -- true",
+            64,
+            "without a folder",
+        ),
+        (
+            "--input a --processed-command 'echo 1' -- true",
+            64,
+            "earlier runs",
+        ),
+        (
+            "--input a --feed 1 --feed-command yes -- true",
+            78,
+            "line 1",
+        ),
+        ("--output a --ordered -- true", 64, "--match"),
+        ("--output a -- true", 64, "--input"),
+        (
+            "--start-command true --kill-command true --disrupt pause",
+            64,
+            "needs --pause-command",
+        ),
+        (
+            "--duration 2m --until-covered 1m -- true",
+            64,
+            "below the duration",
+        ),
+    ]);
+}
+
+#[test]
+fn kcat_logs_in_or_learns_why_not() {
+    let login = |users: &str, mechanism: &str| {
+        format!(
+            "--security-protocol SASL_SSL {users} -- kcat -L -m 20 -b {{bootstrap}} -X security.protocol=SASL_SSL -X ssl.ca.location={{ca}} -X sasl.mechanism={mechanism} -X sasl.username=a -X sasl.password=b"
+        )
+    };
+    check_all(&[
+        (&login("", "PLAIN"), 2, "1 brokers"),
+        (&login("--sasl-user a:b", "PLAIN"), 2, "1 brokers"),
+        (
+            &login("--sasl-user a:c", "PLAIN"),
+            1,
+            "rejected: Authentication failed",
+        ),
+        (&login("", "SCRAM-SHA-256"), 1, "needs --sasl-user"),
+    ]);
+}
