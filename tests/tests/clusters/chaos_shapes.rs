@@ -27,6 +27,8 @@ fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
     );
     let mut command = Command::new("sh");
     command.args(["-c", &script]).arg(binary()).arg(root());
+    // Cargo points it at a librdkafka without TLS.
+    command.env_remove("LD_LIBRARY_PATH");
     let (status, out, err) = finish(command.current_dir(home), Duration::from_secs(1800));
     (status.code(), out + &err)
 }
@@ -144,7 +146,7 @@ fn limits_and_broken_commands_are_named() {
 fn kcat_logs_in_or_learns_why_not() {
     let login = |users: &str, mechanism: &str| {
         format!(
-            "--security-protocol SASL_SSL {users} -- kcat -L -m 20 -b {{bootstrap}} -X security.protocol=SASL_SSL -X ssl.ca.location={{ca}} -X sasl.mechanism={mechanism} -X sasl.username=a -X sasl.password=b"
+            "--security-protocol SASL_SSL {users} -- kcat -L -m 10 -b {{bootstrap}} -X security.protocol=SASL_SSL -X ssl.ca.location={{ca}} -X sasl.mechanism={mechanism} -X sasl.username=a -X sasl.password=b"
         )
     };
     check_all(&[
@@ -156,5 +158,15 @@ fn kcat_logs_in_or_learns_why_not() {
             "rejected: Authentication failed",
         ),
         (&login("", "SCRAM-SHA-256"), 1, "needs --sasl-user"),
+        (
+            "--security-protocol SSL -- kcat -L -m 10 -b {bootstrap}",
+            1,
+            "plaintext to a TLS listener",
+        ),
+        (
+            "--security-protocol SSL -- kcat -L -m 10 -b {bootstrap} -X security.protocol=SSL",
+            1,
+            "rejected: TLS failed",
+        ),
     ]);
 }

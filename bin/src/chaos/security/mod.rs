@@ -104,10 +104,9 @@ impl Channel<'_> {
             return plain;
         };
         let mut encrypted = Vec::new();
-        session
-            .send(&[IoSlice::new(&plain)])
-            .and_then(|_| session.flush(&mut encrypted))
-            .expect("both write to memory");
+        // A session that has failed takes no more bytes, but still has its alert to send.
+        let _ = session.send(&[IoSlice::new(&plain)]);
+        session.flush(&mut encrypted).expect("it writes to memory");
         encrypted.into()
     }
 }
