@@ -36,9 +36,12 @@ VERSIONS = {
 # These have no safer settings than their defaults.
 SAFE_BY_DEFAULT = [("java", "produce"), ("franz-go", "produce"), ("franz-go", "consume")]
 # The entry of a ledger that confirms each kind of finding, where the names differ.
-CONFIRMED_BY = {"abandoned": "failed", "skipped": "missing", "rewound": "repeated"}
+CONFIRMED_BY = {"abandoned": "failed", "rewound": "repeated"}
 # The entries that a verdict must not miss.
 SILENT_DAMAGE = ["lost", "duplicated", "missing"]
+
+# The ids of all records, and of those with each kind of damage.
+Ledger = dict[str, set[int]]
 
 
 @dataclass(frozen=True)
@@ -60,12 +63,13 @@ class Case:
 @dataclass
 class Result:
     findings: list[dict[str, Any]]
-    ledger: Counter[str]
+    ledger: Ledger
     problems: list[str]
 
 
 LOST_RESPONSES = "--faults lost-response"
-NO_REBALANCE = "--faults slow-disk --recovery 45s"
+NO_REBALANCE = "--faults slow-disk --recovery 20s --expect exactly-once"
+REWIND = "repeated-after-rewind"
 CASES = [
     Case(table, library, version, role, settings, options)
     for table, role, options in [
@@ -80,7 +84,7 @@ CASES = [
     Case("bugs", "sarama", VERSIONS["sarama"], "produce", "safest", LOST_RESPONSES),
     Case("bugs", "kafkajs", "2.2.4", "produce", "concurrent", LOST_RESPONSES, "reused-sequence"),
     Case("bugs", "kafkajs", "2.2.4", "produce", "safest", LOST_RESPONSES),
-    Case("bugs", "librdkafka", "2.3.0", "consume", "pause-resume", NO_REBALANCE, "endless-rewind"),
+    Case("bugs", "librdkafka", "2.3.0", "consume", "pause-resume", NO_REBALANCE, REWIND),
     Case("bugs", "librdkafka", "2.4.0", "consume", "pause-resume", NO_REBALANCE),
 ]
 
@@ -91,7 +95,7 @@ def run(case: Case, seed: int, application: list[str], reader: list[str], out: P
     home.mkdir(parents=True)
     script = shlex.join([*application, case.role, case.settings])
     if case.role == "produce":
-        options = "--topic orders --wait"
+        options = "--topic orders --wait --match value"
         script = f"timeout --foreground 300 {script} {FAULT_SECONDS + 5} >ledger"
         script += f" && {shlex.join(reader)} read-back defaults >stored"
     else:
@@ -107,7 +111,7 @@ def run(case: Case, seed: int, application: list[str], reader: list[str], out: P
         verdict = json.loads(done.stdout)
         ledger = audit_producer(home) if case.role == "produce" else audit_consumer(home)
     except (ValueError, FileNotFoundError) as error:
-        return Result([], Counter(), [f"{home}: the run did not complete: {error}"])
+        return Result([], {}, [f"{home}: the run did not complete: {error}"])
     print(f"{home.name}: {verdict['verdict']}", file=sys.stderr)
     problems = contradictions(case, verdict["findings"], ledger)
     if verdict["verdict"] == "inconclusive":
@@ -115,49 +119,63 @@ def run(case: Case, seed: int, application: list[str], reader: list[str], out: P
     return Result(verdict["findings"], ledger, [f"{home}: {problem}" for problem in problems])
 
 
-def audit_producer(home: Path) -> Counter[str]:
+def audit_producer(home: Path) -> Ledger:
     """Compares the library's result of each send with what a consumer has read back."""
     lines = [line.split() for line in (home / "ledger").read_text().splitlines()]
     succeeded = {int(line[0]) for line in lines if line[1] == "ok"}
     stored = [int(line) for line in (home / "stored").read_text().split()]
     highest = [0] * KEYS
-    reordered = 0
+    reordered = set()
     for number in dict.fromkeys(stored):
-        reordered += number < highest[number % KEYS]
+        if number < highest[number % KEYS]:
+            reordered.add(number)
         highest[number % KEYS] = max(number, highest[number % KEYS])
-    return Counter(
-        records=len(lines),
-        lost=len(succeeded - set(stored)),
-        duplicated=len(stored) - len(set(stored)),
-        reordered=reordered,
-        failed=len(lines) - len(succeeded),
-    )
+    records = {int(line[0]) for line in lines}
+    return {
+        "records": records,
+        "lost": succeeded - set(stored),
+        "duplicated": repeated(stored),
+        "reordered": reordered,
+        "failed": records - succeeded,
+    }
 
 
-def audit_consumer(home: Path) -> Counter[str]:
-    """The input's ids are consecutive, so a gap is a missing record."""
+def audit_consumer(home: Path) -> Ledger:
+    """The input's ids count from 1, so a gap is a missing record."""
     processed = [int(line) for line in (home / "ledger").read_text().split()]
-    records = max(processed) - min(processed) + 1
-    distinct = len(set(processed))
-    return Counter(records=records, missing=records - distinct, repeated=len(processed) - distinct)
+    records = set(range(1, max(processed) + 1))
+    missing = records - set(processed)
+    return {"records": records, "missing": missing, "repeated": repeated(processed)}
 
 
-def contradictions(case: Case, findings: list[dict[str, Any]], ledger: Counter[str]) -> list[str]:
+def repeated(ids: list[int]) -> set[int]:
+    return {number for number, count in Counter(ids).items() if count > 1}
+
+
+def contradictions(case: Case, findings: list[dict[str, Any]], ledger: Ledger) -> list[str]:
     kinds = {finding["kind"] for finding in findings}
-    missed = [kind for kind in SILENT_DAMAGE if ledger[kind] and kind not in kinds]
+    # A consumer that falls behind for ever has gaps, but may yet fill them.
+    missed = [
+        kind
+        for kind in SILENT_DAMAGE
+        if ledger.get(kind) and kind not in kinds and case.bug != REWIND
+    ]
     problems = [f"only the ledger has {kind} records" for kind in missed]
     for finding in findings:
-        cause = finding["cause"]
-        kind = "rewound" if "rewind" in cause else finding["kind"]
-        if finding["culprits"][0] == "library" and not ledger[CONFIRMED_BY.get(kind, kind)]:
-            problems.append(f"the ledger does not confirm {cause}")
+        cause, kind = finding["cause"], finding["kind"]
+        ids = set(map(int, finding["ids"]))
+        confirmed = ledger.get(CONFIRMED_BY.get(kind, kind), set())
+        if kind == "missing":
+            confirmed = confirmed | (ids - ledger["records"])
+        if finding["culprits"][0] == "library" and not (ids and ids <= confirmed):
+            problems.append(f"the ledger does not confirm {cause} for {sorted(ids - confirmed)}")
         if not (finding["library"] or "").startswith(case.library):
             problems.append(f"{cause} names the library {finding['library']}")
     return problems
 
 
 def row(case: Case, results: list[Result]) -> str:
-    ledger = sum((result.ledger for result in results), Counter[str]())
+    ledger = Counter(kind for result in results for kind, ids in result.ledger.items() for _ in ids)
     records = ledger.pop("records", 0)
     causes = Counter[str]()
     for finding in (finding for result in results for finding in result.findings):

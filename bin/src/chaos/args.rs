@@ -24,6 +24,7 @@ const VERDICT: &str = "The verdict";
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
 #[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("id_use").args(["output", "processed", "processed_command", "record_payloads"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("output_use").args(["input", "ordered", "unique"]).multiple(true))]
 pub struct Args {
@@ -141,7 +142,7 @@ pub struct Args {
     #[arg(long, value_parser = ["at-least-once", "exactly-once"], default_value = "at-least-once", requires_all = ["input", "sink"], help_heading = VERDICT)]
     pub expect: String,
     /// The id of a record: key, value or header:NAME.
-    #[arg(long = "match", value_name = "FIELD", default_value = "key", requires = "sink", help_heading = VERDICT)]
+    #[arg(long = "match", value_name = "FIELD", default_value = "key", requires = "id_use", help_heading = VERDICT)]
     pub id_field: IdField,
     /// Write this many records a second to the input. Their key, value and `id` header hold their number.
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..=1000), requires = "input", help_heading = VERDICT)]

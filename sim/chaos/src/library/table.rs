@@ -155,7 +155,7 @@ const SARAMA: Library = Library {
         explicit_accept: EXPLICIT_ACCEPT,
     },
     bugs: &[KnownBug {
-        causes: &[Cause::RebatchedRetry, Cause::BrokenSequence],
+        causes: &Cause::WRONG_SEQUENCES,
         fixed_in: None,
         text: "sarama 1.42.1 builds new batches after a connection error, and keeps old sequence numbers in a new epoch (its issue 2803).",
     }],
@@ -213,13 +213,7 @@ const KAFKAJS: Library = Library {
         explicit_accept: EXPLICIT_ACCEPT,
     },
     bugs: &[KnownBug {
-        causes: &[
-            Cause::ReusedSequence,
-            Cause::RenumberedRetry,
-            Cause::RenumberedOvertakenRetry,
-            Cause::RebatchedRetry,
-            Cause::BrokenSequence,
-        ],
+        causes: &Cause::WRONG_SEQUENCES,
         fixed_in: None,
         text: "kafkajs 2.2.4 gives the sequence numbers of a failed request to a concurrent send(), even with maxInFlightRequests: 1. Await each send() before the next.",
     }],

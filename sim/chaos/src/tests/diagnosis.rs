@@ -230,6 +230,7 @@ fn kafkajs_gives_the_number_of_a_failed_request_to_a_concurrent_send() {
         client.send_without_response(0, "a");
         client.timestamp += 1;
         client.send(0, "b");
+        client.send(0, "c");
         client.send(1, "a");
         let report = client.finish();
         assert_eq!(
@@ -242,10 +243,11 @@ fn kafkajs_gives_the_number_of_a_failed_request_to_a_concurrent_send() {
                 .iter()
                 .all(|finding| finding.culprits == [Culprit::Library])
         );
+        assert_eq!(report.findings[0].count, 2);
         assert!(detail(&report, "known").starts_with("kafkajs 2.2.4"));
         assert_eq!(
             detail(&report, "ids"),
-            if keeps_payloads { "b" } else { "" }
+            if keeps_payloads { "b, c" } else { "" }
         );
     }
 }
@@ -403,7 +405,7 @@ fn advice_has_the_names_of_the_recognized_or_named_library() {
         (
             8,
             None,
-            "kafka-go, by",
+            "kafka-go, guessed",
             "kafka-go has no idempotent",
             "the library",
         ),

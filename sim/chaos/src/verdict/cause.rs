@@ -83,6 +83,16 @@ impl Cause {
         Cause::RepeatedAfterRewind,
     ];
 
+    /// The consequences of wrong sequence numbers.
+    pub(crate) const WRONG_SEQUENCES: [Cause; 6] = [
+        Cause::ReusedSequence,
+        Cause::RenumberedRetry,
+        Cause::RetryInNewEpoch,
+        Cause::RenumberedOvertakenRetry,
+        Cause::RebatchedRetry,
+        Cause::BrokenSequence,
+    ];
+
     pub(super) fn because(self, evidence: String) -> Diagnosis {
         Diagnosis {
             cause: self,
@@ -137,7 +147,7 @@ causes! {
         "Upgrade or replace the library, or report this run to its maintainers.";
     RetryInNewEpoch "duplicated" [Library]: "wrote {} twice despite idempotence",
         "The library started a new producer epoch while a write was in doubt, and retried the write in it. A broker recognizes retries only within an epoch.",
-        "A transaction prevents this; otherwise let the readers skip repeated ids. An expired record can start a new epoch. {retries}";
+        "Upgrade the library, use a transaction, or let the readers skip repeated ids. A record that runs out of retries also starts a new epoch. {retries}";
     ResendAfterTimeout "duplicated" [Application]: "wrote {} again after a send had failed",
         "Idempotence covers only the client's own retries. A send that times out may have succeeded, and a new send is a new record.",
         "Do not send a failed record again yourself, or use a transaction. {retries}";
@@ -151,7 +161,7 @@ causes! {
         "Later records were written while a failed one waited for its retry.",
         "{idempotence} Leave all retries to the library.";
     RenumberedOvertakenRetry "reordered" [Library]: "wrote {} after later ones with the same key",
-        "The library retried a failed record with another sequence number, behind later records.",
+        "The library retried a failed record with another sequence number or epoch, behind later records.",
         "Upgrade or replace the library, or report this run to its maintainers.";
     OvertakenResend "reordered" [Application]: "wrote {} after later ones with the same key",
         "The application sent a failed record again. Idempotence keeps the order only in the library's own retries.",

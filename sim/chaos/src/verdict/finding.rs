@@ -103,12 +103,15 @@ struct Affected<'a> {
     log: &'a Log,
     offset: Option<i64>,
     digest: Option<&'a Digest>,
+    /// Different sends may have been acknowledged with the same offset.
+    is_send: bool,
 }
 
 #[derive(Default)]
 struct Draft<'a> {
     /// By partition: offsets, and the number of records without one.
     records: BTreeMap<&'a str, (BTreeSet<i64>, u64)>,
+    count: u64,
     client: Option<ClientNo>,
     focus: Option<Focus>,
     /// That of the record in focus.
@@ -147,6 +150,7 @@ impl<'a> Findings<'a> {
                 log,
                 offset,
                 digest,
+                is_send: false,
             },
             occasion,
         );
@@ -173,6 +177,7 @@ impl<'a> Findings<'a> {
                 log,
                 offset,
                 digest,
+                is_send: true,
             },
             occasion,
         );
@@ -191,7 +196,8 @@ impl<'a> Findings<'a> {
         let name = client.map(|client| history.clients[client].name.as_str());
         let draft = self.drafts.entry((diagnosis.cause, name)).or_default();
         let (offsets, unwritten) = draft.records.entry(&record.log.name).or_default();
-        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset));
+        let is_new = record.offset.is_none_or(|offset| offsets.insert(offset)) || record.is_send;
+        draft.count += u64::from(is_new);
         *unwritten += u64::from(record.offset.is_none());
         if is_new && draft.ids.len() < IDS_MAX {
             draft.ids.extend(
@@ -232,11 +238,7 @@ impl<'a> Findings<'a> {
         }
         let clients = &self.evidence.history.clients;
         let findings = self.drafts.into_iter().map(|((cause, client), draft)| {
-            let count = draft
-                .records
-                .values()
-                .map(|(offsets, unwritten)| offsets.len() as u64 + unwritten)
-                .sum();
+            let count = draft.count;
             let problem = cause
                 .texts()
                 .problem
@@ -385,7 +387,7 @@ impl Finding {
     fn describe_library(&self) -> Option<String> {
         match &self.library {
             Some(name) if self.is_library_guessed => Some(format!(
-                "{name}, by the look of its requests; --library names another"
+                "{name}, guessed from its requests; --library names another"
             )),
             None if self.advice != self.cause.texts().advice => Some(
                 "not recognized, so the settings have Java's names; --library names one".to_owned(),

@@ -97,7 +97,17 @@ impl Evidence<'_> {
             lacking
                 .push("the application handled its last record before the first fault".to_owned());
         }
-        if ending == Ending::Slow {
+        let mut rewinds = self
+            .history
+            .reads
+            .partitions
+            .values()
+            .flat_map(|reads| &reads.rewinds);
+        if ending == Ending::Slow && rewinds.any(|rewind| rewind.at > self.cutoff) {
+            lacking.push(
+                "the application did not catch up, and still rewound after the faults".to_owned(),
+            );
+        } else if ending == Ending::Slow {
             lacking.push("the application was still catching up at the end; raise --recovery, or lower the load".to_owned());
         }
         (findings.finish(), lacking)
