@@ -9,13 +9,15 @@ async function produce() {
   const idempotence = { idempotent: true, maxInFlightRequests: 1, retry: { retries: Number.MAX_SAFE_INTEGER, maxRetryTime: 1000 } };
   const producer = kafka.producer(settings === 'defaults' ? {} : idempotence);
   await producer.connect();
+  const send = ids => producer.send({ topic: 'orders', messages: ids.map(id => ({ key: `${id % 8}`, value: `${id}` })) })
+    .then(() => 'ok', error => `failed ${JSON.stringify(error.message)}`)
+    .then(result => ids.forEach(id => console.log(`${id} ${result}`)));
   const sends = [];
-  for (let id = 0, end = Date.now() + 1000 * seconds; Date.now() < end; id++) {
-    const send = producer.send({ topic: 'orders', messages: [{ key: `${id % 8}`, value: `${id}` }] })
-      .then(() => console.log(`${id} ok`), error => console.log(`${id} failed ${JSON.stringify(error.message)}`));
-    sends.push(send);
-    if (settings === 'safest') await send;
-    if (id % 5 === 4) await sleep(100);
+  for (let next = 0, end = Date.now() + 1000 * seconds; Date.now() < end; next += 5) {
+    const ids = [0, 1, 2, 3, 4].map(index => next + index);
+    if (settings === 'safest') await send(ids);
+    else sends.push(...ids.map(id => send([id])));
+    await sleep(100);
   }
   await Promise.all(sends);
   process.exit();

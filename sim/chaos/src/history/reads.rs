@@ -23,6 +23,8 @@ pub struct PartitionReads {
     pub resets: Vec<(Jump, ResetCause)>,
     pub commits_ahead: Vec<Jump>,
     pub rewinds: Vec<Rewind>,
+    /// The time and the offset of each start without a committed offset.
+    pub fresh_starts: Vec<(u64, i64)>,
     readers: BTreeMap<ClientNo, Reader>,
 }
 
@@ -95,6 +97,8 @@ struct Reader {
     reset: Option<(ResetCause, BTreeSet<i64>)>,
     /// The offset that it has last fetched from its group, or its highest commit since.
     committed: Option<i64>,
+    /// The offset that it has fetched from its group, until it starts there.
+    assigned: Option<i64>,
     /// Those of its commits that were higher than all before.
     commits: Vec<Commit>,
 }
@@ -190,7 +194,13 @@ impl PartitionReads {
             .groups
             .values()
             .filter(|group| group.readers.contains(&client));
-        if let Some(committed) = reader.committed
+        if matches!(&reader.reset, Some((ResetCause::NoOffset, listed)) if listed.contains(&offset))
+        {
+            self.fresh_starts.push((now, offset));
+        }
+        // kafka-go may commit a record of its previous assignment before it starts on the new one.
+        if reader.assigned.take_if(|start| *start == offset).is_none()
+            && let Some(committed) = reader.committed
             && offset < committed.min(reader.fetch_offset)
             && reader.reset.is_none()
             && groups.count() == 1
@@ -257,7 +267,9 @@ impl PartitionReads {
         let group = self.groups.entry(group.to_owned()).or_default();
         group.readers.insert(client);
         group.committed = (offset >= 0).then_some(offset);
-        self.readers.entry(client).or_default().committed = group.committed;
+        let reader = self.readers.entry(client).or_default();
+        reader.committed = group.committed;
+        reader.assigned = group.committed;
         if offset < 0 {
             self.on_invalid_position(client, ResetCause::NoOffset);
         }

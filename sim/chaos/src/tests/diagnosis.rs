@@ -4,6 +4,7 @@ use bytes::Bytes;
 use trialog_core::ids::{NodeId, ProducerId};
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
+use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_core::wire::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -375,6 +376,7 @@ fn only_a_step_behind_the_groups_offset_is_a_rewind_and_it_fails_no_run() {
         if is_reassigned {
             client.commit(2);
             client.fetch_committed();
+            client.commit(3);
         }
         client.fetch(offset);
         let report = client.finish();
@@ -397,6 +399,33 @@ fn commits_that_overtake_an_output_show_a_send_that_was_not_awaited() {
         assert_eq!(causes(&report), [cause]);
         assert!(!detail(&report, "change").contains("enable.auto.commit"));
     }
+}
+
+#[test]
+fn fetched_records_that_a_restart_at_the_end_skips_were_not_committed_early() {
+    let mut client = Client::pipeline("2.3.0", false);
+    client.send(0, "ab");
+    client.fetch_committed();
+    let partitions = vec![ListOffsetsPartition {
+        timestamp: -1,
+        ..Default::default()
+    }];
+    let topics = vec![ListOffsetsTopic {
+        name: "orders".into(),
+        partitions,
+        ..Default::default()
+    }];
+    client.call(
+        2,
+        &wire::ListOffsetsRequest {
+            replica_id: -1,
+            topics,
+            ..Default::default()
+        },
+    );
+    client.fetch(6);
+    client.commit(6);
+    assert_eq!(causes(&client.finish()), [Cause::StartAtLatest]);
 }
 
 #[test]

@@ -211,6 +211,9 @@ causes! {
     DeliveryLimit "discarded" [Application, Setting]: "used up the delivery attempts of {}",
         "A share group drops a record that reaches share.delivery.count.limit without being accepted.",
         "Acknowledge or renew each record before its lock expires, and set the group property errors.deadletterqueue.topic.name.";
+    StartAtLatest "missing" [Setting]: "has no result for {} before the offset at which its group started",
+        "The group had no committed offset, so the consumer started at the end, behind unprocessed records.",
+        "{earliest}";
     UnawaitedSend "missing" [Application]: "committed {} without waiting for the output",
         "The application moves on to further records without waiting for its sends. An output that is still queued, or fails, is lost once its input is committed.",
         "Wait for the output of a record before its offset can be committed. {await_sends}";
@@ -256,15 +259,15 @@ causes! {
     OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
         "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";
-    IdNotUnique "repeated" [Application]: "wrote {} with the id of another record",
+    IdNotUnique "repeated" [Application, Setting, Library]: "wrote {} with the id of another record",
         "An id was used again: after a restart, by another instance, or in a second send.",
         "Reserve each id durably before its send, or store the progress in the same transaction as the records.";
     ProcessedOutOfOrder "reordered" [Application]: "processed {} after later ones with the same key",
         "Records of one key were processed side by side, as in a thread pool, or a failed one was retried after its successors.",
         "Give all records of a key to the same worker, and complete each one before the next.";
-    WrittenOutOfOrder "reordered" [Application]: "wrote {} after ones with the same key and a higher number",
+    WrittenOutOfOrder "reordered" [Application, Setting, Library]: "wrote {} after ones with the same key and a higher number",
         "Several threads or producers wrote the same key, or a failed record was sent again after its successors.",
-        "Send all records of a key from one thread, through one idempotent producer.";
+        "Send all records of a key from one thread, through one producer. {idempotence}";
     Rewind "rewound" [Application, Library]: "fetched {} again after their commit",
         "The consumer returned to records that it had committed. A seek and a library that loses its position look the same on the wire.",
         "Check every seek in the application and its framework. If there is none, upgrade the library, or report this run to its maintainers.";

@@ -1,5 +1,5 @@
 //! Narrows the cause of a consumer's finding by what it did with the partition's other records:
-//! whether it rewinds, and whether it commits without waiting for its sends.
+//! where it starts, whether it rewinds, and whether it commits without waiting for its sends.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +33,14 @@ impl<'a> Habits<'a> {
     /// A better explanation than `cause` for the record at `offset`, if there is one.
     pub fn narrow(&mut self, cause: Cause, log: &Log, offset: i64) -> Option<Diagnosis> {
         let &(partition, reads) = self.partitions.get(log.name.as_str())?;
+        if matches!(
+            cause,
+            Cause::CommitBeforeProcessing | Cause::NeverDelivered | Cause::NotProcessed
+        ) && self.history.has_listed_latest
+            && let Some(evidence) = start_behind(reads, offset)
+        {
+            return Some(Cause::StartAtLatest.because(evidence));
+        }
         let rewinds = &reads.rewinds;
         // One rewind only delays a record. It takes repeated ones to keep the consumer from it.
         let endless = || {
@@ -74,6 +82,24 @@ pub fn describe_rewind(rewind: &Rewind, reads: &PartitionReads) -> String {
         rewind.committed,
         counted(reads.rewinds.len() as u64, "such rewind")
     )
+}
+
+/// Describes how the partition's only group has passed `offset` for good, without a commit.
+fn start_behind(reads: &PartitionReads, offset: i64) -> Option<String> {
+    let &(at, start) = reads
+        .fresh_starts
+        .iter()
+        .find(|(_, start)| *start > offset)?;
+    (reads.groups.len() == 1
+        && reads
+            .deliveries_of(offset)
+            .all(|delivery| delivery.at <= at))
+    .then(|| {
+        format!(
+            "At {}, the group had no offset, and started at {start}.",
+            seconds(at)
+        )
+    })
 }
 
 /// Describes an output that was acknowledged only after two commits beyond its input.

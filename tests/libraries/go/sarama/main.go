@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -26,25 +27,25 @@ func produce(config *sarama.Config) {
 		config.Producer.Retry.Backoff = 500 * time.Millisecond
 	}
 	producer := ledger.Must(sarama.NewAsyncProducer(ledger.Servers, config))
-	done := make(chan bool)
+	var pending sync.WaitGroup
 	go func() {
 		for message := range producer.Successes() {
 			ledger.Report(message.Value.(sarama.ByteEncoder), nil)
+			pending.Done()
 		}
-		done <- true
 	}()
 	go func() {
 		for failure := range producer.Errors() {
 			ledger.Report(failure.Msg.Value.(sarama.ByteEncoder), failure.Err)
+			pending.Done()
 		}
-		done <- true
 	}()
 	ledger.Produce(func(key, id []byte) {
+		pending.Add(1)
 		producer.Input() <- &sarama.ProducerMessage{Topic: "orders", Key: sarama.ByteEncoder(key), Value: sarama.ByteEncoder(id)}
 	})
-	producer.AsyncClose()
-	<-done
-	<-done
+	// Close would fail the records that wait for a retry.
+	pending.Wait()
 }
 
 func consume(config *sarama.Config) {
