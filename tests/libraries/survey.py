@@ -54,6 +54,8 @@ class Case:
     options: str = ""
     # A run must give this cause, and name the library as its first culprit.
     bug: str | None = None
+    # The library reports abandoned records as written, which the wire cannot show.
+    hides_failures: bool = False
 
     @property
     def name(self) -> str:
@@ -68,6 +70,7 @@ class Result:
 
 
 LOST_RESPONSES = "--faults lost-response"
+FAILOVERS = "--faults leader-power-cut"
 NO_REBALANCE = "--faults slow-disk --recovery 20s --expect exactly-once"
 REWIND = "repeated-after-rewind"
 CASES = [
@@ -82,6 +85,7 @@ CASES = [
 ] + [
     Case("bugs", "sarama", "1.42.1", "produce", "safest", LOST_RESPONSES, "rebatched-retry"),
     Case("bugs", "sarama", VERSIONS["sarama"], "produce", "safest", LOST_RESPONSES),
+    Case("bugs", "kafkajs", "2.2.4", "produce", "batches", FAILOVERS, hides_failures=True),
     Case("bugs", "kafkajs", "2.2.4", "produce", "concurrent", LOST_RESPONSES, "reused-sequence"),
     Case("bugs", "kafkajs", "2.2.4", "produce", "safest", LOST_RESPONSES),
     Case("bugs", "librdkafka", "2.3.0", "consume", "pause-resume", NO_REBALANCE, REWIND),
@@ -154,6 +158,9 @@ def repeated(ids: list[int]) -> set[int]:
 
 def contradictions(case: Case, findings: list[dict[str, Any]], ledger: Ledger) -> list[str]:
     kinds = {finding["kind"] for finding in findings}
+    abandoned = {int(n) for f in findings if f["kind"] == "abandoned" for n in f["ids"]}
+    if case.hides_failures and ledger["lost"] & abandoned:
+        kinds.add("lost")
     # A consumer that falls behind for ever has gaps, but may yet fill them.
     missed = [
         kind
@@ -203,6 +210,8 @@ def report(results: dict[Case, list[Result]]) -> list[str]:
         diagnoses = [(f["cause"], f["culprits"][0]) for result in runs for f in result.findings]
         if case.bug and (case.bug, "library") not in diagnoses:
             problems.append(f"{case.name}: no run blamed the library for {case.bug}")
+        if case.hides_failures and not any(result.ledger.get("lost") for result in runs):
+            problems.append(f"{case.name}: no ledger has a lost record")
     return problems
 
 

@@ -15,7 +15,8 @@ async function produce() {
   const sends = [];
   for (let next = 0, end = Date.now() + 1000 * seconds; Date.now() < end; next += 5) {
     const ids = [0, 1, 2, 3, 4].map(index => next + index);
-    if (settings === 'safest') await send(ids);
+    if (settings === 'safest') for (const id of ids) await send([id]);
+    else if (settings === 'batches') await send(ids);
     else sends.push(...ids.map(id => send([id])));
     await sleep(100);
   }

@@ -32,7 +32,10 @@ def consume() -> None:
     consumer.subscribe(["orders"])
     for polls in itertools.count(1):
         record = consumer.poll(0.2)
-        if record is not None and not record.error():
+        error = None if record is None else record.error()
+        if settings and error and error.code() == KafkaError.NOT_COORDINATOR:
+            consumer.assign(consumer.assignment())
+        if record is not None and not error:
             ledger.process(record.value() or b"")
             if settings:
                 consumer.store_offsets(record)

@@ -4,7 +4,7 @@ import signal
 import sys
 import threading
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaError, Producer
 
 FIXED = "--fixed" in sys.argv
 INSTANCE = os.environ.get("TRIALOG_INSTANCE", "1")
@@ -35,6 +35,9 @@ def polled(client):
         record = client.poll(0.2)
         if record is not None and not record.error():
             yield record
+        elif record is not None and record.error().code() == KafkaError.NOT_COORDINATOR:
+            # librdkafka has failed to fetch the group's offsets, and does not try again.
+            client.assign(client.assignment())
     client.close()
 
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import suppress
 
-from confluent_kafka import Consumer, KafkaException, Message, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 Settings = dict[str, str | int | float | bool]
 
@@ -43,7 +43,11 @@ class Orders:
     def batches(self) -> Iterator[list[Message]]:
         """Yields the records of each half second, until SIGTERM."""
         while not stopping.wait(0.5):
-            polled = iter(lambda: self._consumer.poll(0), None)
+            polled = list(iter(lambda: self._consumer.poll(0), None))
+            errors = [error.code() for record in polled if (error := record.error())]
+            if KafkaError.NOT_COORDINATOR in errors:
+                # librdkafka has failed to fetch the group's offsets, and does not try again.
+                self._consumer.assign(self._consumer.assignment())
             if batch := [record for record in polled if not record.error()]:
                 yield batch
         self._consumer.close()
