@@ -37,7 +37,7 @@ pub struct Args {
     /// Run these seeds side by side, such as 1..8. Each has its own cluster and working folder, and its number in TRIALOG_SEED.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "port"], requires = "application")]
     pub seeds: Option<Seeds>,
-    /// How many of those run at once. Default: four for each core.
+    /// How many of those run at once. Default: four for each core, or one if a --processed-command does not use TRIALOG_SEED.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "seeds", conflicts_with_all = ["seed", "port"])]
     pub jobs: Option<u16>,
     /// The one of --seeds that this process runs.

@@ -102,11 +102,12 @@ impl Capture {
 }
 
 /// The program, and the first argument that is a file, such as a script. Others may hold passwords.
+/// A shell alone is no name.
 pub fn command_name(command: &[String]) -> Option<String> {
     let mut words = command.iter().map(Path::new);
     let paths = [Some(words.next()?), words.find(|path| path.is_file())];
     let names = paths
         .into_iter()
         .filter_map(|path| path?.file_name()?.to_str());
-    Some(Vec::from_iter(names).join(" "))
+    Some(Vec::from_iter(names).join(" ")).filter(|name| !["sh", "bash"].contains(&name.as_str()))
 }

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
@@ -117,12 +118,17 @@ impl Control {
 impl Drop for Control {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
+        let Some(watchdog) = &mut self.watchdog else {
+            return;
+        };
         // After a failure the instance may still run, so the watchdog makes a last attempt.
-        if let Some(watchdog) = self.watchdog.as_mut().filter(|_| self.failure.is_none())
-            && let Some(mut stdin) = watchdog.stdin.take()
-        {
+        if let Some(mut stdin) = watchdog.stdin.take().filter(|_| self.failure.is_none()) {
             let _ = stdin.write_all(b"\n");
-            let _ = watchdog.wait();
+        }
+        // That attempt must not hit the successor.
+        let started = Instant::now();
+        while matches!(watchdog.try_wait(), Ok(None)) && started.elapsed() < TIMEOUT {
+            thread::sleep(shell::POLL_INTERVAL);
         }
     }
 }

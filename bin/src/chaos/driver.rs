@@ -121,9 +121,11 @@ impl<'a> Driver<'a> {
             let idle =
                 Duration::from_nanos(self.run.next_event_at().saturating_sub(self.run.now()));
             let idle_since = Instant::now();
-            let event = events.recv_timeout(idle.saturating_sub(advanced.elapsed()).max(SLEEP_MIN));
+            let timeout = idle.saturating_sub(advanced.elapsed()).max(SLEEP_MIN);
+            let event = events.recv_timeout(timeout);
             let now = Instant::now();
-            self.load.on_idle(now - idle_since);
+            // Beyond the timeout, the thread has waited for a core.
+            self.load.on_idle((now - idle_since).min(timeout));
             let step = (now - std::mem::replace(&mut advanced, now)).min(STEP_MAX);
             self.run.advance(self.run.now() + step.as_nanos() as u64);
             self.instances.capture.set_time(self.run.now());
@@ -308,6 +310,8 @@ impl<'a> Driver<'a> {
             .for_each(crate::sim::warn);
         if self.run.is_healed() && !is_healed && self.state == State::Running {
             exit::say("the faults are over; the application catches up");
+        } else if is_healed && !self.run.is_healed() {
+            exit::say("the faults resume, because the application has sent a new kind of request");
         }
     }
 }

@@ -16,7 +16,7 @@ use super::args::Args;
 use super::capture::Capture;
 use super::control::Control;
 use super::procfs;
-use super::shell::Environment;
+use super::shell::{self, Environment};
 use crate::exit::{self, Failure};
 
 /// The time from SIGTERM to SIGKILL, as in Kubernetes.
@@ -336,6 +336,11 @@ impl Group {
             )
             .envs(environment.iter().cloned())
             .process_group(0);
+        if args.worker.is_some()
+            && let Ok(folder) = std::env::current_dir()
+        {
+            command.env("PWD", folder);
+        }
         // A background process group that reads the terminal is stopped.
         if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
             command.stdin(Stdio::null());
@@ -349,20 +354,10 @@ impl Group {
         let leader = leader.map_err(|error| {
             Failure::usage(format_args!("cannot run {}: {error}", args.command[0]))
         })?;
-        let mut watchdog = Command::new("sh");
-        watchdog.args([
-            "-c",
-            "read line; kill -s KILL -- -$0",
-            &leader.id().to_string(),
-        ]);
-        watchdog
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
         Ok(Group {
+            watchdog: shell::watchdog(&leader),
             leader,
             control: Control::new(&args.commands, &environment),
-            watchdog: watchdog.process_group(0).spawn().ok(),
         })
     }
 

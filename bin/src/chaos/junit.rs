@@ -11,6 +11,17 @@ use super::outcome::Outcome;
 use crate::exit::Failure;
 use crate::sim::source::unwritable;
 
+const UNFINISHED: &str = r#"<testsuite name="trialog chaos" tests="1" failures="0" errors="1">
+<testcase classname="trialog.chaos" name="run">
+<error type="inconclusive" message="the run did not finish"/>
+</testcase>
+</testsuite>"#;
+
+/// The file that stays if the command ends without a verdict.
+pub fn write_unfinished(path: &Path) -> Result<(), Failure> {
+    save(path, UNFINISHED)
+}
+
 pub fn write(path: &Path, outcomes: &[Outcome]) -> Result<(), Failure> {
     let count = |verdict| {
         outcomes
@@ -18,13 +29,20 @@ pub fn write(path: &Path, outcomes: &[Outcome]) -> Result<(), Failure> {
             .filter(|outcome| outcome.verdict() == verdict)
             .count()
     };
-    let xml = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"trialog chaos\" tests=\"{}\" failures=\"{}\" errors=\"{}\" time=\"{}\">\n{}</testsuite>\n</testsuites>\n",
+    let suite = format!(
+        "<testsuite name=\"trialog chaos\" tests=\"{}\" failures=\"{}\" errors=\"{}\" time=\"{}\">\n{}</testsuite>",
         outcomes.len(),
         count(Verdict::Violated),
         count(Verdict::Inconclusive),
         seconds(outcomes.iter().map(|outcome| outcome.wall_ms).sum()),
         String::from_iter(outcomes.iter().map(test_case)),
+    );
+    save(path, &suite)
+}
+
+fn save(path: &Path, suite: &str) -> Result<(), Failure> {
+    let xml = format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n{suite}\n</testsuites>\n"
     );
     path.parent()
         .map_or(Ok(()), fs::create_dir_all)

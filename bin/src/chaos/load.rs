@@ -34,6 +34,8 @@ struct Totals {
     bytes: u64,
     /// The time for which the cluster had nothing to do.
     idle: Duration,
+    /// The time for which bytes waited for the link.
+    throttled: Duration,
 }
 
 /// The bytes that all runs of this command may use together.
@@ -68,6 +70,7 @@ impl Load {
 
     /// Fails once, when the memory is spent. The link is slow from then on.
     pub fn advance(&mut self, has_faults: bool) -> Result<(), String> {
+        self.total.throttled = self.link.throttled();
         if self
             .samples
             .back()
@@ -105,7 +108,9 @@ impl Load {
             .filter(|_| self.samples.len() > SAMPLES)?;
         let elapsed = now - *since;
         let rate = ((self.total.bytes - before.bytes) as f64 / elapsed.as_secs_f64()) as u64;
-        if rate >= self.bandwidth / 10 * 9 {
+        // On a busy machine, a throttled application stays well below the rate of the link.
+        let has_waited = self.total.throttled - before.throttled >= elapsed / 3;
+        if has_waited || rate >= self.bandwidth / 10 * 9 {
             Some(format!(
                 "the application was still throttled at the end, to the limit of {} a second; lower the load, or raise --bandwidth",
                 size(self.bandwidth)
@@ -135,7 +140,7 @@ mod tests {
     #[test]
     fn only_a_full_link_or_a_busy_cluster_is_a_limit() {
         let window = Duration::from_secs(3);
-        let limit = |bytes_per_second: u64, idle| {
+        let limit = |bytes_per_second: u64, idle, throttled| {
             let start = Instant::now();
             let load = Load {
                 link: Link::new(SLOW_RATE),
@@ -145,14 +150,16 @@ mod tests {
                 total: Totals {
                     bytes: bytes_per_second * window.as_secs(),
                     idle,
+                    throttled,
                 },
                 samples: [(start, Totals::default()); SAMPLES + 1].into(),
             };
             load.limit(start + window).unwrap_or_default()
         };
-        assert!(limit(2_000_000, window / 2).contains("limit of 2000 kB a second"));
-        assert!(limit(1_000_000, Duration::ZERO).contains("CPU time"));
-        assert_eq!(limit(1_000_000, window / 2), "");
-        assert_eq!(limit(1000, Duration::ZERO), "");
+        assert!(limit(2_000_000, window / 2, Duration::ZERO).contains("limit of 2000 kB a second"));
+        assert!(limit(1_000_000, Duration::ZERO, Duration::ZERO).contains("CPU time"));
+        assert!(limit(1_000_000, window / 2, window / 2).contains("--bandwidth"));
+        assert_eq!(limit(1_000_000, window / 2, Duration::ZERO), "");
+        assert_eq!(limit(1000, Duration::ZERO, Duration::ZERO), "");
     }
 }

@@ -55,7 +55,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     // This finds a wrong path early, and leaves no earlier result behind.
     if let Some(path) = args.junit.as_ref().filter(|_| args.worker.is_none()) {
-        junit::write(path, &[])?;
+        junit::write_unfinished(path)?;
     }
     match (args.seeds, args.worker) {
         (None, _) => run_seed(&args, settings::of(&args)?),

@@ -35,7 +35,7 @@ impl<'a> Query<'a> {
             .unwrap_or_default();
         if lines.iter().any(|line| id_of(line).is_some()) {
             return Err(Failure::usage(
-                "--processed-command prints lines before the application has started. Delete the results of earlier runs, and print no heading",
+                "--processed-command prints lines before the application has started. Delete the results of earlier runs, give each seed its own database with $TRIALOG_SEED, and print no heading",
             ));
         }
         Ok(query)

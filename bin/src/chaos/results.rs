@@ -102,7 +102,9 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         let setting = match finding.cause {
             Cause::AcksZero => "acks=0",
             Cause::AcksOne => "acks=1",
-            _ => "topic-settings",
+            Cause::TopicSettings => "topic-settings",
+            Cause::ReusedSequence => "reused-sequence",
+            _ => "unexplained",
         };
         *lost_records.entry(setting.to_owned()).or_default() += finding.count;
     }

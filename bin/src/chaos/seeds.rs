@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
@@ -34,9 +34,11 @@ enum Event {
 
 /// The number of runs at once.
 pub fn jobs(args: &Args, seeds: Seeds) -> usize {
-    let jobs = args
-        .jobs
-        .map_or(JOBS_PER_CORE * machine::cores(), usize::from);
+    let jobs = match args.jobs {
+        Some(jobs) => jobs.into(),
+        None if may_share_results(args) => 1,
+        None => JOBS_PER_CORE * machine::cores(),
+    };
     seeds.range().take(jobs).count()
 }
 
@@ -50,13 +52,21 @@ pub fn run(args: &Args, seeds: Seeds) -> Result<(), Failure> {
         "{} at a time, each in a working folder of its own and without standard input",
         counted(jobs, "seed")
     ));
+    if args.jobs.is_none() && may_share_results(args) {
+        exit::say(
+            "--processed-command does not use $TRIALOG_SEED; if each seed has its own database anyway, pass --jobs",
+        );
+    }
     let mut waiting = seeds.range();
     let mut running = BTreeMap::new();
     let mut outcomes = Vec::new();
     let mut is_interrupted = false;
+    // The exit codes of the workers that have rejected their options, and have said why.
+    let mut rejections = Vec::new();
     loop {
         while running.len() < jobs
             && !is_interrupted
+            && rejections.is_empty()
             && let Some(seed) = waiting.next()
         {
             let worker = start(seed, sender.clone()).map_err(|error| {
@@ -69,8 +79,12 @@ pub fn run(args: &Args, seeds: Seeds) -> Result<(), Failure> {
         }
         match events.recv().expect("this thread has a sender") {
             Event::Ended(seed, json) => {
-                let worker = running.remove(&seed).expect("a run ends once");
-                outcomes.push(collect(seed, worker, &json, args)?);
+                let mut worker = running.remove(&seed).expect("a run ends once");
+                // `wait` would close it first.
+                let _stdin = worker.stdin.take();
+                let status = worker.wait().map_err(Failure::failed)?;
+                rejections.extend(status.code().filter(|code| matches!(code, 64 | 78)));
+                outcomes.push(collect(seed, status, &json, args)?);
             }
             Event::Interrupt => {
                 is_interrupted = true;
@@ -81,10 +95,18 @@ pub fn run(args: &Args, seeds: Seeds) -> Result<(), Failure> {
             }
         }
     }
+    if let Some(&code) = rejections.first()
+        && rejections.len() == outcomes.len()
+    {
+        return Err(Failure {
+            code: code as u8,
+            message: String::new(),
+        });
+    }
     outcomes.extend(waiting.next().map(|seed| {
         Outcome::absent(
             seed,
-            "interrupted before this seed and the later ones".to_owned(),
+            "this seed and the later ones were not started".to_owned(),
         )
     }));
     outcomes.sort_by_key(|outcome| outcome.seed);
@@ -101,6 +123,14 @@ pub fn exit_with_parent() {
             thread::sleep(Duration::from_millis(300));
         }
     });
+}
+
+/// Seeds that wrote to one database at once would hide each other's losses. One after the other,
+/// the second finds the ids of the first, and is rejected.
+fn may_share_results(args: &Args) -> bool {
+    args.processed_command
+        .as_ref()
+        .is_some_and(|text| !text.contains("TRIALOG_SEED"))
 }
 
 fn start(seed: u64, events: Sender<Event>) -> io::Result<Child> {
@@ -152,13 +182,10 @@ fn relay(seed: u64, output: impl Read) {
     }
 }
 
-fn collect(seed: u64, mut worker: Child, json: &str, args: &Args) -> Result<Outcome, Failure> {
-    // `wait` would close it first.
-    let _stdin = worker.stdin.take();
-    let status = worker.wait().map_err(Failure::failed)?;
+fn collect(seed: u64, status: ExitStatus, json: &str, args: &Args) -> Result<Outcome, Failure> {
     let ended = format!("the run ended with {status}; see its output");
-    match (serde_json::from_str::<Outcome>(json), status.code()) {
-        (Ok(mut outcome), _) => {
+    match serde_json::from_str::<Outcome>(json) {
+        Ok(mut outcome) => {
             if args.json {
                 exit::print(json.trim_end())?;
             }
@@ -167,12 +194,7 @@ fn collect(seed: u64, mut worker: Child, json: &str, args: &Args) -> Result<Outc
             }
             Ok(outcome)
         }
-        // The options are wrong for every seed, and the worker has said why.
-        (Err(_), Some(code @ (64 | 78))) => Err(Failure {
-            code: code as u8,
-            message: String::new(),
-        }),
-        (Err(_), _) => Ok(Outcome::absent(seed, ended)),
+        Err(_) => Ok(Outcome::absent(seed, ended)),
     }
 }
 

@@ -58,11 +58,23 @@ pub fn of(args: &Args) -> Result<Settings, Failure> {
         .seed
         .or(plan.seed)
         .unwrap_or_else(|| rand::random::<u32>().into());
+    let outputs = outputs(args)?;
+    let rule = rule(args)?;
+    let feed = feed::of(args, seed, faults.cover_within.or(duration))?;
+    if rule.is_some()
+        && feed
+            .as_ref()
+            .is_some_and(|feed| feed.source.repeats(&args.id_field))
+    {
+        return Err(Failure::usage(
+            "the feed has an id twice, so a repeated record could hide a lost one; give --match a unique field, such as value or header:id",
+        ));
+    }
     Ok(Settings {
         seed,
-        outputs: outputs(args)?,
-        rule: rule(args)?,
-        feed: feed::of(args, seed, faults.cover_within.or(duration))?,
+        outputs,
+        rule,
+        feed,
         layout,
         topics,
         faults,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 const OUTPUT_BYTES_MAX: u64 = 256 << 20;
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The variables that the application and all commands get.
 pub type Environment = Vec<(&'static str, String)>;
@@ -19,6 +19,8 @@ pub struct Job {
     /// The option that names it.
     option: &'static str,
     child: Child,
+    /// Only for a command that prints. One that controls an instance may outlive the run.
+    watchdog: Option<Child>,
     reader: Option<JoinHandle<io::Result<Vec<Vec<u8>>>>>,
     lines: Vec<Vec<u8>>,
     lines_max: usize,
@@ -35,6 +37,17 @@ pub fn command(text: &str, environment: &Environment) -> Command {
         .stdout(io::stderr())
         .process_group(0);
     command
+}
+
+/// Kills the group of `leader` when its own stdin closes, as when `trialog` is killed.
+pub fn watchdog(leader: &Child) -> Option<Child> {
+    let mut command = command("read line; kill -s KILL -- -$0", &Environment::new());
+    command
+        .arg(leader.id().to_string())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    command.spawn().ok()
 }
 
 /// The first lines, without their line feeds.
@@ -70,6 +83,7 @@ impl Job {
             .map(|pipe| thread::spawn(move || read_lines(pipe, lines_max)));
         Ok(Job {
             option,
+            watchdog: reader.as_ref().and_then(|_| watchdog(&child)),
             child,
             reader,
             lines: Vec::new(),
@@ -114,6 +128,10 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
+        if let Some(watchdog) = &mut self.watchdog {
+            // This closes its stdin.
+            let _ = watchdog.wait();
+        }
         if matches!(self.child.try_wait(), Ok(None)) {
             // It may end meanwhile.
             let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);

@@ -151,7 +151,7 @@ impl<E: From<SocketEvent>> Shared<E> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Ok(0) | Err(_) => return report(Change::Closed),
                 Ok(len) => {
-                    thread::sleep(self.link.reserve(len));
+                    self.link.pass(len);
                     report(Change::Received(buffer[..len].to_vec()))?;
                 }
             }

@@ -1,5 +1,6 @@
 //! The user's statement of what the application must do with its input, and the input that a run can feed.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -90,6 +91,28 @@ impl Rule {
 
     pub(crate) fn has_output(&self, topic: &str) -> bool {
         self.sinks.iter().any(|sink| sink.topic() == Some(topic))
+    }
+}
+
+impl Source {
+    /// Whether two listed records have the same id.
+    #[must_use]
+    pub fn repeats(&self, field: &IdField) -> bool {
+        let Source::Listed(records) = self else {
+            return false;
+        };
+        let mut ids = records.iter().filter_map(|record| match field {
+            IdField::Key => record.key.as_ref(),
+            IdField::Value => record.value.as_ref(),
+            IdField::Header(name) => record
+                .headers
+                .iter()
+                .rfind(|(key, _)| key == name)?
+                .1
+                .as_ref(),
+        });
+        let mut seen = BTreeSet::new();
+        ids.any(|id| !seen.insert(id))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::proxy::{Broken, Connection, with_length};
 use crate::recovery::Recovery;
 use crate::report::{Report, Timeline, lanes};
 use crate::rule::{Feed, IdField, OutputChecks, Rule};
-use crate::verdict::{Cause, Ending, Evidence, Figures, Finding};
+use crate::verdict::{Cause, Ending, Evidence, Figures, Finding, Scope};
 
 const TICK: u64 = 100 * MILLISECOND;
 /// A leader is replaced within this time after the end of its session.
@@ -90,6 +90,9 @@ pub struct Run {
     /// The time of the latest fault that replaces a leader. It tests nothing unless it runs out.
     failover: Range<u64>,
     phase: Phase,
+    /// The faults, once they have ended as covered. An application that they kept from some kind
+    /// of request sends it when it recovers, and they then resume.
+    suspended: Option<Phase>,
     injector: Injector,
     evictions: Evictions,
     feeder: Option<Feeder>,
@@ -179,6 +182,7 @@ impl Run {
             failover: 0..0,
             heal_at: None,
             phase: Phase::Waiting,
+            suspended: None,
             injector: Injector::default(),
             evictions: Evictions::default(),
             timeline: Timeline::default(),
@@ -317,6 +321,7 @@ impl Run {
 
     /// Ends the faults and the feed, unless they have ended.
     pub fn end_faults(&mut self) {
+        self.suspended = None;
         if !self.is_healed() {
             self.heal_at = Some(self.failover.end);
             self.phase = Phase::Healing {
@@ -371,18 +376,25 @@ impl Run {
         });
         let is_settled = self.settle();
         let unverified = self.history.logs.restore(&self.history.sends);
+        let idle_faults = self.discard_idle_faults();
         let (view, figures) = (self.cluster.view(), Figures::of(&self.history));
-        let (mut findings, mut lacking) = match view.failure() {
+        let (mut findings, mut scope) = match view.failure() {
             Some(bug) => (
                 vec![Finding::new(Cause::BrokerBug, bug.to_owned(), at)],
-                Vec::new(),
+                Scope::default(),
             ),
             None if !is_settled => (
                 Vec::new(),
-                vec!["the cluster did not recover, so its logs could not be checked".to_owned()],
+                Scope {
+                    lacking: vec![
+                        "the cluster did not recover, so its logs could not be checked".to_owned(),
+                    ],
+                    ..Scope::default()
+                },
             ),
             None => self.evidence(cutoff, at).check(ending, &figures),
         };
+        let lacking = &mut scope.lacking;
         if let Some(feeder) = &self.feeder
             && lacking.is_empty()
         {
@@ -407,8 +419,8 @@ impl Run {
             events: view.events(),
             duration: self.now(),
             findings,
-            coverage: self.coverage(),
-            lacking,
+            coverage: self.coverage(&scope, idle_faults),
+            lacking: scope.lacking,
             figures,
             faults: self.faults().to_vec(),
             rule: self.settings.rule.as_ref().map(Rule::to_string),
@@ -540,8 +552,21 @@ impl Run {
     /// Whether the faults have had their time at `until`, or must go on for their coverage.
     fn may_end_faults(&self, until: u64, limit: u64) -> bool {
         let now = self.now();
-        limit <= now
-            || (until <= now && self.hits.is_complete(now) && self.readiness.has_started(now))
+        let is_covered = || self.hits.is_complete(now) && self.readiness.has_started(now);
+        limit <= now || (until <= now && (is_covered() || self.is_out_of_work()))
+    }
+
+    fn resume_faults_for_coverage(&mut self) {
+        if let Some(Phase::Faults { limit, .. }) = self.suspended
+            && self.now() < limit
+            && !self.is_complete()
+            && self.hits.missing().next().is_some()
+            && !self.is_out_of_work()
+            && let Some(faults) = self.suspended.take()
+        {
+            self.phase = faults;
+            self.heal_at = None;
+        }
     }
 
     fn session(&self) -> u64 {
@@ -554,6 +579,7 @@ impl Run {
     }
 
     fn tick(&mut self) {
+        self.resume_faults_for_coverage();
         let (now, is_healed) = (self.now(), self.is_healed());
         self.history.follow_logs(now, self.cluster.view());
         if self.heal_at.take_if(|at| *at <= now).is_some() {
@@ -567,7 +593,9 @@ impl Run {
         }
         match self.phase {
             Phase::Faults { until, limit, .. } if self.may_end_faults(until, limit) => {
-                self.end_faults()
+                let faults = std::mem::replace(&mut self.phase, Phase::Waiting);
+                self.end_faults();
+                self.suspended = Some(faults);
             }
             Phase::Faults {
                 ref mut schedule, ..
@@ -609,8 +637,9 @@ impl Run {
     fn on_action(&mut self, connection: &mut Connection, client: ClientNo, action: Action) {
         let now = self.now();
         let process = self.history.clients[client].process;
-        // No fault could meet the commit with which a consumer closes.
-        if action != Action::Commit || !self.history.clients.is_stopping {
+        if self.history.clients.is_stopping {
+            self.hits.on_action_at_stop(now, action);
+        } else {
             self.hits
                 .on_action(now, action, connection.awaits_response());
         }

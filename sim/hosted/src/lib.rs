@@ -178,6 +178,8 @@ impl Hosted {
             "{} needs simulated clients",
             fault.kind
         );
+        // After `heal`, a delayed fault would be dropped.
+        self.env.stage = Stage::Safety;
         self.injected += 1;
         let target = |node| NodeTarget::Id(self.machine(node) + 1);
         let planned = PlannedFault {
@@ -193,7 +195,7 @@ impl Hosted {
         }
     }
 
-    /// Ends the faults for good: repairs links and disks, and starts the nodes that are down. A pause still runs out.
+    /// Ends the faults so far: repairs links and disks, and starts the nodes that are down. A pause still runs out.
     pub fn heal(&mut self) {
         self.env.stage = Stage::Liveness;
         self.env.emit_phase(|| trace::Phase::Heal);

@@ -127,6 +127,21 @@ fn limits_and_broken_commands_are_named() {
             78,
             "line 1",
         ),
+        (
+            "--seeds 1..2 --input a --processed-command 'cat bin/ids' -- sh -c 'echo 1 >bin/ids; false'",
+            1,
+            "2 seeds: 1 inconclusive (2), 1 violated (1)",
+        ),
+        (
+            "--junit a.xml -- ./absent; cat a.xml",
+            0,
+            "the run did not finish",
+        ),
+        (
+            r#"--input a --output b --feed 1 --feed-command "yes '{\"key\": \"a\"}'" -- true"#,
+            64,
+            "an id twice",
+        ),
         ("--output a --ordered -- true", 64, "--match"),
         ("--output a -- true", 64, "--input"),
         (

@@ -31,9 +31,12 @@ pub struct PairCount {
 
 #[derive(Debug, Default)]
 pub struct Hits {
-    counts: BTreeMap<Pair, u64>,
+    /// When each fault was injected.
+    times: BTreeMap<Pair, Vec<u64>>,
     /// The kinds of request that the application has sent.
     seen: BTreeSet<Action>,
+    /// Those that it has sent while it stopped, when no fault could meet them.
+    seen_at_stop: BTreeSet<Action>,
     /// It has sent a write that gets a response, unlike one with `acks=0`.
     awaits_writes: bool,
     /// The times of its first and last write or commit.
@@ -50,10 +53,12 @@ impl Hits {
         for &kind in &selection.kinds {
             match kind.actions() {
                 _ if kind.nodes_min() > nodes => hits.impossible.push(kind),
-                [] => hits.counts.extend([((kind, None), 0)]),
-                actions => hits
-                    .counts
-                    .extend(actions.iter().map(|action| ((kind, Some(*action)), 0))),
+                [] => hits.times.extend([((kind, None), Vec::new())]),
+                actions => hits.times.extend(
+                    actions
+                        .iter()
+                        .map(|action| ((kind, Some(*action)), Vec::new())),
+                ),
             }
         }
         // A fault of a plan comes once, at the first request that suits it.
@@ -61,8 +66,8 @@ impl Hits {
             .timed
             .iter()
             .filter(|fault| !selection.kinds.contains(&fault.kind));
-        hits.counts
-            .extend(timed.map(|fault| ((fault.kind, None), 0)));
+        hits.times
+            .extend(timed.map(|fault| ((fault.kind, None), Vec::new())));
         hits
     }
 
@@ -70,19 +75,47 @@ impl Hits {
         self.seen.insert(action);
         self.awaits_writes |= action == Action::Write && gets_response;
         if action.stores() {
-            let first = self.storing.as_ref().map_or(now, |times| *times.start());
-            self.storing = Some(first..=now);
+            self.on_store(now);
         }
+    }
+
+    pub fn on_action_at_stop(&mut self, now: u64, action: Action) {
+        self.seen_at_stop.insert(action);
+        // The commit with which a consumer closes needs no fault.
+        if action == Action::Write {
+            self.on_store(now);
+        }
+    }
+
+    /// Forgets the faults after this time, because they met an idle application. Returns their number.
+    pub fn discard_after(&mut self, end: u64) -> usize {
+        self.times
+            .values_mut()
+            .map(|times| times.extract_if(.., |at| *at > end).count())
+            .sum()
+    }
+
+    /// The time of the last write or commit.
+    pub fn last_store_at(&self) -> Option<u64> {
+        self.storing.as_ref().map(|times| *times.end())
+    }
+
+    /// Whether faults of the instances apply, and none has hit.
+    pub fn spared_instances(&self) -> bool {
+        let of_instances = self
+            .applicable()
+            .filter(|((kind, _), _)| matches!(kind, Kind::Instance(_)));
+        of_instances.map(|(_, hits)| hits).max() == Some(0)
     }
 
     pub fn on_injected(&mut self, now: u64, fault: &Planned, action: Option<Action>) {
         let kind = fault.kind;
         if action.is_some() {
-            self.counts.remove(&(kind, None));
+            self.times.remove(&(kind, None));
         }
-        let hits = self.counts.entry((kind, action)).or_default();
-        *hits += 1;
-        if *hits == 1 {
+        let hits = self.times.entry((kind, action)).or_default();
+        hits.push(now);
+        if hits.len() == 1 {
             self.first_hits_end = self.first_hits_end.max(now + fault.duration);
         }
     }
@@ -131,6 +164,11 @@ impl Hits {
                 .iter()
                 .map(|kind| format!("{}, which needs more nodes", kind.name())),
         );
+        not_covered.extend(
+            self.seen_at_stop
+                .difference(&self.seen)
+                .map(|action| format!("{}, which came only at the end", action.describe())),
+        );
         let unseen = [
             Action::Read,
             Action::Write,
@@ -139,7 +177,7 @@ impl Hits {
             Action::Heartbeat,
         ]
         .into_iter()
-        .filter(|action| !self.seen.contains(action));
+        .filter(|action| !self.seen.contains(action) && !self.seen_at_stop.contains(action));
         let unseen = Vec::from_iter(unseen.map(Action::describe)).join(", ");
         if !unseen.is_empty() {
             not_covered.push(format!(
@@ -147,7 +185,7 @@ impl Hits {
             ));
         }
         if !self
-            .counts
+            .times
             .keys()
             .any(|(kind, _)| matches!(kind, Kind::Instance(_)))
         {
@@ -166,8 +204,16 @@ impl Hits {
         }
     }
 
+    fn on_store(&mut self, now: u64) {
+        let first = self.storing.as_ref().map_or(now, |times| *times.start());
+        self.storing = Some(first..=now);
+    }
+
     fn applicable(&self) -> impl Iterator<Item = (Pair, u64)> {
-        let counts = self.counts.iter().map(|(pair, hits)| (*pair, *hits));
+        let counts = self
+            .times
+            .iter()
+            .map(|(pair, hits)| (*pair, hits.len() as u64));
         counts.filter(|(pair, _)| self.applies(*pair))
     }
 }

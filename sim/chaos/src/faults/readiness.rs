@@ -3,7 +3,7 @@
 //! A client often fetches long before its application has started. A process that is killed at
 //! such a fetch, again and again, never gets to a write or a commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_sim_base::clock::SECOND;
 
@@ -11,14 +11,16 @@ use crate::history::{Action, History, Process};
 
 /// A process makes progress for this long before a fault may hit it.
 const HEAD_START: u64 = SECOND;
-/// An application that has only fetched for this long is taken to do nothing else.
+/// An instance that has only fetched for this long is taken to do nothing else.
 const READ_ONLY_AFTER: u64 = 12 * SECOND;
+/// The same, if an earlier process of the instance has written or committed.
+const START_TIME_MAX: u64 = 30 * SECOND;
 
 #[derive(Debug, Default)]
 pub struct Readiness {
     processes: BTreeMap<Process, State>,
-    /// Some process has written or committed.
-    has_stored: bool,
+    /// The instances that have written or committed.
+    storing: BTreeSet<usize>,
     has_disrupted: bool,
 }
 
@@ -38,7 +40,9 @@ enum State {
 
 impl Readiness {
     pub fn on_action(&mut self, now: u64, process: Process, action: Action) {
-        self.has_stored |= action.stores();
+        if action.stores() {
+            self.storing.insert(process.instance);
+        }
         let state = self
             .processes
             .entry(process)
@@ -61,7 +65,7 @@ impl Readiness {
 
     /// Whether the application has got far enough to show which requests it sends.
     pub fn has_started(&self, now: u64) -> bool {
-        self.has_stored || self.is_any_working(now)
+        !self.storing.is_empty() || self.is_any_working(now)
     }
 
     /// Whether some process is at work. That is assumed if the run knows none of them.
@@ -69,25 +73,29 @@ impl Readiness {
         self.processes.is_empty()
             || self
                 .processes
-                .values()
-                .any(|state| self.is_working(now, *state))
+                .iter()
+                .any(|(process, state)| self.is_working(now, *process, *state))
     }
 
     /// A consumer that starts at the end of a log skips records if it dies before its first commit.
     /// So the first fault of a run does not wait for that commit.
     pub fn may_disrupt(&self, now: u64, process: Process, history: &History) -> bool {
-        let tests_reset = history.has_listed_latest && !self.has_disrupted && !self.has_stored;
+        let tests_reset =
+            history.has_listed_latest && !self.has_disrupted && self.storing.is_empty();
         self.processes
             .get(&process)
             .is_some_and(|state| match *state {
                 State::Fetching { since } if tests_reset => since + HEAD_START <= now,
-                state => self.is_working(now, state),
+                state => self.is_working(now, process, state),
             })
     }
 
-    fn is_working(&self, now: u64, state: State) -> bool {
+    fn is_working(&self, now: u64, process: Process, state: State) -> bool {
         match state {
-            State::Fetching { since } => !self.has_stored && since + READ_ONLY_AFTER <= now,
+            State::Fetching { since } if self.storing.contains(&process.instance) => {
+                since + START_TIME_MAX <= now
+            }
+            State::Fetching { since } => since + READ_ONLY_AFTER <= now,
             State::Storing { since } => since + HEAD_START <= now,
             State::Absent { .. } => false,
         }

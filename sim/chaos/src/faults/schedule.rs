@@ -16,6 +16,8 @@ use crate::history::Action;
 
 /// A drawn fault is skipped if its request does not come in this time. Clients commit and send heartbeats every 5 s at most, by default.
 const TRIGGER_TIMEOUT: u64 = 6 * SECOND;
+/// A fault of the cluster waits so much longer for an application that is not at work.
+const START_TIMEOUT: u64 = 12 * SECOND;
 /// The untargeted faults of a round.
 const UNTARGETED: usize = 2;
 
@@ -65,6 +67,8 @@ pub struct Planned {
 pub struct Schedule {
     sequences: Vec<Sequence>,
     timed: Vec<(u64, Planned)>,
+    /// From then on, faults continue only for their coverage.
+    until: u64,
 }
 
 /// Drawn faults, one after the other.
@@ -74,6 +78,8 @@ struct Sequence {
     details: Details,
     /// The faults that have not hit yet come first.
     seeks_coverage: bool,
+    /// Their request did not come. They lose that priority, or a rare request would starve the others.
+    timed_out: BTreeSet<Pair>,
     /// It has armed a fault that waits for a write or a commit.
     has_targeted_store: bool,
     /// The faults of this round that are left, and the postponed ones of earlier rounds.
@@ -81,6 +87,7 @@ struct Sequence {
     /// The untargeted kinds that the next rounds take.
     untargeted: Vec<Kind>,
     armed: Option<Planned>,
+    armed_at: u64,
     /// When the next fault is armed. It replaces one that still waits.
     next_at: u64,
 }
@@ -178,6 +185,8 @@ impl Schedule {
                     round: Vec::new(),
                     untargeted: Vec::new(),
                     armed: None,
+                    armed_at: start,
+                    timed_out: BTreeSet::new(),
                     has_targeted_store: false,
                     next_at,
                 }
@@ -205,6 +214,7 @@ impl Schedule {
         Schedule {
             sequences: sequences.collect(),
             timed: timed.collect(),
+            until: start + duration,
         }
     }
 
@@ -212,13 +222,35 @@ impl Schedule {
     /// at work.
     pub fn advance(&mut self, now: u64, hits: &Hits, is_working: bool) {
         for sequence in &mut self.sequences {
-            if sequence.armed.is_some() && !is_working {
+            if let Some(fault) = &sequence.armed
+                && !is_working
+                && (matches!(fault.kind, Kind::Instance(_))
+                    || now < sequence.armed_at + START_TIMEOUT)
+            {
                 sequence.next_at = now + TRIGGER_TIMEOUT;
             }
             if now < sequence.next_at {
                 continue;
             }
-            sequence.armed = sequence.take_next(hits);
+            if now < self.until {
+                sequence
+                    .timed_out
+                    .extend(sequence.armed.as_ref().map(Planned::pair));
+            } else {
+                sequence.timed_out.clear();
+            }
+            sequence.armed_at = now;
+            // Its faults could keep the application from the request that the other sequence needs.
+            let yields = self.until <= now
+                && sequence.seeks_coverage
+                && !hits
+                    .missing()
+                    .any(|(kind, _)| sequence.kinds.contains(&kind));
+            sequence.armed = if yields {
+                None
+            } else {
+                sequence.take_next(hits)
+            };
             sequence.next_at = now
                 + if sequence.armed.is_some() {
                     TRIGGER_TIMEOUT
@@ -273,7 +305,8 @@ impl Sequence {
     fn take_next(&mut self, hits: &Hits) -> Option<Planned> {
         let missing = Vec::from_iter(
             hits.missing()
-                .filter(|(kind, _)| self.seeks_coverage && self.kinds.contains(kind)),
+                .filter(|(kind, _)| self.seeks_coverage && self.kinds.contains(kind))
+                .filter(|pair| !self.timed_out.contains(pair)),
         );
         let applies = |fault: &Planned| {
             hits.applies(fault.pair()) && (missing.is_empty() || missing.contains(&fault.pair()))

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_core::config::LogConfig;
 use trialog_core::ids::{LeaderEpoch, ProducerId, Uuid};
+use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::{BatchHeader, BatchView};
 use trialog_core::work::ValidBatch;
 use trialog_sim_base::clock::SECOND;
@@ -51,6 +53,10 @@ pub struct Log {
     pub topic: String,
     /// When the deletion of its topic was noticed.
     pub deleted_at: Option<u64>,
+    /// Its topic has permitted unclean elections at some time.
+    pub had_unclean_elections: bool,
+    /// Its topic has acknowledged records without fsync at some time.
+    pub had_relaxed_flush: bool,
     /// The offset after the last copied batch.
     pub end: i64,
     pub transactions: Vec<Transaction>,
@@ -199,8 +205,12 @@ impl Logs {
             .filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str()))
         {
             self.ids.insert(topic.name.to_string(), topic.id);
+            let resource = Resource::topic(topic.name.clone());
+            let config = LogConfig::resolve(view.config(), image.config(&resource));
+            let is_relaxed = trialog_core::log::LogConfig::from(&config).has_relaxed_flush();
             for &index in topic.partitions.keys() {
-                self.logs
+                let log = self
+                    .logs
                     .entry(Partition {
                         topic: topic.id,
                         index,
@@ -215,6 +225,8 @@ impl Logs {
                             .unwrap_or_default(),
                         ..Log::default()
                     });
+                log.had_unclean_elections |= config.unclean_leader_election_enable;
+                log.had_relaxed_flush |= is_relaxed;
             }
         }
     }

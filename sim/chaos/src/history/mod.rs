@@ -102,6 +102,19 @@ impl History {
         self.logs.follow(now, view, &self.id_field);
     }
 
+    /// When the application last sent, received or committed a record.
+    pub fn last_progress_at(&self) -> u64 {
+        let reads = self
+            .reads
+            .partitions
+            .values()
+            .filter_map(PartitionReads::last_progress_at);
+        let groups = self.shares.partitions.values().flat_map(BTreeMap::values);
+        let shares = groups.flat_map(BTreeMap::values).map(|record| record.at);
+        let send = self.sends.attempts.last().map(|attempt| attempt.sent_at);
+        reads.chain(shares).chain(send).max().unwrap_or(0)
+    }
+
     /// A connection has ended with these requests in flight.
     pub fn on_disconnect(
         &mut self,

@@ -2,6 +2,7 @@
 //!
 //! A fetch names no group. A client counts as a group's reader of a partition once it has fetched or committed that group's offset.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -114,6 +115,15 @@ impl Reads {
             .is_some_and(|reads| reads.has_position)
     }
 
+    /// The next consumer with this client id may start anywhere without rewinding.
+    pub(super) fn on_leave(&mut self, client: ClientNo) {
+        for reads in self.partitions.values_mut() {
+            if let Some(reader) = reads.readers.get_mut(&client) {
+                reader.committed = None;
+            }
+        }
+    }
+
     /// Sets a group's offset: at once, or when the transaction commits.
     pub(super) fn set_offset(
         &mut self,
@@ -176,6 +186,19 @@ impl PartitionReads {
         self.deliveries
             .iter()
             .filter(move |delivery| delivery.offsets.contains(&offset))
+    }
+
+    /// The time of the last delivery, or of the last commit that advanced.
+    pub(super) fn last_progress_at(&self) -> Option<u64> {
+        let commits = self
+            .readers
+            .values()
+            .filter_map(|reader| reader.commits.last());
+        // Each new process may commit the same offset again.
+        let highest = commits.max_by_key(|commit| (commit.offset, Reverse(commit.at)));
+        highest
+            .map(|commit| commit.at)
+            .max(self.deliveries.last().map(|delivery| delivery.at))
     }
 
     /// In the order of both time and offset.

@@ -333,7 +333,10 @@ impl History {
             _ => return None,
         };
         match epoch {
-            ..0 => self.clients.on_leave(&group),
+            ..0 => {
+                self.clients.on_leave(&group);
+                self.reads.on_leave(exchange.client);
+            }
             _ => self.clients.on_heartbeat(
                 exchange.client,
                 Member {

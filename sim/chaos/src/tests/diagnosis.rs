@@ -305,8 +305,8 @@ fn a_duplicate_in_a_new_epoch_has_a_culprit_only_with_evidence() {
             "librdkafka",
             0,
             false,
-            Cause::RetryInNewEpoch,
-            "the library",
+            Cause::UnexplainedResend,
+            "the application or the library; the evidence does not decide",
         ),
         (
             "librdkafka",
@@ -382,6 +382,29 @@ fn only_a_step_behind_the_groups_offset_is_a_rewind_and_it_fails_no_run() {
         let report = client.finish();
         assert_eq!(causes(&report), Vec::from_iter(expected));
         assert!(report.violation().is_none());
+    }
+}
+
+#[test]
+fn a_test_that_reads_its_topic_back_does_not_rewind() {
+    let mut client = Client::pipeline("2.3.0", false);
+    client.send(0, "abcdef");
+    client.commit(6);
+    client.call(1, &wire::LeaveGroupRequest::default());
+    client.fetch(0);
+    assert_eq!(causes(&client.finish()), []);
+}
+
+#[test]
+fn a_rule_that_matches_nothing_is_not_covered() {
+    for (results, is_covered) in [("abcdef", true), ("xyz", false)] {
+        let mut client = Client::pipeline("2.3.0", false);
+        client.send(0, results);
+        let covered = client.finish().coverage.covered;
+        assert_eq!(
+            covered.iter().any(|line| line.starts_with("the rule")),
+            is_covered
+        );
     }
 }
 

@@ -120,6 +120,29 @@ fn write(producer: &mut Producer, records: i32) {
     }
 }
 
+fn repeat_until_healed<R: Request>(
+    run: &mut Run,
+    process: Option<Process>,
+    version: i16,
+    request: &R,
+) {
+    while !run.is_healed() {
+        let conn = run.on_open(NodeId(1), process);
+        send(run, conn, version, request);
+        run.advance(run.now() + SECOND);
+        run.on_close(conn);
+        run.take_outputs();
+    }
+}
+
+fn assert_lacks(run: &mut Run, start: &str) {
+    let lacking = run.finish(None).lacking;
+    assert!(
+        lacking.iter().any(|reason| reason.starts_with(start)),
+        "{lacking:?}"
+    );
+}
+
 #[test]
 fn no_cleanup_hides_a_loss_or_invents_one() {
     let lasting = Settings {
@@ -161,6 +184,71 @@ fn no_cleanup_hides_a_loss_or_invents_one() {
             safe.lacking
         );
     }
+}
+
+#[test]
+fn a_deletion_does_not_excuse_failed_sends() {
+    let mut producer = Producer::new(settings(3, Kind::LostResponse), -1, false);
+    write(&mut producer, 20);
+    let leader = producer.broker;
+    producer.broker = leader % 3 + 1;
+    assert!(!producer.send(0, "given up"));
+    delete_topic(&mut producer);
+    assert_lacks(&mut producer.run, "1 record had failed");
+}
+
+#[test]
+fn faults_after_the_last_record_cover_nothing() {
+    let mut settings = settings(1, Kind::LostResponse);
+    settings.faults.cover_within = Some(60 * SECOND);
+    settings.duration = Some(30 * SECOND);
+    let mut producer = Producer::new(settings, -1, true);
+    await_coordinator(&mut producer.run);
+    call(&mut producer.run, 1, 7, &commit(0));
+    write(&mut producer, 60);
+    let run = &mut producer.run;
+    run.advance(run.now() + 6 * SECOND);
+    repeat_until_healed(run, None, 7, &commit(0));
+    assert!(run.now() < 60 * SECOND);
+    assert_lacks(run, "--until-covered still lacked 1 fault");
+}
+
+#[test]
+fn faults_resume_for_a_request_that_first_comes_in_the_recovery() {
+    let mut settings = settings(1, Kind::LostResponse);
+    settings.faults.cover_within = Some(60 * SECOND);
+    let mut producer = Producer::new(settings, -1, true);
+    repeat_until_healed(&mut producer.run, None, 4, &wire::FetchRequest::default());
+    write(&mut producer, 20);
+    let report = producer.run.finish(None);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.lacking);
+}
+
+#[test]
+fn a_single_write_does_not_starve_the_other_faults() {
+    let mut settings = settings(1, Kind::LostResponse);
+    settings.faults.kinds.insert(Kind::LeaderCrash);
+    settings.duration = Some(60 * SECOND);
+    settings.faults.cover_within = settings.duration;
+    let mut producer = Producer::new(settings, -1, true);
+    producer.process = Some(process(0));
+    write(&mut producer, 1);
+    let run = &mut producer.run;
+    run.on_terminated(process(0));
+    repeat_until_healed(run, Some(process(1)), 4, &wire::FetchRequest::default());
+    assert!(run.faults().len() > 1, "{:?}", run.faults());
+}
+
+#[test]
+fn a_run_that_disrupts_no_instance_is_inconclusive() {
+    let mut settings = settings(1, Kind::LostResponse);
+    settings
+        .faults
+        .kinds
+        .insert(Kind::Instance(Disruption::Kill));
+    let mut producer = Producer::new(settings, -1, true);
+    write(&mut producer, 20);
+    assert_lacks(&mut producer.run, "no instance was disrupted");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use serde::Serialize;
 
 /// The kinds of finding that a user can allow.
-pub const KINDS: [&str; 12] = [
+pub const KINDS: [&str; 13] = [
     "lost",
     "duplicated",
     "reordered",
@@ -14,6 +14,7 @@ pub const KINDS: [&str; 12] = [
     "skipped",
     "aborted-read",
     "open-transaction",
+    "rewound",
     "stalled",
     "discarded",
     "missing",
@@ -137,8 +138,8 @@ causes! {
         "The library gave two different batches one sequence number. A broker takes the second for a retry, and acknowledges it without storing it.",
         "Upgrade or replace the library, or report this run to its maintainers.";
     UnexplainedLoss "lost" [Setting, Trialog]: "lost {} that the broker had acknowledged with acks=all",
-        "Neither the client's sequence numbers nor the topic's settings at the end of the run explain the loss.",
-        "Unless the topic had an unclean election or flush properties during the run, please report a bug in Trialog, with the saved run.";
+        "Neither the client's sequence numbers nor the topic's settings explain the loss.",
+        "Unless a client has requested an unclean election, or has changed the brokers' settings, please report a bug in Trialog, with the saved run.";
     RetryWithoutIdempotence "duplicated" [Setting]: "wrote {} again in a retry",
         "The first write had succeeded, but its response was lost. Without idempotence, a broker cannot recognize the retry.",
         "{idempotence} Leave all retries to the library.";
@@ -225,7 +226,7 @@ causes! {
         "{transaction} Seek back to the committed offsets after each abort.";
     CommitBeforeProcessing "missing" [Application, Setting]: "committed {} without a result",
         "The offset was committed, by hand or automatically, while the record was unprocessed or its output was queued. Or the application has dropped the record.",
-        "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit}";
+        "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit} If it drops or reroutes records on purpose, see --may-drop and --output.";
     AcknowledgeBeforeProcessing "missing" [Application, Setting]: "acknowledged {} without a result",
         "The record was accepted before it was processed, or was rejected. In implicit mode, the next poll accepts all records.",
         "{explicit_accept} Accept a record after its result is stored, and release it after a temporary error.";

@@ -55,7 +55,7 @@ pub struct Finding {
     pub evidence: Option<String>,
     /// A bug of that library that looks the same on the wire.
     pub known_bug: Option<&'static str>,
-    /// The ids of the first records, if the run keeps payloads.
+    /// The ids of up to 1000 records, if the run keeps payloads.
     pub ids: Vec<String>,
     #[serde(skip)]
     pub(crate) is_library_guessed: bool,
@@ -237,7 +237,9 @@ impl<'a> Findings<'a> {
             }
         }
         let clients = &self.evidence.history.clients;
-        let findings = self.drafts.into_iter().map(|((cause, client), draft)| {
+        let findings = self.drafts.into_iter().map(|((cause, client), mut draft)| {
+            // This puts numbers in their order.
+            draft.ids.sort_by_key(|id| (id.len(), *id));
             let count = draft.count;
             let problem = cause
                 .texts()

@@ -57,6 +57,16 @@ pub(crate) struct Backlog {
     pub passed: usize,
 }
 
+/// Which of the user's checks had records to compare.
+#[derive(Debug, Default)]
+pub(crate) struct Scope {
+    pub has_rule: bool,
+    pub has_order: bool,
+    pub has_unique_ids: bool,
+    /// The reasons for which the run has tested too little.
+    pub lacking: Vec<String>,
+}
+
 impl Evidence<'_> {
     pub fn backlog(&self) -> Backlog {
         let (sends, results) = (producers::backlog(self), rule::backlog(self));
@@ -69,16 +79,23 @@ impl Evidence<'_> {
         }
     }
 
-    /// The findings, and the reasons for which the run has tested too little.
-    pub fn check(&self, ending: Ending, figures: &Figures) -> (Vec<Finding>, Vec<String>) {
+    /// The findings, and how far the checks applied.
+    pub fn check(&self, ending: Ending, figures: &Figures) -> (Vec<Finding>, Scope) {
         let mut findings = Findings::new(self);
-        producers::check(self, ending, &mut findings);
+        let unchecked_sends = producers::check(self, ending, &mut findings);
         consumers::check(self, ending, &mut findings);
         transactions::check(self, ending, &mut findings);
-        let mut lacking = rule::check(self, ending, &mut findings);
-        lacking.extend(outputs::check(self, &mut findings));
+        let lacking = rule::check(self, ending, &mut findings);
+        let mut scope = Scope {
+            has_rule: self.rule.is_some() && lacking.is_empty() && self.cutoff > 0,
+            lacking,
+            ..Scope::default()
+        };
+        outputs::check(self, &mut findings, &mut scope);
+        let lacking = &mut scope.lacking;
+        lacking.extend(unchecked_sends);
         if self.history.clients.iter().next().is_none() {
-            lacking = vec!["no client connected; the application must use the addresses in KAFKA_BOOTSTRAP_SERVERS".to_owned()];
+            *lacking = vec!["no client connected; the application must use the addresses in KAFKA_BOOTSTRAP_SERVERS".to_owned()];
         } else if figures.sent + figures.delivered == 0 {
             lacking.push(
                 "the application neither wrote nor received a record; --feed can supply its input"
@@ -110,6 +127,6 @@ impl Evidence<'_> {
         } else if ending == Ending::Slow {
             lacking.push("the application was still catching up at the end; raise --recovery, or lower the load".to_owned());
         }
-        (findings.finish(), lacking)
+        (findings.finish(), scope)
     }
 }

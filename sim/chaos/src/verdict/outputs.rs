@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Findings, Occasion};
-use super::{Cause, Evidence};
+use super::{Cause, Evidence, Scope};
 use crate::history::{History, Id, Label, Log, Stored};
 use crate::rule::{Rule, Sink};
 
@@ -18,12 +18,13 @@ struct Ranked<'a> {
     rank: u64,
 }
 
-/// Returns the reasons for which a check has tested nothing.
-pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>) -> Vec<String> {
+pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>, scope: &mut Scope) {
     let (history, checks) = (evidence.history, evidence.outputs);
-    let mut lacking = Vec::new();
     if checks.is_unique {
-        lacking.extend(check_unique(history, &checks.topics, findings).err());
+        match check_unique(history, &checks.topics, findings) {
+            Ok(()) => scope.has_unique_ids = true,
+            Err(reason) => scope.lacking.push(reason),
+        }
     }
     if checks.is_ordered {
         let (cause, sequences) = match evidence.rule {
@@ -34,17 +35,17 @@ pub fn check<'a>(evidence: &Evidence<'a>, findings: &mut Findings<'a>) -> Vec<St
             .iter()
             .map(|sequence| check_order(sequence, cause, findings))
             .sum();
+        scope.has_order = pairs > 0;
         if pairs == 0 {
             let advice = match evidence.rule {
                 Some(_) => "see --feed-keys and --match",
                 None => "each needs a key, and a number in its id; see --match",
             };
-            lacking.push(format!(
+            scope.lacking.push(format!(
                 "--ordered found no two results of one key to compare; {advice}"
             ));
         }
     }
-    lacking
 }
 
 fn check_unique<'a>(

@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use trialog_core::collect::set_of;
-use trialog_core::config::LogConfig;
 use trialog_core::ids::{ProducerId, Uuid};
-use trialog_core::metadata::Resource;
-use trialog_sim_hosted::View;
+use trialog_core::wire::ErrorCode;
 
 use super::cause::Diagnosis;
 use super::finding::{Findings, Occasion};
 use super::sequences::{Resend, Sequences};
 use super::{Backlog, Cause, Ending, Evidence};
 use crate::history::{Attempt, History, Log, Outcome, SendNo, Sends};
-use crate::report::seconds;
+use crate::report::{counted, seconds};
 
 /// An application may send equal records on purpose, so the checks compare counts: by topic and content.
 type Tallies<'a> = BTreeMap<(Uuid, u64), Tally<'a>>;
@@ -55,6 +53,9 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     }
     for send in sends.unrepeated().filter(|send| is_due(evidence, *send)) {
         let attempt = &sends.attempts[send.attempt];
+        if !logs.exists(attempt.partition) {
+            continue;
+        }
         let has_moved_on =
             last_acknowledged.get(&(attempt.client, attempt.partition)) > Some(&send.attempt);
         match has_moved_on || clients[attempt.client].connections == 0 {
@@ -65,29 +66,28 @@ pub fn backlog(evidence: &Evidence<'_>) -> Backlog {
     backlog
 }
 
-pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
+/// Returns the reason for which some sends could not be checked.
+pub fn check<'a>(
+    evidence: &Evidence<'a>,
+    ending: Ending,
+    findings: &mut Findings<'a>,
+) -> Option<String> {
     let mut tallies = tally(evidence.history);
     let sequences = Sequences::new(evidence.history);
     check_losses(evidence, &sequences, &mut tallies, findings);
     check_duplicates(evidence.history, &sequences, &mut tallies, findings);
     check_order(evidence.history, &sequences, &tallies, findings);
-    if ending != Ending::Slow {
-        check_abandoned(evidence, &sequences, &tallies, findings);
+    if ending == Ending::Slow {
+        return None;
     }
+    check_abandoned(evidence, &sequences, &tallies, findings)
 }
 
 /// Whether the client has had the time to repeat a failed send.
 fn is_due(evidence: &Evidence<'_>, send: SendNo) -> bool {
-    let History {
-        sends,
-        clients,
-        logs,
-        ..
-    } = evidence.history;
+    let History { sends, clients, .. } = evidence.history;
     let first = &sends.attempts[sends.first_send(send).attempt];
-    first.sent_at <= evidence.cutoff
-        && !clients[first.client].is_terminated
-        && logs.allowed_retry(first.partition, sends.attempts[send.attempt].ended_at)
+    first.sent_at <= evidence.cutoff && !clients[first.client].is_terminated
 }
 
 fn content(sends: &Sends, send: SendNo) -> (Uuid, u64) {
@@ -172,7 +172,7 @@ fn check_losses<'a>(
                 1 => Cause::AcksOne.into(),
                 _ => offset
                     .and_then(|offset| sequences.explain_loss(send, log.get(offset)?))
-                    .or_else(|| unsafe_setting(evidence.view, attempt.partition.topic))
+                    .or_else(|| unsafe_setting(log))
                     .unwrap_or(Cause::UnexplainedLoss.into()),
             };
             findings.add_send(diagnosis, send, log, offset, exchange(attempt));
@@ -181,18 +181,14 @@ fn check_losses<'a>(
 }
 
 /// The settings by which a topic may lose committed records.
-fn unsafe_setting(view: View<'_>, topic: Uuid) -> Option<Diagnosis> {
-    let image = view.image()?;
-    let resource = Resource::topic(image.topics.by_id(topic)?.name.clone());
-    let config = LogConfig::resolve(view.config(), image.config(&resource));
-    let is_relaxed = trialog_core::log::LogConfig::from(&config).has_relaxed_flush();
-    let settings = match (config.unclean_leader_election_enable, is_relaxed) {
+fn unsafe_setting(log: &Log) -> Option<Diagnosis> {
+    let settings = match (log.had_unclean_elections, log.had_relaxed_flush) {
         (true, true) => "unclean elections and relaxed flushing",
         (true, false) => "unclean elections",
         (false, true) => "relaxed flushing",
         (false, false) => return None,
     };
-    Some(Cause::TopicSettings.because(format!("The topic has {settings}.")))
+    Some(Cause::TopicSettings.because(format!("The topic had {settings}.")))
 }
 
 fn check_duplicates<'a>(
@@ -296,8 +292,9 @@ fn check_abandoned<'a>(
     sequences: &Sequences<'_>,
     tallies: &Tallies<'a>,
     findings: &mut Findings<'a>,
-) {
+) -> Option<String> {
     let History { sends, logs, .. } = evidence.history;
+    let mut undecided = 0;
     let mut diagnoses = BTreeMap::new();
     // The application may process its input again, with another result. The rule decides whether that is enough.
     let is_output = |log: &Log| {
@@ -315,6 +312,10 @@ fn check_abandoned<'a>(
             && let Some(log) = logs.get(attempt.partition)
             && !is_output(log)
         {
+            if !logs.allowed_retry(attempt.partition, attempt.ended_at) {
+                undecided += u64::from(!has_failed_by_deletion(attempt, log));
+                continue;
+            }
             let (diagnosis, occasion) = if attempt.is_invalid() {
                 (
                     Cause::InvalidRecord.into(),
@@ -331,6 +332,15 @@ fn check_abandoned<'a>(
             findings.add_send(diagnosis, send, log, None, occasion);
         }
     }
+    (undecided > 0).then(|| format!("{} had failed, and got no retry before the topic was deleted; check the result of every send, or delete it later", counted(undecided, "record")))
+}
+
+fn has_failed_by_deletion(attempt: &Attempt, log: &Log) -> bool {
+    log.deleted_at.is_some_and(|at| at <= attempt.ended_at)
+        || matches!(
+            attempt.outcome,
+            Outcome::Rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID)
+        )
 }
 
 fn last_failure(attempt: &Attempt) -> Diagnosis {

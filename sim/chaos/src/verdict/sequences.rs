@@ -102,35 +102,36 @@ impl<'a> Sequences<'a> {
         let keeps_timestamps = clients
             .software(before.client)
             .is_some_and(|software| software.library.keeps_timestamps);
-        let (resend, reason) =
-            if key(before) == key(after) && self.number(first) == self.number(again) {
-                (Resend::Unchanged, "Its numbers were the same.")
-            } else if keeps_timestamps && !is_same_time {
-                (
-                    Resend::ByApplication,
-                    "It had a new timestamp, unlike in a retry by this library.",
-                )
-            } else if is_same_epoch && self.rivals(first).next().is_some() {
-                (
-                    Resend::Renumbered,
-                    "Another record was given its first number.",
-                )
-            } else if !is_same_epoch && self.is_bystander(first, again) {
-                (
-                    Resend::NewEpoch,
-                    "Between the two, only other records got a sequence error.",
-                )
-            } else if !is_same_epoch && before.records == after.records {
-                (
-                    Resend::NewEpoch,
-                    "The batch was the same, including its timestamps.",
-                )
-            } else {
-                (
-                    Resend::Unknown,
-                    "Its timestamps do not show which code sent it again.",
-                )
-            };
+        let (resend, reason) = if key(before) == key(after)
+            && self.number(first) == self.number(again)
+        {
+            (Resend::Unchanged, "Its numbers were the same.")
+        } else if keeps_timestamps && !is_same_time {
+            (
+                Resend::ByApplication,
+                "It had a new timestamp, unlike in a retry by this library.",
+            )
+        } else if is_same_epoch && self.rivals(first).next().is_some() {
+            (
+                Resend::Renumbered,
+                "Another record was given its first number.",
+            )
+        } else if !is_same_epoch && self.is_bystander(first, again) {
+            (
+                Resend::NewEpoch,
+                "Between the two, only other records got a sequence error.",
+            )
+        } else if !is_same_epoch && before.records == after.records {
+            (
+                Resend::Unknown,
+                "The batch was the same, including its timestamps. Unless the application sets those itself, the library sent it again.",
+            )
+        } else {
+            (
+                Resend::Unknown,
+                "Its timestamps do not show which code sent it again.",
+            )
+        };
         let [first, again] = [first, again].map(|send| self.describe(send.attempt));
         (
             resend,

@@ -1,10 +1,11 @@
 //! Finds the transactions that the application left open.
 
+use trialog_core::ids::ProducerId;
 use trialog_sim_base::clock::SECOND;
 
 use super::finding::{Findings, Occasion};
 use super::{Cause, Ending, Evidence};
-use crate::history::Status;
+use crate::history::{Partition, Sends, Status};
 
 /// A transaction is left open if its producer neither writes nor tries to end it for this long. That is above the default
 /// `request.timeout.ms`, and below the default `transaction.timeout.ms`.
@@ -27,8 +28,15 @@ pub fn backlog(evidence: &Evidence<'_>) -> usize {
 
 pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Findings<'a>) {
     let history = evidence.history;
-    for (_, log) in history.logs.existing() {
+    for (partition, log) in history.logs.iter() {
         for (index, transaction) in log.transactions.iter().enumerate() {
+            // A deleted log gets no marker, so only the request shows the end.
+            if log.is_deleted()
+                && transaction.end.is_none()
+                && has_requested_end(&history.sends, transaction.producer, partition)
+            {
+                continue;
+            }
             let ended_at = transaction.end.map_or(evidence.now, |(at, _)| at);
             let is_deserted = transaction.end.is_none() && ending == Ending::Exited;
             if transaction.end.is_some_and(|(_, commits)| commits)
@@ -72,4 +80,19 @@ pub fn check<'a>(evidence: &Evidence<'a>, ending: Ending, findings: &mut Finding
             }
         }
     }
+}
+
+/// Whether the producer has tried to end a transaction after its last write to the partition.
+fn has_requested_end(sends: &Sends, producer: ProducerId, partition: Partition) -> bool {
+    let write = sends
+        .attempts
+        .iter()
+        .rfind(|attempt| attempt.producer == producer && attempt.partition == partition);
+    let end = sends
+        .transaction_ends
+        .get(&producer)
+        .and_then(|times| times.last());
+    write
+        .zip(end)
+        .is_some_and(|(write, end)| write.sent_at <= *end)
 }
