@@ -160,9 +160,16 @@ impl<E: From<SocketEvent>> Shared<E> {
 }
 
 fn write(mut stream: &TcpStream, queue: &Receiver<Bytes>) {
+    let Ok(first) = queue.recv() else {
+        // A broker that is down resets the connection. franz-go would take an orderly close for a
+        // wrong TLS setting, and fail its records. The reset follows when the reader has ended.
+        let _ = rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO));
+        let _ = stream.shutdown(Shutdown::Read);
+        return;
+    };
     // After an error, the reader reports the end of the connection.
-    if queue
-        .iter()
+    if std::iter::once(first)
+        .chain(queue)
         .try_for_each(|bytes| stream.write_all(&bytes))
         .is_ok()
     {

@@ -222,6 +222,16 @@ impl Schedule {
     /// at work.
     pub fn advance(&mut self, now: u64, hits: &Hits, is_working: bool) {
         for sequence in &mut self.sequences {
+            // The application's first write or commit may come after a lesser fault was armed.
+            if sequence
+                .round
+                .iter()
+                .any(|fault| sequence.is_urgent(fault, hits))
+                && let Some(lesser) = sequence.armed.take()
+            {
+                sequence.round.insert(0, lesser);
+                sequence.next_at = now;
+            }
             if let Some(fault) = &sequence.armed
                 && !is_working
                 && (matches!(fault.kind, Kind::Instance(_))
@@ -314,16 +324,18 @@ impl Sequence {
         if !self.round.iter().any(applies) {
             self.draw_round();
         }
-        // A fault at a write or a commit tests the most, so a short run begins with one.
-        let is_urgent =
-            |fault: &Planned| !self.has_targeted_store && fault.waits_for_store() && applies(fault);
         let index = self
             .round
             .iter()
-            .position(is_urgent)
+            .position(|fault| self.is_urgent(fault, hits) && applies(fault))
             .or_else(|| self.round.iter().position(applies))?;
         self.has_targeted_store |= self.round[index].waits_for_store();
         Some(self.round.remove(index))
+    }
+
+    /// A fault at a write or a commit tests the most, so a short run begins with one.
+    fn is_urgent(&self, fault: &Planned, hits: &Hits) -> bool {
+        !self.has_targeted_store && fault.waits_for_store() && hits.applies(fault.pair())
     }
 
     fn draw_round(&mut self) {
