@@ -104,6 +104,9 @@ def run(case: Case, seed: int, application: list[str], reader: list[str], out: P
         script += f" && {shlex.join(reader)} read-back defaults >stored"
     else:
         options = "--input orders --feed 6 --processed ledger --restart --startup 5m"
+        if case.library == "java":
+            # On a busy machine, one restart of a JVM can take all the time of the faults.
+            options += " --until-covered"
         script = f"exec {script} >>ledger"
     options += f" --json --record-payloads --seed {seed} --duration {FAULT_SECONDS}s {case.options}"
     with open(home / "stderr", "w") as stderr:
