@@ -8,7 +8,7 @@ from common import FIXED, consumer, polled, process
 orders = consumer("shipping", {
     "auto.offset.reset": "earliest" if FIXED else "latest",
     "enable.auto.commit": True,
-    "auto.commit.interval.ms": 10_000,
+    "auto.commit.interval.ms": 1_000 if FIXED else 10_000,
     "enable.auto.offset.store": False,
 })
 for record in polled(orders):
