@@ -26,7 +26,8 @@ fn a_soak_saves_a_failure_that_replays() {
         assert_eq!(home.run(0, &format!("ls {}", cause["directory"])).0, files);
         for violation in [&cause["shrunk"], &cause["examples"][0]["violation"]] {
             let (trace, _) = home.run(1, text(&violation["replay"]));
-            assert!(trace.contains(text(&violation["message"])), "{violation}");
+            let message = trialog_sim::trace::prose(text(&violation["message"]));
+            assert!(trace.contains(&message), "{violation}");
         }
     }
 }
