@@ -55,7 +55,7 @@ impl RemoteListing {
             return history;
         };
         let end = Offset(i64::MAX - 1);
-        let start = surviving_start(remote, epochs, None, log_start..end, log_start);
+        let start = surviving_start(remote, epochs, None, log_start..end);
         for (segment, offsets) in retained(remote, epochs, start..end) {
             let changes = segment.epochs.iter().map(|(_, offset)| *offset);
             let changes = changes.filter(|offset| offsets.contains(offset));

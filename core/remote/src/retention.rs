@@ -18,24 +18,15 @@ use crate::segment::Segment;
 ///
 /// An offset without a copy proves nothing, because the catalog may be outdated or may have lost
 /// records. It takes a recorded deletion, or leader epochs that were trimmed.
-///
-/// `range` begins at the log start. The search begins at `start`, which retention may have moved.
 pub fn surviving_start(
     log: &RemoteLog,
     epochs: &Epochs,
     lost_start: Option<Offset>,
     range: Range<Offset>,
-    mut start: Offset,
 ) -> Offset {
+    let mut start = range.start;
     while let Some(hole) = first_hole(log, start..range.end) {
-        let has_later_copy = log.above(hole.end).any(Segment::is_finished);
-        // Epochs that begin at the log start may never have been trimmed.
-        let is_trimmed =
-            |first: Offset| first > range.start || (lost_start == Some(first) && has_later_copy);
-        // Trimmed epochs begin with the last deleted record. Those that recovery has rebuilt begin
-        // with a record that it has read, and say nothing about earlier ones.
-        let first = epochs.entries().first().map(|entry| entry.1);
-        let is_deleted = first.is_some_and(|first| first.next() == hole.end && is_trimmed(first))
+        let is_deleted = epochs.before_start(hole.end).is_some()
             || lost_start.is_some_and(|lost| lost >= hole.end);
         if hole.start < log.deleted_end {
             start = hole.end.min(log.deleted_end);
@@ -121,10 +112,7 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
     );
     let unknown = RemoteLog::default();
     let remote = catalog.of(&view).unwrap_or(&unknown);
-    let skip_deleted = |from: Offset| {
-        let range = view.log_start..view.start;
-        surviving_start(remote, epochs, view.lost_start, range, from)
-    };
+    let skip_deleted = |from| surviving_start(remote, epochs, view.lost_start, from..view.start);
     let start = skip_deleted(view.log_start);
     let start = mutants.instead(Mutant::KeepStartOfDeletedObjects, start, || view.log_start);
     let chain = if view.config.delete {
@@ -147,8 +135,6 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
         .and_then(|limit| expired_by_size(&chain, local, limit));
     let ms = Some(view.config.retention_ms).filter(|ms| *ms >= 0);
     let by_time = ms.and_then(|ms| expired_by_time(&chain, ctx.cx.now.wall.0.saturating_sub(ms)));
-    // This cannot wait for the next run: once the log starts at the last deleted record, its epochs
-    // no longer show that they were trimmed.
     let start = by_size
         .max(by_time)
         .map_or(start, |end| skip_deleted(end.max(start)));
@@ -200,17 +186,20 @@ fn unreadable(log: &RemoteLog, epochs: &Epochs, range: Range<Offset>) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use std::fmt::Display;
+
     use super::*;
     use crate::segment::State;
     use crate::tests::{change, epochs, log_of};
 
-    /// The start of a log whose leader epochs begin at `first`, and its local records at 30.
-    fn start(log: &RemoteLog, first: i64, checkpoint: Option<i64>) -> i64 {
+    /// The start of a log whose file of leader epochs begins with the offset `first`, and whose
+    /// local records begin at 30.
+    fn start(log: &RemoteLog, first: impl Display, checkpoint: Option<i64>) -> i64 {
         let from = Offset(checkpoint.unwrap_or(0));
-        let mut epochs = epochs(&[(0, first)]);
+        let mut epochs = Epochs::decode(format!("0\n1\n0 {first}").as_bytes()).expect("intact");
+        let lost_start = checkpoint.is_none().then_some(epochs.entries()[0].1);
         epochs.truncate_start(from);
-        let lost_start = checkpoint.is_none().then_some(Offset(first));
-        surviving_start(log, &epochs, lost_start, from..Offset(30), from).0
+        surviving_start(log, &epochs, lost_start, from..Offset(30)).0
     }
 
     #[test]
@@ -233,7 +222,7 @@ mod tests {
         ] {
             assert_eq!(start(&log, 0, None), 0);
             // The epochs are intact, or were rebuilt from the records that were local at some time.
-            for first in [0, 10, 20, 30, 35] {
+            for first in [0, 10, 19, 20, 29, 30, 35] {
                 assert_eq!(start(&log, first, Some(0)), 0, "{hole:?}, {first}");
                 let reported = unreadable(&log, &epochs(&[(0, first)]), Offset(0)..Offset(30));
                 assert_eq!(reported, Some(Offset(hole.start)..Offset(hole.end)));
@@ -244,13 +233,14 @@ mod tests {
     #[test]
     fn trimmed_epochs_move_the_start_past_records_that_were_never_uploaded() {
         for checkpoint in [None, Some(5)] {
-            assert_eq!(start(&log_of(&[]), 29, checkpoint), 30);
-            assert_eq!(start(&log_of(&[(20, 30, 0)]), 19, checkpoint), 20);
+            assert_eq!(start(&log_of(&[]), "+29", checkpoint), 30);
+            assert_eq!(start(&log_of(&[(20, 30, 0)]), "+19", checkpoint), 20);
         }
-        assert_eq!(start(&log_of(&[]), 33, None), 30);
-        assert_eq!(start(&log_of(&[(20, 30, 0)]), 23, None), 20);
-        assert_eq!(start(&log_of(&[(1, 30, 0)]), 0, None), 1);
-        for first in [28, 29] {
+        assert_eq!(start(&log_of(&[]), "+33", None), 30);
+        assert_eq!(start(&log_of(&[(20, 30, 0)]), "+23", None), 20);
+        assert_eq!(start(&log_of(&[(1, 30, 0)]), "+0", None), 1);
+        assert_eq!(start(&log_of(&[]), "+29", Some(29)), 30);
+        for first in ["+28", "29"] {
             assert_eq!(
                 start(&log_of(&[]), first, Some(29)),
                 29,
@@ -262,9 +252,9 @@ mod tests {
     #[test]
     fn trimmed_epochs_move_the_start_past_no_copy() {
         let mut log = log_of(&[(0, 10, 0)]);
-        assert_eq!(start(&log, 29, None), 0);
+        assert_eq!(start(&log, "+29", None), 0);
         change(&mut log, 0, State::DeleteStarted);
-        assert_eq!(start(&log, 29, None), 30);
+        assert_eq!(start(&log, "+29", None), 30);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use trialog_core::log::format::checkpoint::{
-    CLEAN_SHUTDOWN, LEADER_EPOCHS, PARTITION_METADATA, encode_epochs, encode_partition_metadata,
+    CLEAN_SHUTDOWN, LEADER_EPOCHS, PARTITION_METADATA, encode_partition_metadata,
 };
 use trialog_core::log::format::names::{
     LOG, METADATA_LOG, PRODUCER_SNAPSHOT, STRAY_SUFFIX, file_name, parse_log_name, tagged_name,
@@ -156,7 +156,7 @@ fn stage(root: &Path, log: &Damaged, live: &Path, staging: &Path) -> io::Result<
     }
     for (name, content) in [
         (PARTITION_METADATA, encode_partition_metadata(topic_id)),
-        (LEADER_EPOCHS, encode_epochs(salvage.epochs.entries())),
+        (LEADER_EPOCHS, salvage.epochs.encode()),
         (truncation::FILE, salvage.truncation.encode().into()),
     ] {
         write(root, &staging.join(name), &content)?;

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 use trialog_core::log::Epochs;
-use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS, decode_epochs};
+use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
 use trialog_core::log::format::frontier::LogKey;
 use trialog_core::log::format::gaps;
 use trialog_core::log::format::index::relative;
@@ -234,10 +234,8 @@ impl Input<'_> {
 
     fn listed_epochs(&self) -> Epochs {
         let file = files::read(&self.log.path.join(LEADER_EPOCHS)).ok();
-        Epochs::from_entries(
-            file.and_then(|file| decode_epochs(&file))
-                .unwrap_or_default(),
-        )
+        file.and_then(|file| Epochs::decode(&file))
+            .unwrap_or_default()
     }
 
     fn remote_history(&self) -> RemoteHistory {

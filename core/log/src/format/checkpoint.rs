@@ -208,11 +208,31 @@ fn lines(file: &[u8]) -> Option<Vec<&str>> {
 
 /// A `leader-epoch-checkpoint`: version 0, count, one `epoch offset` a line.
 pub fn encode_epochs(entries: &[(LeaderEpoch, Offset)]) -> Vec<u8> {
+    encode_trimmed_epochs(entries, None)
+}
+
+/// The same, with a plus sign before the offset of the last deleted record. `4 +29` says that the
+/// log starts at 30, while `4 29` may also be the oldest record that a recovery has read. Kafka and
+/// earlier releases read both as 29.
+pub fn encode_trimmed_epochs(
+    entries: &[(LeaderEpoch, Offset)],
+    last_deleted: Option<Offset>,
+) -> Vec<u8> {
     let mut text = format!("0\n{}\n", entries.len());
     for (epoch, offset) in entries {
-        let _ = writeln!(text, "{epoch} {offset}");
+        let sign = if last_deleted == Some(*offset) {
+            "+"
+        } else {
+            ""
+        };
+        let _ = writeln!(text, "{epoch} {sign}{offset}");
     }
     text.into_bytes()
+}
+
+/// Whether the first entry of a `leader-epoch-checkpoint` is the last deleted record.
+pub fn are_epochs_trimmed(file: &[u8]) -> bool {
+    lines(file).is_some_and(|lines| lines.first().is_some_and(|line| line.contains(" +")))
 }
 
 /// Reads a `leader-epoch-checkpoint`; `None` if it is damaged.

@@ -7,7 +7,6 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::epochs::Epochs;
 use super::offsets::DurableStart;
-use crate::format::checkpoint;
 
 #[derive(Clone, Debug, Default)]
 pub struct EpochCache {
@@ -35,7 +34,7 @@ impl Deref for EpochCache {
 impl EpochCache {
     /// A corrupt file counts as empty: recovery learns the epochs that it needs from the batches.
     pub fn load(&mut self, file: &[u8]) {
-        self.epochs = Epochs::from_entries(checkpoint::decode_epochs(file).unwrap_or_default());
+        self.epochs = Epochs::decode(file).unwrap_or_default();
     }
 
     /// Call after [`EpochCache::load`] if the checkpoint has no start offset for the log.
@@ -102,10 +101,7 @@ impl EpochCache {
             return None;
         }
         self.writing = true;
-        Some((
-            self.version,
-            checkpoint::encode_epochs(&self.epochs.stored_entries()).into(),
-        ))
+        Some((self.version, self.epochs.encode().into()))
     }
 
     /// `synced` is the version on disk, or `None` if the write failed.

@@ -2,6 +2,8 @@
 
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
+use crate::format::checkpoint;
+
 /// Epochs and their start offsets; both strictly grow (starts may repeat only while an epoch is empty and the last).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epochs {
@@ -26,11 +28,21 @@ impl Epochs {
         &self.entries
     }
 
-    /// The entries of the checkpoint file, which begin with the last deleted record. Each reader
-    /// of the file trims them to the log start.
-    pub fn stored_entries(&self) -> Vec<(LeaderEpoch, Offset)> {
+    /// Reads a `leader-epoch-checkpoint`; `None` if it is damaged.
+    pub fn decode(file: &[u8]) -> Option<Epochs> {
+        let mut epochs = Epochs::from_entries(checkpoint::decode_epochs(file)?);
+        if checkpoint::are_epochs_trimmed(file) {
+            epochs.last_deleted = epochs.entries.first().copied();
+        }
+        Some(epochs)
+    }
+
+    /// The checkpoint file, which begins with the last deleted record. Each reader of the file
+    /// trims it to the log start.
+    pub fn encode(&self) -> Vec<u8> {
         let entries = self.last_deleted.iter().chain(&self.entries);
-        Epochs::from_entries(entries.copied()).entries
+        let entries = Epochs::from_entries(entries.copied()).entries;
+        checkpoint::encode_trimmed_epochs(&entries, self.last_deleted.map(|last| last.1))
     }
 
     /// The epoch of the record before `start`, if that is the last deleted one.
@@ -123,18 +135,18 @@ impl Epochs {
         self.entries.len() != before || forgotten.is_some()
     }
 
-    /// The log begins at `start` now. True if that changed the [stored](Self::stored_entries) entries.
+    /// The log begins at `start` now. True if that changed the [file](Self::encode).
     pub fn truncate_start(&mut self, start: Offset) -> bool {
         if self.entries.first().is_none_or(|first| first.1 >= start) {
             return false;
         }
-        let stored = self.stored_entries();
+        let stored = self.encode();
         let last = Offset(start.0 - 1);
         self.last_deleted = Some((self.at(last), last));
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         self.entries.drain(..after - 1);
         self.entries[0].1 = start;
-        self.stored_entries() != stored
+        self.encode() != stored
     }
 }
 
@@ -203,10 +215,19 @@ mod tests {
     }
 
     #[test]
+    fn the_file_shows_that_the_first_record_is_deleted() {
+        let mut known = epochs(&[(0, 0), (2, 5)]);
+        assert!(known.truncate_start(Offset(1)));
+        assert_eq!(known.encode(), b"0\n2\n0 +0\n2 5\n");
+        let loaded = Epochs::decode(&known.encode()).expect("it is intact");
+        assert_eq!(loaded.encode(), known.encode());
+    }
+
+    #[test]
     fn the_epoch_of_the_last_deleted_record_outlasts_an_election_and_a_restart() {
         let mut known = epochs(&[(2, 10), (4, 20)]);
         assert!(known.truncate_start(Offset(30)) && known.assign(LeaderEpoch(7), Offset(30)));
-        let mut loaded = Epochs::from_entries(known.stored_entries());
+        let mut loaded = Epochs::decode(&known.encode()).expect("it is intact");
         assert!(!loaded.truncate_start(Offset(30)), "the file is up to date");
         assert_eq!(loaded, known);
         assert_eq!(loaded.before_start(Offset(30)), Some(LeaderEpoch(4)));
