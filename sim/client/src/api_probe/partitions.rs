@@ -286,7 +286,18 @@ fn invalid_produce(target: &mut Target<'_>) -> Option<Probe> {
         _ => {
             // The last byte of the value, before the count of headers.
             *batch.iter_mut().nth_back(1)? ^= 1;
-            (1, "a wrong checksum", ErrorCode::CORRUPT_MESSAGE)
+            // The size is checked first (Kafka's `UnifiedLog.analyzeAndValidateRecords`).
+            let limit = target
+                .node
+                .store()
+                .view(replica.log)?
+                .config
+                .max_message_bytes;
+            if batch.len() > limit as usize {
+                (1, "a batch above the limit", ErrorCode::MESSAGE_TOO_LARGE)
+            } else {
+                (1, "a wrong checksum", ErrorCode::CORRUPT_MESSAGE)
+            }
         }
     };
     let partition_data = vec![message!(produce_request::PartitionProduceData {
