@@ -200,7 +200,7 @@ impl Ending {
 }
 
 /// [`PROGRESS_WITHIN`] covers the timeouts that seeds draw. A longer one may have to expire twice.
-fn phase_end(env: &Env, since: u64) -> Obligation {
+pub fn phase_end(env: &Env, since: u64) -> Obligation {
     let twice_beyond = |key, seconds| 2 * env.timeout(key).saturating_sub(seconds * SECOND);
     let group_session = twice_beyond(broker_key::GROUP_CONSUMER_SESSION_TIMEOUT_MS, 6)
         .max(twice_beyond(broker_key::GROUP_MIN_SESSION_TIMEOUT_MS, 6));

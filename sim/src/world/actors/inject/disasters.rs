@@ -23,11 +23,10 @@ use trialog_sim_env::{Actor, Stage, newest};
 use trialog_sim_trace::Injection;
 
 use super::lost_metadata::LostMetadata;
+use crate::world::actors::ending::phase_end;
 use crate::world::actors::tiering::{StoreOperator, Tiering};
 use crate::world::host::{Env, Simulation};
 
-/// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
-const RECOVERS_WITHIN: u64 = 60 * SECOND;
 /// How long followers are watched after every broker serves again, in nanoseconds.
 const WATCH: u64 = 5 * SECOND;
 
@@ -231,14 +230,15 @@ fn recover(
                 env.start(machine);
             }
         }
-        run_nodes(env, &mut watch, RECOVERS_WITHIN, |env| {
+        run_nodes(env, &mut watch, |env| {
             env.machines.iter().all(|machine| {
                 !machine.runs() || machine.serves() && machine.paused_until <= env.now
             })
         });
     }
-    run_nodes(env, &mut watch, WATCH, |_| false);
-    run_nodes(env, &mut watch, RECOVERS_WITHIN, |env| {
+    let until = env.now + WATCH;
+    run_nodes(env, &mut watch, |env| env.now >= until);
+    run_nodes(env, &mut watch, |env| {
         committed
             .keys()
             .all(|key| env.serving_leader(*key).is_some())
@@ -265,10 +265,13 @@ fn recover(
     }
 }
 
-/// Runs the nodes until `done`, for at most `timeout` nanoseconds. Of the main run's checks, only those of a node itself still apply.
-fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&Env) -> bool) {
-    let deadline = env.now + timeout;
-    while env.host.checker.violation().is_none() && env.now < deadline && !done(env) {
+/// Runs the nodes until `done`, or until that is overdue. Of the main run's checks, only those of a node itself still apply.
+fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, done: impl Fn(&Env) -> bool) {
+    let end = phase_end(env, env.now);
+    while env.host.checker.violation().is_none()
+        && env.host.checker.overdue(end).is_none()
+        && !done(env)
+    {
         let Some((at, event)) = env.queue.pop() else {
             return;
         };
