@@ -22,6 +22,8 @@ pub struct Tally {
     first_seed: u64,
     worlds: BTreeMap<World, Counts>,
     causes: BTreeMap<Cause, Failures>,
+    /// How many passed seeds have used each exemption.
+    exemptions: BTreeMap<&'static str, u64>,
     /// The seeds in progress, and when each started.
     running: BTreeMap<(World, u64), Instant>,
     is_finished: bool,
@@ -62,6 +64,7 @@ impl Tally {
                 .map(|world| (*world, Counts::default()))
                 .collect(),
             causes: BTreeMap::new(),
+            exemptions: BTreeMap::new(),
             running: BTreeMap::new(),
             is_finished: false,
         }
@@ -117,7 +120,12 @@ impl Tally {
         let counts = self.worlds.entry(world).or_default();
         counts.thread_time += time;
         match outcome {
-            Outcome::Passed => counts.passed += 1,
+            Outcome::Passed(exemptions) => {
+                counts.passed += 1;
+                for name in exemptions {
+                    *self.exemptions.entry(name).or_default() += 1;
+                }
+            }
             Outcome::Inconclusive => counts.inconclusive += 1,
             Outcome::Failed(_) => counts.violated += 1,
         }
@@ -184,6 +192,13 @@ impl Tally {
             ["WORLD", "PASSED", "INCONCLUSIVE", "VIOLATED", "THREAD S"],
             rows,
         )];
+        if !self.exemptions.is_empty() {
+            let rows = self
+                .exemptions
+                .iter()
+                .map(|(name, seeds)| [name.to_string(), seeds.to_string()]);
+            parts.push(table(["EXEMPTION", "PASSED SEEDS"], rows));
+        }
         for failures in self.causes.values() {
             let violation = failures
                 .shrunk
@@ -232,6 +247,7 @@ impl Tally {
             "running": Vec::from_iter(running),
             "first_seed": self.first_seed,
             "worlds": Vec::from_iter(worlds),
+            "exemptions": self.exemptions,
             "causes": Vec::from_iter(self.causes.values()),
         })
     }
@@ -263,7 +279,12 @@ mod tests {
         for _ in 0..1_060 {
             let (world, seed) = tally.start_seed();
             let ms = if world == World::Cluster { 1_000 } else { 10 };
-            tally.add(world, seed, &Outcome::Passed, Duration::from_millis(ms));
+            tally.add(
+                world,
+                seed,
+                &Outcome::Passed(Vec::new()),
+                Duration::from_millis(ms),
+            );
         }
         assert_eq!(
             tally.progress(),
@@ -276,7 +297,13 @@ mod tests {
         let mut tally = Tally::new(&[World::Single], 7);
         let (world, seed) = tally.start_seed();
         assert_eq!(tally.stuck_seed(Duration::ZERO), Some((world, 7)));
-        tally.add(world, seed, &Outcome::Passed, Duration::ZERO);
+        tally.add(
+            world,
+            seed,
+            &Outcome::Passed(vec!["rollback"]),
+            Duration::ZERO,
+        );
+        assert_eq!(tally.json()["exemptions"], json!({"rollback": 1}));
         assert_eq!(tally.stuck_seed(Duration::ZERO), None);
         assert_eq!(tally.verdict(), Verdict::Inconclusive);
         tally.finish();

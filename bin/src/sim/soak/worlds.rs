@@ -38,7 +38,8 @@ pub enum World {
 }
 
 pub enum Outcome {
-    Passed,
+    /// With the names of the exemptions that the run used.
+    Passed(Vec<&'static str>),
     Inconclusive,
     Failed(Box<FailedRun>),
 }
@@ -95,7 +96,9 @@ impl World {
                 replay,
                 Run::Nodes(Box::new(Failing { plan, report })),
             ),
-            None if report.verdict == Verdict::Passed => Outcome::Passed,
+            None if report.verdict == Verdict::Passed => {
+                Outcome::Passed(report.exemptions.keys().map(|used| used.name()).collect())
+            }
             None => Outcome::Inconclusive,
         })
     }
@@ -166,7 +169,7 @@ fn run_small(world: &'static SmallWorld, seed: u64, mutant: Option<Mutant>) -> O
                 replay,
                 Run::Small(world, Box::new((plan, report))),
             ),
-            None => Outcome::Passed,
+            None => Outcome::Passed(Vec::new()),
         },
         Err(panic) => panicked(panic, replay),
     }
