@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trialog_base::config::tiering::METADATA_TOPIC;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Name, Token};
@@ -18,15 +17,15 @@ use trialog_base::work::{Job, JobResult};
 use trialog_log::{FoundTimestamp, LogView, ReadError, ReadId, ReadOutcome};
 use trialog_log::{Read, Records};
 use trialog_partition::LocalLogs;
-use trialog_producer::{InternalProducer, SendId};
-use trialog_wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
+use trialog_producer::InternalProducer;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 use trialog_wire::{RemoteLogRecord, Str};
 
 use crate::binding::{Access, Marker};
 use crate::catalog::PartitionKey;
 use crate::health::{Health, SentRequest};
 use crate::records::Author;
+use crate::writer::{self, WriteId, Writer};
 
 /// Retries would otherwise flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,7 +35,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub enum Ticket {
     Driver(Token),
     Store(ReadId),
-    Write(SendId),
+    Write(WriteId),
 }
 
 #[derive(Clone, Debug)]
@@ -60,6 +59,7 @@ pub struct Io {
     pub reads: BTreeSet<ReadId>,
     pub results: BTreeMap<Ticket, Completion>,
     pub health: Health,
+    pub writer: Writer,
     /// The segments that readers have failed to load in this run.
     pub unreadable: Vec<(LogId, Uuid)>,
     /// The earliest time that a machine waits for.
@@ -76,6 +76,7 @@ impl Io {
             reads: BTreeSet::new(),
             results: BTreeMap::new(),
             health: Health::default(),
+            writer: Writer::default(),
             unreadable: Vec::new(),
             wake_at: None,
             upload_pace: Pace::default(),
@@ -360,24 +361,6 @@ impl Context<'_, '_, '_> {
 
     /// Writes at least one record to the metadata topic. They count only when they are read back.
     pub fn write(&mut self, shard: usize, records: &[RemoteLogRecord]) -> Ticket {
-        let records = records.iter().map(|record| RecordToWrite {
-            timestamp: self.cx.now.wall.0,
-            value: record.encode_value(0).ok(),
-            ..RecordToWrite::default()
-        });
-        let batch = encode_batch(BatchOptions::default(), &Vec::from_iter(records));
-        let topic = self
-            .logs
-            .image
-            .topics
-            .id(METADATA_TOPIC)
-            .unwrap_or_default();
-        Ticket::Write(self.producer.send(
-            self.cx,
-            self.logs,
-            Component::Remote,
-            (topic, PartitionIndex(shard as i32)),
-            batch,
-        ))
+        Ticket::Write(writer::write(self, shard, records))
     }
 }

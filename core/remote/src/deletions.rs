@@ -106,7 +106,8 @@ impl Deletions {
         remote: &RemoteLog,
         obsolete: &[Uuid],
     ) {
-        if !obsolete.is_empty() {
+        // The next check finds the same segments.
+        if !obsolete.is_empty() && !ctx.io.writer.has_backlog(remote.shard) {
             let author = ctx.author(&remote.topic, key);
             ctx.write(
                 remote.shard,

@@ -21,6 +21,7 @@ trialog_base::mutants! {
     FinishUploadsInAnyOrder = 525,
     RestoreWithoutFindingCopies = 529,
     TrustNewLeadersHighWatermark = 554,
+    FloodRemoteMetadata = 582,
 }
 
 trialog_base::marks! {

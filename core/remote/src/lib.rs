@@ -40,6 +40,7 @@ mod storage;
 mod transfer;
 mod uploads;
 mod verification;
+mod writer;
 
 pub use binding::{BindingReport, ObservedClaim, Obstacle, RebindMode, RebindRequest, Sample};
 pub use health::StoreGauges;

@@ -273,9 +273,10 @@ impl RemoteStorage {
                     ),
                 );
             }
-            self.io
-                .results
-                .insert(Ticket::Write(id), Completion::Written(outcome.is_ok()));
+            for write in self.io.writer.on_outcome(id, &outcome) {
+                let result = Completion::Written(outcome.is_ok());
+                self.io.results.insert(Ticket::Write(write), result);
+            }
             self.is_dirty = true;
         }
         let requests = logs.store.remote().take_requests();
@@ -297,6 +298,7 @@ impl RemoteStorage {
             access: None,
         };
         let actions = self.work.run(ctx, requests);
+        crate::writer::flush(ctx);
         let retry_window = 2 * ctx.timeout() + ctx.after_backoff().since(ctx.now());
         ctx.io.health.expire(ctx.cx.now.mono, retry_window);
         let stamps = &self.work.consumer.catalog.stamps;

@@ -4,7 +4,6 @@
 //! Owns the time since which the first segment of each log has been due for deletion.
 
 use std::collections::BTreeMap;
-use trialog_sim_model::exemptions::Exemption;
 
 use trialog_core::coordinator::TraceEvent;
 use trialog_core::group::Groups;
@@ -72,13 +71,7 @@ impl Check for Retention {
 }
 
 impl Expired {
-    fn deletion(
-        &self,
-        machine: MachineId,
-        dir: &str,
-        checks: Checks,
-        model: &mut Model,
-    ) -> Obligation {
+    fn deletion(&self, machine: MachineId, dir: &str, checks: Checks, model: &Model) -> Obligation {
         let mut deletion = Debtor::Cluster
             .owes_since(self.since)
             .within(checks.initial_delay)
@@ -90,15 +83,10 @@ impl Expired {
         // A replica first looks for the segment's copy, and replaces a lost one, which takes
         // commits of the remote metadata.
         if self.base < model.tiers.copied_end(dir) {
-            deletion = deletion.needing_store();
-            let was_overdue = model.overdue(deletion).is_some();
-            deletion = deletion.excused_until(
+            deletion = deletion.needing_store().excused_until(
                 model.tiers.metadata_backlog_at,
-                "a backlog of remote metadata",
+                "a falling backlog of remote metadata",
             );
-            if was_overdue && model.overdue(deletion).is_none() {
-                model.exempt(Exemption::RemoteMetadataBacklog);
-            }
         }
         deletion
     }

@@ -53,6 +53,9 @@ bank! {
     /// A tiered log whose checkpointed start is lost checkpoints a start of 0.
     ForgetLostStart: on 3 [Tiered, Progress]
         missed "each replica must lose its checkpoint and restart twice; the scenario tiered_lost_start_restart covers it",
+    /// Each write of remote metadata gets its own batch, even while earlier ones time out.
+    FloodRemoteMetadata: on 3 [Progress, Tiered, Retained]
+        missed "the followers of that topic must be slower than the retries; a test of the simulator covers it",
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
     /// A broker with tiered storage confirms a log start that only the first segment's name records.

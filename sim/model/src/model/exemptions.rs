@@ -70,8 +70,6 @@ exemptions! {
     ChangedRacks = "changed-racks",
     /// A leader is elected from outside the ISR.
     ElectionOutsideIsr = "election-outside-isr",
-    /// The repair of a remote copy waits for a trailing follower of the remote metadata.
-    RemoteMetadataBacklog = "remote-metadata-backlog",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
 }

@@ -15,7 +15,7 @@ pub struct Tiers {
     pub copied_ends: BTreeMap<String, i64>,
     /// When each node last added a remote block to its cache.
     pub loaded_at: BTreeMap<MachineId, u64>,
-    /// When a follower of `__remote_log_metadata` last fetched a part of a backlog.
+    /// When a follower of `__remote_log_metadata` last reduced its lag.
     pub metadata_backlog_at: u64,
     /// The topics whose tiering properties an operator has changed.
     pub toggled: BTreeSet<String>,

@@ -42,13 +42,13 @@ impl Lags {
         let mut any_trails = false;
         for (follower, (end, leader_end)) in &self.ends {
             let lag = (leader_end - end).max(0).unsigned_abs();
-            if before
-                .get(follower)
-                .is_some_and(|(from, target)| from < end && end < target)
+            if let Some((from, target)) = before.get(follower)
+                && from < end
+                && end < target
             {
                 any_trails = true;
                 self.backlogs.entry(*follower).or_insert(Backlog::new(lag));
-                if Some(follower.0) == remote_metadata {
+                if Some(follower.0) == remote_metadata && leader_end - end < target - from {
                     model.tiers.metadata_backlog_at = model.now;
                 }
             }

@@ -1,5 +1,6 @@
 //! What the ledger excuses, and what it does not.
 
+use trialog_core::config::tiering::METADATA_TOPIC;
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_client::{Line, NetAction};
 use trialog_sim_env::plan::document::{Document, parse_object};
@@ -144,4 +145,47 @@ fn producers_pause_for_followers_that_cannot_keep_up() {
     step_until(&mut world, |env| env.host.clients.is_load_paused);
     step_until(&mut world, |env| env.stage != Stage::Liveness);
     assert!(!world.env.host.clients.is_load_paused);
+}
+
+#[test]
+fn retries_of_remote_metadata_do_not_keep_its_followers_behind() {
+    let uncommitted_with = |mutant: &str| {
+        let plan = r#"{
+            "nodes": 3,
+            "duration": "60s",
+            "mutant": MUTANT,
+            "properties": {
+                "remote.log.storage.system.enable": true,
+                "trialog.remote.url": "s3://simulated",
+                "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
+                "remote.log.manager.task.interval.ms": 500,
+                "replica.fetch.max.bytes": 1
+            },
+            "topics": [{
+                "partitions": 12,
+                "replication_factor": 1,
+                "configs": {"remote.storage.enable": true, "segment.ms": 1, "retention.ms": 8000}
+            }],
+            "clients": {"producers": [{"acks": 1, "interval": "100ms"}]},
+            "faults": []
+        }"#;
+        let mut world = world_of(&plan.replace("MUTANT", mutant));
+        for machine in &mut world.env.machines {
+            machine.pace.sync = 40 * MILLISECOND;
+        }
+        world.run_until(40 * SECOND);
+        let nodes = world
+            .env
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node());
+        let lags = nodes.filter_map(|node| {
+            let mut replicas = node.partitions().iter();
+            let replica = replicas.find(|replica| replica.topic.as_str() == METADATA_TOPIC)?;
+            Some(node.store().view(replica.log)?.end.0 - replica.high_watermark().0)
+        });
+        lags.max().expect("the topic exists")
+    };
+    let lags = ["null", r#""FloodRemoteMetadata""#].map(uncommitted_with);
+    assert!(lags[0] < 100 && lags[1] > 200, "{lags:?}");
 }
