@@ -352,3 +352,18 @@ fn ids_that_are_not_open_break_the_contract() {
     disk.open_roots();
     assert!(disk.submit(write(1, 0, vec![1])).is_err());
 }
+
+#[test]
+fn temporary_damage_concerns_only_its_directory() {
+    let mut disk = Disk::new(2);
+    let dirs = [(0, "a"), (0, "b"), (1, "a")];
+    let name = |text| Name::new(text).expect("a valid name");
+    for (root, dir) in dirs {
+        disk.install(root, Some(&name(dir)), &name("file"), b"data");
+    }
+    let damaged = |disk: &Disk| dirs.map(|(root, dir)| disk.needs_repair_in(root, dir));
+    disk.corrupt_until_repair(0, &["a"], "file", 0);
+    assert_eq!(damaged(&disk), [true, false, false]);
+    disk.repair();
+    assert_eq!(damaged(&disk), [false; 3]);
+}

@@ -129,4 +129,11 @@ impl Disk {
     pub fn needs_repair(&self) -> bool {
         !self.to_repair.is_empty()
     }
+
+    /// The same for the files in one directory of a root.
+    #[must_use]
+    pub fn needs_repair_in(&self, root: usize, dir: &str) -> bool {
+        let dir = self.walk(root, &[dir]);
+        dir.is_some_and(|dir| dir.now.values().any(|inode| self.to_repair.contains(inode)))
+    }
 }

@@ -403,7 +403,7 @@ impl TransactionModel {
         model: &mut Model,
     ) {
         let log = open.name();
-        if open.disk.needs_repair() || model.is_dir_corrupt(machine, &log) {
+        if open.needs_repair() || model.is_dir_corrupt(machine, &log) {
             model.exempt_in_log(Exemption::UnreadableBatches, &log, offsets);
         } else {
             let message = format!(

@@ -14,7 +14,7 @@ use super::replay::{Batch, Replay, Span};
 /// A replica that is open, and not being truncated.
 #[derive(Clone, Copy)]
 pub(super) struct OpenReplica<'a> {
-    pub disk: &'a Disk,
+    disk: &'a Disk,
     pub node: &'a Node,
     pub replica: &'a Partition,
     pub view: LogView<'a>,
@@ -57,6 +57,11 @@ impl<'a> OpenReplica<'a> {
     /// The name of its directory.
     pub fn name(&self) -> String {
         format!("{}-{}", self.view.topic, self.view.partition)
+    }
+
+    /// Whether one of its files is corrupt or unreadable until an operator restores it.
+    pub fn needs_repair(&self) -> bool {
+        self.disk.needs_repair_in(self.view.dir, &self.name())
     }
 
     fn aborted(&self, from: i64, below: i64) -> impl Iterator<Item = (i64, i64)> {
@@ -114,7 +119,7 @@ impl ReplicaLog {
         }
         let LogView { start, written, .. } = open.view;
         self.is_complete =
-            !open.disk.needs_repair() && (self.replay.end() == written.0 || written <= start);
+            !open.needs_repair() && (self.replay.end() == written.0 || written <= start);
     }
 
     fn read(
@@ -158,7 +163,7 @@ impl ReplicaLog {
             return Some(exempt);
         }
         // While a file is corrupt, reading it again would not help.
-        if self.is_complete || !open.disk.needs_repair() {
+        if self.is_complete || !open.needs_repair() {
             self.reload(open);
         }
         if self.is_complete {
