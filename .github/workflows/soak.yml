@@ -44,7 +44,7 @@ jobs:
           - cluster
           - roles
           - tiered
-          - storage,quorum,groups
+          - storage,quorum,groups,transactions
         copy: [1, 2]
     env:
       DURATION: ${{ inputs.duration || '4h' }}

@@ -62,6 +62,8 @@ pub enum Command {
     Quorum(small_world::Args),
     /// Run the group coordinator alone, with stale requests and frequent failovers.
     Groups(small_world::Args),
+    /// Run the transaction coordinator alone, with competing producers and frequent failovers.
+    Transactions(small_world::Args),
 }
 
 /// Runs one of them.
@@ -80,6 +82,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Storage(args) => small_world::run(&trialog_sim_storage::WORLD, &args),
         Command::Quorum(args) => small_world::run(&trialog_sim_quorum::WORLD, &args),
         Command::Groups(args) => small_world::run(&trialog_sim_groups::WORLD, &args),
+        Command::Transactions(args) => small_world::run(&trialog_sim_transactions::WORLD, &args),
     };
     outcome.map_err(|Failure { code, message }| Failure {
         code,

@@ -17,6 +17,7 @@ pub const ALL: &[&SmallWorld] = &[
     &trialog_sim_storage::WORLD,
     &trialog_sim_quorum::WORLD,
     &trialog_sim_groups::WORLD,
+    &trialog_sim_transactions::WORLD,
 ];
 
 /// The arguments of a small world's command.

@@ -138,9 +138,12 @@ pub struct Marker {
 /// A decided transaction whose markers must be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    transactional_id: Str,
-    marker: Marker,
-    partitions: BTreeSet<TopicPartition>,
+    /// The owner of the transaction.
+    pub transactional_id: Str,
+    /// What each partition gets.
+    pub marker: Marker,
+    /// The partitions that need the marker.
+    pub partitions: BTreeSet<TopicPartition>,
 }
 
 /// The transactional ids of one partition of `__transaction_state`.
@@ -298,7 +301,7 @@ impl Transactions {
     }
 
     /// All markers of a transaction are committed. Returns its partitions.
-    fn complete(
+    pub fn complete(
         &mut self,
         ctx: &mut TxnContext,
         id: &Str,

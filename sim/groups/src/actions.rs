@@ -1,15 +1,13 @@
 //! The properties that a seed draws, and the actions of members, admins and faults.
 
-use std::time::Duration;
-
-use trialog_core::config::Config;
-use trialog_core::group::Request;
+use trialog_core::group::{Groups, Request, RequestContext};
 use trialog_core::ids::{ProducerId, Uuid};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::message;
+use trialog_sim_harness::coordinator::{Brief, Coordinator};
 use trialog_sim_harness::{Checked, Runtime};
 
-use crate::coordinator::Coordinator;
+use crate::checker::GroupChecker;
 use crate::member::{Member, Protocol, TOPICS};
 
 /// It gets the number of a client.
@@ -29,7 +27,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::delete, 4, 2),
     (World::change_topic, 1, 2),
     (World::fail_over, 2, 2),
-    (World::compact, 1, 2),
+    (|world, _| world.coordinator.compact(), 1, 2),
 ];
 
 const PROPERTIES: [(&str, &[&str]); 8] = [
@@ -55,7 +53,7 @@ const PROPERTIES: [(&str, &[&str]); 8] = [
 
 #[derive(Debug)]
 pub struct World {
-    pub coordinator: Coordinator,
+    pub coordinator: Coordinator<Groups, GroupChecker>,
     members: Vec<Member>,
     protocols: &'static [Protocol],
     /// The requests so far, each with its client and version.
@@ -71,11 +69,8 @@ impl World {
         let members = (0..draws.between(2, 5))
             .map(|_| Member::draw(draws, protocols))
             .collect();
-        let settings = properties.map(|(name, value)| format!("{name}={value}"));
-        runtime.note(format_args!("{}", settings.join(" ")));
-        let config = Config::single(1, &["/d0"], &properties).expect("valid properties");
         World {
-            coordinator: Coordinator::new(runtime, config),
+            coordinator: Coordinator::new(runtime, &properties),
             members,
             protocols,
             sent: Vec::new(),
@@ -84,12 +79,7 @@ impl World {
 
     pub fn start(&mut self) -> Checked {
         self.coordinator.fail_over(0)?;
-        let feature = message!(FeatureLevelRecord {
-            name: "group.version".into(),
-            feature_level: 1
-        });
-        self.coordinator
-            .change_metadata(None, vec![feature.into()])?;
+        self.coordinator.set_feature("group.version", 1)?;
         TOPICS
             .into_iter()
             .try_for_each(|name| self.grow_topic(name))
@@ -100,15 +90,9 @@ impl World {
         let draws = &mut self.coordinator.runtime.draws;
         let (action, client) = (draws.pick(actions), draws.index(self.members.len()));
         action(self, client)?;
-        self.pass_time(100)?;
+        self.coordinator.pass_time(100)?;
         for (client, response) in self.coordinator.take_responses() {
-            if self.draws().one_in(12) {
-                self.coordinator
-                    .runtime
-                    .note(format_args!("  the response to c{client} is lost"));
-            } else {
-                self.members[client].receive(response);
-            }
+            self.members[client].receive(response);
         }
         Ok(())
     }
@@ -117,15 +101,25 @@ impl World {
         &mut self.coordinator.runtime.draws
     }
 
-    fn pass_time(&mut self, max_ms: u64) -> Checked {
-        let time = Duration::from_micros(self.draws().between(1, max_ms * 1_000));
-        self.coordinator
-            .run_until(self.coordinator.runtime.now() + time)
-    }
-
     fn send(&mut self, client: usize, (version, request): (i16, Request)) -> Checked {
         self.sent.push((client, version, request.clone()));
-        self.coordinator.send(client, version, request)
+        self.deliver(client, version, request)
+    }
+
+    fn deliver(&mut self, client: usize, version: i16, request: Request) -> Checked {
+        let runtime = &mut self.coordinator.runtime;
+        runtime.note(format_args!(
+            "c{client} sends v{version} of {}",
+            Brief(&request)
+        ));
+        self.coordinator
+            .send(client, request, |waiter| RequestContext {
+                waiter,
+                version,
+                client_id: format!("c{client}").into(),
+                client_host: "/127.0.0.1".into(),
+                user: "ANONYMOUS".into(),
+            })
     }
 
     fn poll(&mut self, client: usize) -> Checked {
@@ -138,7 +132,7 @@ impl World {
         let max_ms = self
             .draws()
             .pick(&[2_000, 2_000, 5_000, 5_000, 15_000, 100_000]);
-        self.pass_time(max_ms)
+        self.coordinator.pass_time(max_ms)
     }
 
     fn restart(&mut self, client: usize) -> Checked {
@@ -160,7 +154,7 @@ impl World {
     fn repeat_old_request(&mut self, _: usize) -> Checked {
         let recent = self.sent.iter().rev().take(20);
         match self.coordinator.runtime.draws.choose(recent).cloned() {
-            Some((client, version, request)) => self.coordinator.send(client, version, request),
+            Some((client, version, request)) => self.deliver(client, version, request),
             None => Ok(()),
         }
     }
@@ -288,14 +282,5 @@ impl World {
     fn fail_over(&mut self, _: usize) -> Checked {
         let lost = self.draws().pick(&[0, 0, 1, 3]);
         self.coordinator.fail_over(lost)
-    }
-
-    fn compact(&mut self, _: usize) -> Checked {
-        let tail = self.draws().index(6);
-        self.coordinator.runtime.note(format_args!(
-            "the log is compacted, but for its last {tail} batches"
-        ));
-        self.coordinator.log.compact(tail);
-        Ok(())
     }
 }

@@ -6,9 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod actions;
-mod brief;
-mod coordinator;
-mod log;
+mod checker;
 mod member;
 
 use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};

@@ -4,6 +4,7 @@
 //! seed draws numbered actions. Each has its own random stream, so a plan can leave any of them out.
 #![forbid(unsafe_code)]
 
+pub mod coordinator;
 mod plan;
 mod runtime;
 mod shrink;

@@ -45,7 +45,7 @@ fn the_shortest_soak_runs_one_seed_of_each_world() {
 #[test]
 fn the_small_worlds_pass_with_the_same_hash_in_any_batch() {
     let home = Home::new();
-    for world in ["quorum", "groups"] {
+    for world in ["quorum", "groups", "transactions"] {
         let all = home.json(0, &format!("{world} --seeds 1..40"));
         let shard = home.json(0, &format!("{world} --seeds 1..40 --shard 1/20"));
         assert!(
@@ -65,6 +65,7 @@ fn the_small_worlds_find_and_shrink_mutants() {
     for (world, mutant, work) in [
         ("quorum", "FetchWhileTruncating", "steps"),
         ("groups", "GiveBeforeRevoked", "requests"),
+        ("transactions", "AcceptOppositeEndTxn", "requests"),
     ] {
         let found = home.json(
             0,

@@ -35,6 +35,8 @@ pub enum World {
     Quorum,
     /// `sim groups`
     Groups,
+    /// `sim transactions`
+    Transactions,
 }
 
 pub enum Outcome {
@@ -61,7 +63,7 @@ impl World {
         match self {
             World::Cluster => 6,
             World::Single | World::Roles | World::Tiered | World::Storage => 2,
-            World::Quorum | World::Groups => 1,
+            World::Quorum | World::Groups | World::Transactions => 1,
         }
     }
 
@@ -74,6 +76,9 @@ impl World {
             World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
             World::Quorum => return Ok(run_small(&trialog_sim_quorum::WORLD, seed, mutant)),
             World::Groups => return Ok(run_small(&trialog_sim_groups::WORLD, seed, mutant)),
+            World::Transactions => {
+                return Ok(run_small(&trialog_sim_transactions::WORLD, seed, mutant));
+            }
         };
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));
         let source = Source::of_nodes(nodes, Vec::from_iter(overrides), mutant);

@@ -16,7 +16,7 @@ use trialog_sim_model::ledger::{Debtor, Overdue};
 
 use super::history::{Histories, PartitionName};
 use super::replay::{Batch, Marker, Producer};
-use super::state::{self, Shown, State, Status};
+use super::state::{self, Expiry, Shown, State, Status};
 
 /// Wall clocks count whole milliseconds.
 const ROUNDING_MS: i64 = 2;
@@ -138,23 +138,14 @@ impl TransactionalId {
         let (Some(entry), Some(before)) = (self.entries.last(), self.latest()) else {
             return Ok(());
         };
-        let (since_ms, limit_ms, interval_ms) = match before.status {
-            Status::Prepare(commit) => {
-                return check_markers(entry, before, commit, next, cx.histories);
-            }
-            Status::Ongoing => (
-                before.start_ms,
-                i64::from(before.timeout_ms),
-                cx.config
-                    .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
-            ),
-            Status::Empty | Status::Complete(_) => (
-                before.update_ms,
-                cx.config.transactional_id_expiration_ms(),
-                cx.config
-                    .transaction_remove_expired_transaction_cleanup_interval_ms(),
-            ),
-        };
+        if let Status::Prepare(commit) = before.status {
+            return check_markers(entry, before, commit, next, cx.histories);
+        }
+        let Expiry {
+            since_ms,
+            limit_ms,
+            interval_ms,
+        } = before.expiry(cx.config);
         let age_ms = now_ms - since_ms;
         let has_one_clock =
             self.deadline_epoch == next.leader_epoch && model.clocks.jumps().is_empty();

@@ -8,6 +8,7 @@ mod history;
 mod replay;
 mod replica;
 mod responses;
+mod standalone;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ pub use replay::AbortedTransaction;
 use replay::Batch;
 use replica::{Difference, OpenReplica, ReplicaLog, Rule};
 use responses::{APIS, Exchange, InFlight};
+pub use standalone::Standalone;
 
 /// The checker of transaction coordinators, markers and transactional replicas.
 #[derive(Clone, Debug, Default)]

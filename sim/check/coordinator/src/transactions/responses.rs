@@ -126,7 +126,7 @@ fn producer_error(state: &State, (id, epoch): Producer) -> Option<ErrorCode> {
 }
 
 /// Whether adding or verifying `partition` can end with `error` in `state`.
-fn explains_add(
+pub(super) fn explains_add(
     state: Option<&State>,
     producer: Producer,
     partition: &PartitionName,
@@ -171,6 +171,57 @@ fn end_error(
         _ if bumps_epoch && !is_retry => commit.then_some(ErrorCode::INVALID_TXN_STATE),
         status => (status != Status::Complete(commit)).then_some(ErrorCode::INVALID_TXN_STATE),
     }
+}
+
+/// Whether EndTxn can end with `error` and the next producer `granted` in `state`.
+pub(super) fn explains_end(
+    state: Option<&State>,
+    producer: Producer,
+    commit: bool,
+    bumps_epoch: bool,
+    (error, granted): (ErrorCode, Producer),
+) -> bool {
+    if error != ErrorCode::NONE {
+        return end_error(state, producer, commit, bumps_epoch) == Some(error);
+    }
+    let Some(state) = state.filter(|state| state.status.decision() == Some(commit)) else {
+        return false;
+    };
+    if !bumps_epoch {
+        return state.producer == producer;
+    }
+    let has_no_next_epoch = state.producer == producer && producer.1 > LAST_EPOCH;
+    (state.follows(producer) || has_no_next_epoch)
+        && granted == state.successor()
+        && granted.1 <= LAST_EPOCH
+}
+
+/// Whether InitProducerId from `expected` can fail with `error` in `state`.
+pub(super) fn explains_init_error(
+    state: Option<&State>,
+    expected: Option<Producer>,
+    error: ErrorCode,
+) -> bool {
+    state.is_some_and(|state| match error {
+        ErrorCode::CONCURRENT_TRANSACTIONS => state.status.is_ending(),
+        ErrorCode::PRODUCER_FENCED => expected.is_some_and(|expected| expected != state.producer),
+        _ => false,
+    })
+}
+
+/// Whether one of the changes between `states` is that of a successful InitProducerId.
+pub(super) fn explains_grant(
+    states: &[Option<&State>],
+    expected: Option<Producer>,
+    granted: Producer,
+    timeout_ms: i32,
+) -> bool {
+    let is_granted = |next: &State| {
+        (next.status, next.producer, next.timeout_ms) == (Status::Empty, granted, timeout_ms)
+    };
+    states
+        .windows(2)
+        .any(|change| change[1].is_some_and(is_granted) && may_init(change[0], expected, granted))
 }
 
 /// Whether InitProducerId from `expected` may change `before` into a state with `granted` (KIP-360).
@@ -312,26 +363,13 @@ impl Exchange<'_> {
             return Some(format!("{wrong_timeout} for a timeout of {timeout_ms} ms"));
         }
         if response.error_code != ErrorCode::NONE {
-            let explains = |state: Option<&State>, error| {
-                state.is_some_and(|state| match error {
-                    ErrorCode::CONCURRENT_TRANSACTIONS => state.status.is_ending(),
-                    ErrorCode::PRODUCER_FENCED => {
-                        expected.is_some_and(|expected| expected != state.producer)
-                    }
-                    _ => false,
-                })
-            };
+            let explains =
+                |state: Option<&State>, error| explains_init_error(state, expected, error);
             return self.require(&id, response.error_code, explains, || {
                 format!("producer {expected:?}")
             });
         }
-        let is_written = self.states(&id).windows(2).any(|change| {
-            let is_granted = |next: &State| {
-                (next.status, next.producer, next.timeout_ms)
-                    == (Status::Empty, granted, timeout_ms)
-            };
-            change[1].is_some_and(is_granted) && may_init(change[0], expected, granted)
-        });
+        let is_written = explains_grant(&self.states(&id), expected, granted, timeout_ms);
         (!is_written).then(|| {
             self.contradiction(
                 &id,
@@ -416,19 +454,8 @@ impl Exchange<'_> {
         );
         let bumps_epoch = self.request.version >= END_BUMPS_EPOCH_SINCE;
         let granted = (response.producer_id, response.producer_epoch);
-        let is_ended = |state: &State| match bumps_epoch {
-            false => state.producer == producer,
-            true => {
-                let has_no_next_epoch = state.producer == producer && producer.1 > LAST_EPOCH;
-                (state.follows(producer) || has_no_next_epoch)
-                    && granted == state.successor()
-                    && granted.1 <= LAST_EPOCH
-            }
-        };
-        let explains = |state: Option<&State>, error| match error {
-            ErrorCode::NONE => state
-                .is_some_and(|state| state.status.decision() == Some(commit) && is_ended(state)),
-            _ => end_error(state, producer, commit, bumps_epoch) == Some(error),
+        let explains = |state: Option<&State>, error| {
+            explains_end(state, producer, commit, bumps_epoch, (error, granted))
         };
         let kind = if commit { "a commit" } else { "an abort" };
         self.require(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
+use trialog_core::config::Config;
 use trialog_core::wire::{Str, TransactionRecordKey, TransactionRecordValue};
 
 use super::history::PartitionName;
@@ -34,6 +35,14 @@ pub(super) struct State {
     pub update_ms: i64,
     /// The latest request was of transaction version 2.
     pub bumps_epoch: bool,
+}
+
+/// A state ends at the first periodic check that is at least `limit_ms` after `since_ms`.
+pub(super) struct Expiry {
+    pub since_ms: i64,
+    pub limit_ms: i64,
+    /// The time between two checks.
+    pub interval_ms: i64,
 }
 
 /// The statuses by their number in a record, with their names in responses.
@@ -102,6 +111,24 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Option<(Str, Option<St
 }
 
 impl State {
+    /// The timeout of an open transaction, or the expiry of an idle id.
+    pub fn expiry(&self, config: &Config) -> Expiry {
+        assert!(!self.status.is_ending(), "a decision never expires");
+        if self.status == Status::Ongoing {
+            Expiry {
+                since_ms: self.start_ms,
+                limit_ms: self.timeout_ms.into(),
+                interval_ms: config.transaction_abort_timed_out_transaction_cleanup_interval_ms(),
+            }
+        } else {
+            Expiry {
+                since_ms: self.update_ms,
+                limit_ms: config.transactional_id_expiration_ms(),
+                interval_ms: config.transaction_remove_expired_transaction_cleanup_interval_ms(),
+            }
+        }
+    }
+
     /// The producer id and epoch that follow the markers.
     pub fn successor(&self) -> Producer {
         match self.next_id {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+/// Displays a request or a response on one line.
 pub struct Brief<'a>(pub &'a dyn fmt::Debug);
 
 impl fmt::Display for Brief<'_> {

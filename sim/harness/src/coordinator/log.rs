@@ -1,9 +1,8 @@
-//! One partition of `__consumer_offsets`, in memory.
+//! One partition of a coordinator's topic, in memory.
 
 use std::collections::BTreeSet;
 
-use trialog_core::coordinator::Record;
-use trialog_core::group::Groups;
+use trialog_core::coordinator::{Machine, Record};
 use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 
 #[derive(Debug)]
@@ -13,14 +12,16 @@ pub enum Batch {
 }
 
 impl Batch {
-    pub fn replay(&self, groups: &mut Groups) {
+    pub fn replay(&self, machine: &mut impl Machine) {
         match self {
             Batch::Records(records, producer) => {
                 for record in records {
-                    groups.replay(record, *producer).expect("a readable record");
+                    machine
+                        .replay(record, *producer)
+                        .expect("a readable record");
                 }
             }
-            Batch::Marker { producer, commit } => groups.end_transaction(*producer, *commit),
+            Batch::Marker { producer, commit } => machine.end_transaction(*producer, *commit),
         }
     }
 }
@@ -71,12 +72,12 @@ impl Log {
         }
     }
 
-    pub fn load(&self) -> Groups {
-        let mut groups = Groups::default();
+    pub fn load<M: Machine>(&self) -> M {
+        let mut machine = M::default();
         for (batch, ..) in &self.batches {
-            batch.replay(&mut groups);
+            batch.replay(&mut machine);
         }
-        groups
+        machine
     }
 
     fn before_tail(&self, batches: usize) -> usize {

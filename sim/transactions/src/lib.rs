@@ -1,0 +1,40 @@
+//! The transactions world: the state machine of the transaction coordinator alone, on a log that
+//! loses its tail and is compacted.
+//!
+//! Producers of both protocols share transactional ids, exhaust their epochs, lose responses, and
+//! send stale requests. Markers are not written: the world only reports them as committed.
+#![forbid(unsafe_code)]
+
+mod actions;
+mod checker;
+mod client;
+
+use trialog_sim_harness::{Checked, Detail, Plan, Report, Runtime, SmallWorld, enabled_actions};
+
+use actions::World;
+
+/// The entry points of this world.
+pub static WORLD: SmallWorld = SmallWorld {
+    name: "transactions",
+    run: |plan| run(plan, None).0,
+    explain: |plan, _, detail| run(plan, Some(detail)).1,
+};
+
+/// The number of actions in a run.
+const ACTIONS: u16 = 400;
+
+fn run(plan: &Plan, detail: Option<Detail>) -> (Report, Vec<String>) {
+    let mut world = World::new(Runtime::new(plan, detail));
+    let outcome = run_actions(&mut world, plan);
+    world.coordinator.finish(outcome)
+}
+
+fn run_actions(world: &mut World, plan: &Plan) -> Checked {
+    let actions = enabled_actions(plan.seed, actions::TABLE);
+    world.start()?;
+    for stream in plan.streams(ACTIONS) {
+        world.coordinator.runtime.begin_action(stream);
+        world.act(&actions)?;
+    }
+    world.coordinator.fail_over(0)
+}
