@@ -11,40 +11,40 @@ bank! {
     KeepRefusedState: on 1 [GroupModel, Late, Replay, CommittedOffset, GroupOwner, GroupFenced, TransactionModel],
 
     /// A coordinator deletes group state without writing a tombstone, so the log still has it.
-    ForgetTombstone: on 1 [GroupModel, Replay],
+    ForgetTombstone: on groups [GroupModel, Replay],
 
     /// A former member can still commit offsets.
-    AcceptCommitOfFormerMember: on 1 [GroupModel, CommittedOffset],
+    AcceptCommitOfFormerMember: on groups [GroupModel],
 
     /// Offsets expire while the group that needs them rebalances. (KAFKA-13636.)
-    ExpireWhileRebalancing: on 1 [GroupModel, CommittedOffset],
+    ExpireWhileRebalancing: on groups [GroupModel],
 
     /// A heartbeat does not keep a member in its group.
-    IgnoreHeartbeat: on 1 [GroupModel, Late, GroupOwner, Progress],
+    IgnoreHeartbeat: on groups [GroupModel, Late],
 
     /// A member that stops heartbeating stays in its group for ever, and its partitions are not consumed.
-    KeepSilentMember: on 1 [GroupModel, Progress],
+    KeepSilentMember: on groups [GroupModel],
 
     /// A coordinator does not start the session timeouts of the members that it loads from the log.
-    ForgetMembersAtLoad: on 1 [GroupModel, Late, Progress],
+    ForgetMembersAtLoad: on groups [GroupModel, Late],
 
     /// A generation starts without the members that have not rejoined yet, which still consume their old partitions.
-    BeginWithoutOthers: on 1 [GroupModel, GroupOwner],
+    BeginWithoutOthers: on groups [GroupModel],
 
     /// A member to which the group leader assigns nothing receives its previous assignment again.
-    KeepFormerShare: on 1 [GroupModel, GroupOwner],
+    KeepFormerShare: on groups [GroupModel],
 
     /// The generation id is reset when a coordinator loads a group.
-    CountGenerationsAnew: on 1 [GroupModel, GroupOwner, CommittedOffset],
+    CountGenerationsAnew: on groups [GroupModel],
 
     /// The new member id of a static member is not written, so the next coordinator fences the member. (KAFKA-10284.)
-    ForgetReplacement: on 1 [GroupModel, GroupFenced, Replay],
+    ForgetReplacement: on groups [GroupModel, Replay],
 
     /// A partition is assigned to another member before its owner has revoked it. (KAFKA-16147.)
-    GiveBeforeRevoked: on 1 [GroupModel, GroupOwner],
+    GiveBeforeRevoked: on groups [GroupModel],
 
     /// The partitions of a member that has left are not reassigned.
-    LeaveShareOfGone: on 1 [GroupModel, Progress],
+    LeaveShareOfGone: on groups [GroupModel],
 
     /// A commit releases only the first of the responses that wait for it. The others wait for a later commit, which may never come.
     AnswerOneAtATime: on 1 [GroupModel, Late, Progress],
@@ -56,7 +56,7 @@ bank! {
 
     /// The offsets of an empty group expire by their commit time, not by the time at which the last member left. (KIP-211.) A member that
     /// returns after a short while finds no offset.
-    ExpireFromLastCommit: on 1 [GroupModel, CommittedOffset],
+    ExpireFromLastCommit: on groups [GroupModel],
 
     /// A response waits for replication without a timeout. OffsetCommit hangs while a follower is unreachable.
     NeverTimeOutGroupWrites: on 3 [Late],
@@ -71,46 +71,46 @@ bank! {
     OmitCoordinatorMessage: on 1 [Protocol],
 
     /// A member that heartbeats but never sends SyncGroup stays in its group.
-    SkipSyncTimeout: on 1 [GroupModel],
+    SkipSyncTimeout: on groups [GroupModel],
 
     /// A follower that repeats its JoinGroup unchanged causes a rebalance.
-    RebalanceOnRepeatedJoin: on 1 [GroupModel],
+    RebalanceOnRepeatedJoin: on groups [GroupModel],
 
     /// A classic group ignores `group.max.size`.
-    ExceedGroupMaxSize: on 1 [GroupModel],
+    ExceedGroupMaxSize: on groups [GroupModel],
 
     /// SyncGroup accepts any generation.
-    AcceptStaleSync: on 1 [GroupModel],
+    AcceptStaleSync: on groups [GroupModel],
 
     /// A member that heartbeats but never revokes a partition stays in its group.
-    SkipRevocationTimeout: on 1 [GroupModel],
+    SkipRevocationTimeout: on groups [GroupModel],
 
     /// The uniform assignor ignores the previous assignment, and moves partitions without need.
-    AssignFromScratch: on 1 [GroupModel],
+    AssignFromScratch: on groups [GroupModel],
 
     /// OffsetCommit accepts any member epoch, for any partition.
-    AcceptStaleMemberEpoch: on 1 [GroupModel],
+    AcceptStaleMemberEpoch: on groups [GroupModel],
 
     /// A committed offset loses its leader epoch.
-    DropOffsetLeaderEpoch: on 1 [GroupModel],
+    DropOffsetLeaderEpoch: on groups [GroupModel],
 
     /// OffsetDelete removes offsets of a topic that the group is subscribed to.
-    DeleteSubscribedOffsets: on 1 [GroupModel],
+    DeleteSubscribedOffsets: on groups [GroupModel],
 
     /// TxnOffsetCommit accepts an earlier generation, so a consumer that has lost its partitions commits them. (KIP-447.)
-    AcceptFencedTransactionalCommit: on 1 [GroupModel],
+    AcceptFencedTransactionalCommit: on groups [GroupModel],
 
     /// OffsetDelete ignores the offset of an open transaction, which appears when that commits.
-    KeepDeletedPendingOffset: on 1 [GroupModel],
+    KeepDeletedPendingOffset: on groups [GroupModel],
 
     /// OffsetCommit accepts the member epoch before the one in which the member got the partition. (KIP-1251.)
-    AcceptCommitBeforeOwnership: on 1 [GroupModel],
+    AcceptCommitBeforeOwnership: on groups [GroupModel],
 
     /// A heartbeat that omits the member's rack clears it.
-    ForgetMemberRack: on 1 [GroupModel],
+    ForgetMemberRack: on groups [GroupModel],
 
     /// The record of an empty group lacks the time at which it became empty, so its offsets expire early after a failover.
-    ForgetEmptySince: on 1 [GroupModel],
+    ForgetEmptySince: on groups [GroupModel],
 
     /// An OffsetFetch for several groups applies `require_stable` only to the first.
     IgnoreBatchedRequireStable: on 1 [GroupModel],

@@ -19,37 +19,37 @@ bank! {
 
     /// After a snapshot, the metadata log is deleted up to the high watermark instead of the snapshot's end. After a restart the topics created
     /// in between are missing, or the node cannot start.
-    DeleteBehindSnapshot: on 1 [NodeInvariant, Replay],
+    DeleteBehindSnapshot: on quorum [NodeInvariant, Replay],
 
     /// Replay of the metadata log starts one offset after the snapshot's end, and skips a batch of one record there. A deleted topic returns,
     /// or a property has its old value.
-    SkipRecordBehindSnapshot: on 1 [Replay],
+    SkipRecordBehindSnapshot: on quorum [Replay, VoterSet],
 
     /// A controller votes for every candidate whose log is long enough, even for a second one in the same epoch. (Redpanda 9ff1818afd.) If both
     /// get their votes before they learn of each other, two controllers are active and their logs diverge.
-    VoteTwice: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Fencing],
+    VoteTwice: on quorum [LeaderEpoch, InconsistentOffset, Lost, Replay, Fencing, Unsynced],
 
     /// A controller votes for a candidate whose log is behind its own. The next leader lacks committed records.
-    VoteForShorterLog: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+    VoteForShorterLog: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant],
 
     /// A candidate does not increment its epoch. (KAFKA-10527.) One epoch has two leaders.
-    StandInSameEpoch: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress, Fencing],
+    StandInSameEpoch: on quorum [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress, Fencing],
 
     /// A follower of the metadata log fetches again before it has synced, so the leader counts records that a power loss can remove.
     /// (KAFKA-10533.)
-    FetchBeforeSync: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+    FetchBeforeSync: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant, Unsynced],
 
     /// The quorum leader counts its own written offset instead of its synced one. A committed record is lost if the leader loses power and the
     /// next leader is elected without the one follower that has it.
-    CountOwnUnsynced: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+    CountOwnUnsynced: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant, Unsynced],
 
     /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader can still
     /// replace them, until a majority also has the first record of the new epoch.
-    CommitEarlierEpoch: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
+    CommitEarlierEpoch: on quorum [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
 
     /// A controller handles requests as soon as it is elected, before it has replayed its predecessors' records. (KAFKA-17333.) It creates a
     /// topic that exists, or does not find one.
-    DecideBeforeReplay: on 3 [Replay, NodeInvariant, Protocol],
+    DecideBeforeReplay: on quorum [Replay, NodeInvariant],
 
     /// A controller rejects a request without confirming that it is still the active one, as Apache Kafka's does. An isolated controller then
     /// reports an existing topic as unknown, or a deleted one as existing.
@@ -58,10 +58,10 @@ bank! {
 
     /// A follower of the metadata log treats every fetched record as committed. The next leader may replace such a record, if no other voter
     /// had it when the old leader died.
-    ReplayUncommitted: on 3 [InconsistentOffset, Replay, NodeInvariant],
+    ReplayUncommitted: on quorum [InconsistentOffset, Replay, NodeInvariant],
 
     /// A controller whose log diverges from the leader's fetches again without truncating, and never catches up.
-    KeepDivergingTail: on 3 [Progress],
+    KeepDivergingTail: on quorum [Progress],
 
     /// A follower that finds a leader again during a slow truncation fetches from its old log end. It
     /// then takes the end of that truncation for the end of the next one.
@@ -72,52 +72,52 @@ bank! {
     FetchAfterForgottenVote: on quorum [Lost],
 
     /// A controller whose log ends below the leader's log start offset does not fetch the leader's snapshot, and never catches up.
-    PassOverSnapshot: on 3 [Progress],
+    PassOverSnapshot: on quorum [Progress],
 
     /// A controller sends its vote before `quorum-state` is synced. (TigerBeetle 8df8ffe7a.) After a power cut it can vote again in that epoch.
     VoteBeforeSaved: on 3 [Unsynced],
 
     /// A follower that loses its leader starts a new epoch without a pre-vote, and deposes a healthy leader. (KIP-996.)
-    SkipPreVote: on 3 [Election],
+    SkipPreVote: on quorum [Election],
 
     /// A follower grants pre-votes while its fetches succeed, so one voter with a bad link forces elections. (KIP-996.)
-    GrantPreVoteDespiteLeader: on 3 [Election],
+    GrantPreVoteDespiteLeader: on quorum [Election],
 
     /// The quorum leader does not count fetches that bring no progress, and resigns whenever the metadata log is idle.
-    ResignDespiteFetches: on 3 [Election],
+    ResignDespiteFetches: on quorum [Election],
 
     /// A new leader changes the voters before a record of its epoch is committed. (Ongaro, 2015.) Its predecessor's uncommitted set
     /// differs from its own by two voters, so their majorities need not overlap.
-    ChangeVotersBeforeEpochCommit: on 3 [VoterSet],
+    ChangeVotersBeforeEpochCommit: on quorum [VoterSet],
 
     /// A leader changes the voters again before the previous change is committed. (Redpanda b1e1e0298b.) If it adds 4 and 5 to 1, 2
     /// and 3, it commits with the new voters while 2 and 3 elect another leader.
-    OverlapVoterChanges: on 3 [VoterSet],
+    OverlapVoterChanges: on quorum [VoterSet],
 
     /// A leader counts a new voter set only once it is committed, while its followers elect by it from the append.
-    CountVotersFromCommit: on 3 [Unsynced],
+    CountVotersFromCommit: on quorum [Unsynced, Progress],
 
     /// A follower keeps a voter set whose record it has truncated, and counts its votes by that set.
-    KeepTruncatedVoters: on 3 [VoterSet, Election, NodeInvariant],
+    KeepTruncatedVoters: on quorum [VoterSet, Election, NodeInvariant],
 
     /// A snapshot holds the latest voter set instead of the one at its offset, so no truncation can undo that set after a restart.
-    SnapshotLatestVoters: on 3 [VoterSet],
+    SnapshotLatestVoters: on quorum [VoterSet],
 
     /// A leader that has removed itself counts its own log towards the majority. The remaining voters can lose what it commits.
-    CountRemovedLeader: on 3 [Unsynced],
+    CountRemovedLeader: on quorum [Unsynced],
 
     /// A voter rejects candidates and leaders that its log does not list. It was away when they were added, and never catches up.
     RejectUnknownLeader: on 3 [Election, Progress],
 
     /// A node with a new disk votes and counts as the voter that had its old disk, whose votes and records it has lost.
-    IgnoreVoterDirectory: on 3 [Unsynced, Election, Progress],
+    IgnoreVoterDirectory: on quorum [Unsynced, Election, Progress],
 
     /// A static voter with a new disk votes before it has caught up, as Kafka's does. It elects a voter that lacks the records which its
     /// old disk helped to commit.
     VoteWithBlankDisk: on 3 [Election, Lost, InconsistentOffset],
 
     /// A voter without `quorum-state` votes only after it has caught up with a leader. Once a majority has lost the file, there is none.
-    AwaitLeaderWithoutState: on 3 [Progress, Election],
+    AwaitLeaderWithoutState: on quorum [Progress, Election],
 
     /// A voter without `quorum-state` votes as if it had never voted, as Kafka's does. It can vote twice in an epoch, and after a restore
     /// it elects a voter that lacks committed records.

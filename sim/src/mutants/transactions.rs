@@ -2,7 +2,7 @@
 
 bank! {
     /// EndTxn of transaction version 2 keeps the producer epoch, so a late request acts on the next transaction. (KIP-890, part 2.)
-    KeepEpochAcrossTransactions: on 1 [Atomicity, ExactlyOnce, Protocol, TransactionModel],
+    KeepEpochAcrossTransactions: on transactions [TransactionModel],
 
     /// A leader appends the first write of a transaction without verifying it with the coordinator. A write that arrives after the abort opens
     /// a transaction that hangs, or joins the next one. (KIP-890, part 1.)
@@ -13,7 +13,7 @@ bank! {
 
     /// The coordinator aborts a transaction without fencing its producer, which continues and commits the remaining writes. (KAFKA-5231,
     /// KAFKA-6119.)
-    AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol, TransactionModel],
+    AbortWithoutEpochBump: on transactions [TransactionModel],
 
     /// A producer expires by the time of its last data batch, although a marker came later. (KAFKA-9144.)
     ExpireProducerDespiteMarker: on 1 [Fencing],
@@ -37,22 +37,22 @@ bank! {
     RejectRetriedBatch: on 1 [Protocol, Duplicate, Order, RefusedRead],
 
     /// The coordinator does not write the record that opens a transaction, so its successor never ends it. (Redpanda 1a301657fd.)
-    KeepTransactionStartInMemory: on 1 [Atomicity, ExactlyOnce, Progress, Protocol, TransactionModel],
+    KeepTransactionStartInMemory: on transactions [TransactionModel],
 
     /// A transactional offset replaces a plain one that was written after it. The next coordinator loads the other. (KAFKA-14505.)
-    PreferTransactionalOffset: on 1 [GroupModel, Replay],
+    PreferTransactionalOffset: on groups [GroupModel, Replay],
 
     /// Markers are sent before the decision is committed. The next coordinator lacks the decision, and aborts the other partitions.
     ActBeforeCommit: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// A new coordinator does not send the markers of the decided transactions that it loads.
-    ForgetMarkersAtLoad: on 1 [Progress],
+    ForgetMarkersAtLoad: on transactions [TransactionModel],
 
     /// The coordinator takes a partition without a leader for deleted, and skips its marker.
     SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress, TransactionModel],
 
     /// An abandoned transaction is never aborted.
-    NeverTimeOutTransactions: on 1 [Progress, TransactionModel],
+    NeverTimeOutTransactions: on transactions [Late],
 
     /// A leader accepts a marker of transaction version 2 in the epoch of an open transaction. (KIP-1228.) A late marker then ends the
     /// producer's next transaction.
@@ -62,8 +62,7 @@ bank! {
     DeduplicateOffsetBatches: on 1 [GroupModel, Replay, Atomicity, NodeInvariant],
 
     /// A coordinator creates transactional ids beyond `trialog.max.transactional.ids`.
-    ExceedTransactionalIdLimit: on 1 []
-        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
+    ExceedTransactionalIdLimit: on transactions [TransactionModel],
 
     /// A leader accepts new producer ids beyond its limits.
     ExceedProducerIdLimit: on 1 []
@@ -98,22 +97,22 @@ bank! {
     CompleteAfterFirstMarker: on 3 [TransactionModel],
 
     /// Partitions that are added to a transaction replace those that it has.
-    ForgetEarlierPartitions: on 1 [TransactionModel],
+    ForgetEarlierPartitions: on transactions [TransactionModel],
 
     /// Before transaction version 2, EndTxn succeeds for a transaction that has ended in the opposite way.
-    AcceptOppositeEndTxn: on 1 [TransactionModel],
+    AcceptOppositeEndTxn: on transactions [TransactionModel],
 
     /// Transactions time out, and transactional ids expire, after half of their time.
-    HalveTransactionDeadlines: on 1 [TransactionModel],
+    HalveTransactionDeadlines: on transactions [TransactionModel],
 
     /// Transactions time out, and transactional ids expire, eight seconds late.
-    ExtendTransactionDeadlines: on 1 [TransactionModel],
+    ExtendTransactionDeadlines: on transactions [Late],
 
     /// The coordinator adds partitions for a producer with another epoch.
-    AddPartitionsOfZombie: on 1 [TransactionModel],
+    AddPartitionsOfZombie: on transactions [TransactionModel],
 
     /// The coordinator confirms a partition that is not in the producer's transaction.
-    VerifyAnyPartition: on 1 [TransactionModel],
+    VerifyAnyPartition: on transactions [TransactionModel],
 
     /// WriteTxnMarkers succeeds once the marker is appended, before it is committed.
     AcknowledgeUncommittedMarker: on 3 [TransactionModel],
