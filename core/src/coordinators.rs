@@ -40,6 +40,7 @@ macro_rules! one {
             | Component::Quorum
             | Component::Api
             | Component::Remote
+            | Component::Monitor
             | Component::Broker
             | Component::Forward
             | Component::Producer

@@ -102,6 +102,14 @@ trialog_base::mutants! {
     IgnoreTransactionalMember = 339,
     DropInternalTopicConfigs = 466,
     AcceptInternalTopicInTopology = 467,
+    FenceOnDisconnect = 610,
+    FenceUnreachedBroker = 611,
+    FenceDespiteHeartbeat = 612,
+    FenceAfterOneProbe = 613,
+    FenceSecondBrokerEarly = 614,
+    FenceAmongSilentBrokers = 615,
+    RepeatWrongFence = 616,
+    AwaitSessionOfDeadController = 617,
 }
 
 trialog_base::marks! {

@@ -8,6 +8,7 @@
 
 pub mod api;
 mod broker;
+mod broker_monitor;
 mod catalog;
 mod controller_client;
 mod coordinators;

@@ -114,6 +114,7 @@ use crate::api::controller::Purpose;
 use crate::api::delayed::DelayedOperations;
 use crate::api::sasl::Credentials;
 use crate::broker::{Broker, Shutdown};
+use crate::broker_monitor::BrokerMonitor;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
 
@@ -140,6 +141,7 @@ pub struct Node {
     quorum: Quorum,
     outage: Outage,
     controller: Controller,
+    monitor: BrokerMonitor,
     standby: StandbyRegistration,
     /// The committed metadata.
     image: Image,
@@ -187,6 +189,7 @@ impl Clone for Node {
             quorum: self.quorum.clone(),
             outage: self.outage.clone(),
             controller: self.controller.clone(),
+            monitor: self.monitor.clone(),
             standby: self.standby.clone(),
             image: self.image.clone(),
             has_loaded_acls: self.has_loaded_acls,
@@ -249,6 +252,7 @@ impl Node {
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),
             controller: Controller::new(&config),
+            monitor: BrokerMonitor::new(&config),
             image: Image::default(),
             partitions: Partitions::default(),
             coordinators: Coordinators::new(),
@@ -370,6 +374,7 @@ impl Node {
                 Component::Log => self.store.on_disk(cx, token, result),
                 Component::Quorum
                 | Component::Remote
+                | Component::Monitor
                 | Component::Api
                 | Component::Group
                 | Component::Broker
@@ -408,7 +413,8 @@ impl Node {
                     self.followers
                         .on_worked(cx, store, partitions, token, result);
                 }
-                Component::Quorum | Component::Broker | Component::Forward => {}
+                Component::Quorum | Component::Broker | Component::Forward | Component::Monitor => {
+                }
             },
             Input::Object { token, result } => {
                 self.with_remote(|remote| remote.on_object(cx, token, result))
@@ -452,6 +458,8 @@ impl Node {
             Some(Component::Producer)
         } else if self.api.share.client.peers.has(conn) {
             Some(Component::Share)
+        } else if self.monitor.has(conn) {
+            Some(Component::Monitor)
         } else {
             self.forwarding
                 .peers
@@ -467,7 +475,8 @@ impl Node {
                 .on_peers(cx, &mut self.store, |peers, cx| peers.on_input(cx, input)),
             Component::Remote => self.with_remote(|remote| remote.peers().on_input(cx, input)),
             Component::Follow => self.followers.peers().on_input(cx, input),
-            Component::Broker => self.broker.client.peers.on_input(cx, input),
+            Component::Broker => self.broker.on_peer_input(cx, &self.config, input),
+            Component::Monitor => self.monitor.on_input(cx, &mut self.controller, &input),
             Component::Forward => self.forwarding.peers.on_input(cx, input),
             Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Component::Producer => self.producer.peers.on_input(cx, input),

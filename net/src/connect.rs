@@ -117,19 +117,26 @@ async fn connect_tcp(
     Err(reason)
 }
 
-/// The first connection that any address accepts, or the last error.
+/// The first connection that any address accepts, or an error. A refusal suggests a dead process, so
+/// it never hides the error of an address behind which one may still run.
 async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut untried = addresses.iter().copied();
     let mut attempts = FuturesUnordered::new();
-    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    let mut worst: io::Error = io::ErrorKind::AddrNotAvailable.into();
+    let rank = |error: &io::Error| match error.kind() {
+        // This machine lacks the address family, as with `localhost` without IPv6.
+        io::ErrorKind::AddrNotAvailable | io::ErrorKind::NetworkUnreachable => 0,
+        io::ErrorKind::ConnectionRefused => 1,
+        _ => 2,
+    };
     loop {
         attempts.extend(untried.next().map(connect_to));
         tokio::select! {
             biased;
             finished = attempts.next() => match finished {
                 Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => last_error = error,
-                None => return Err(last_error),
+                Some(Err(error)) => worst = std::cmp::max_by_key(worst, error, rank),
+                None => return Err(worst),
             },
             () = sleep(ADDRESS_DELAY), if untried.len() > 0 => {}
         }

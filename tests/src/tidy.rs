@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["node", "catalog"],
             &["api"],
             &["broker"],
-            &["controller_client", "coordinators"],
+            &["broker_monitor", "controller_client", "coordinators"],
             &["format", "instrumentation"],
         ],
     ),

@@ -17,7 +17,7 @@ use trialog_wire::ids::{ConnId, Offset};
 use crate::config::quotas::QuotaKind;
 use crate::mark::MarkId;
 pub use cleaner::CleanerEvent;
-pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
+pub use cluster::{BrokerState, ClusterEvent, FailoverReason, FailoverRole, PeerFailure};
 pub use denial::Denial;
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use login::LoginEvent;

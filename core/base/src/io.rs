@@ -96,6 +96,8 @@ pub enum Component {
     ShareState,
     /// Tiered storage.
     Remote,
+    /// A controller's probes of brokers. Their connections carry no bytes, not even a TLS handshake.
+    Monitor,
 }
 
 impl Component {
@@ -109,6 +111,7 @@ impl Component {
             | Component::Share
             | Component::Remote => Channel::InterBroker,
             Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
+            Component::Monitor => unreachable!("a probe has no security settings"),
             Component::Log | Component::Api | Component::Group | Component::ShareState => {
                 unreachable!("{self:?} opens no connections")
             }
@@ -121,6 +124,7 @@ impl Component {
         match self {
             Component::Log => Trigger::Storage,
             Component::Remote => Trigger::Remote,
+            Component::Monitor => Trigger::Monitor,
             Component::Quorum => Trigger::Quorum,
             Component::Api => Trigger::Requests,
             Component::Group => Trigger::Group,
@@ -314,7 +318,7 @@ impl Input {
 /// Why an outgoing connection failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectError {
-    /// No process listens at that address.
+    /// Every routable address of the host has refused: no process listens there, or a firewall says so.
     ConnectionRefused,
     /// The peer did not respond in time.
     TimedOut,

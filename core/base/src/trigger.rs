@@ -42,6 +42,8 @@ pub enum Trigger {
     Producer,
     /// The share coordinator, the requests to it, or a share partition.
     Share,
+    /// The connection of a broker's heartbeats, or a probe of a broker.
+    Monitor,
 }
 
 /// A set of triggers.

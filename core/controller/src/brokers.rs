@@ -107,6 +107,12 @@ impl Controller {
             if !known.fenced && !self.is_restart(known, &registration, is_clean, mutants) {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
+            if self.is_reserved(known, now)
+                && !registration.has_addresses_of(known)
+                && !mutants.has(Mutant::AdmitCloneAfterEarlyFence)
+            {
+                return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+            }
             let ended = self.end_incarnation(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
             if ended.iter().any(|other| *other != id) {
                 self.fence(ended);
@@ -206,7 +212,7 @@ impl Controller {
     }
 
     /// Unfenced brokers that are known to have restarted since they registered.
-    fn take_restarted(&mut self) -> BTreeSet<i32> {
+    pub(super) fn take_restarted(&mut self) -> BTreeSet<i32> {
         let restarted = std::mem::take(&mut self.restarted);
         let ended = self.image.brokers.iter().filter(|(id, known)| {
             let me = self.me.as_ref().filter(|me| me.node_id.0 == **id);
@@ -305,15 +311,18 @@ impl Controller {
         session.is_some_and(|session| now.since(session.last_contact) < self.session_timeout())
     }
 
-    fn session_timeout(&self) -> Duration {
+    /// `broker.session.timeout.ms`.
+    #[must_use]
+    pub fn session_timeout(&self) -> Duration {
         let ms = self.config.broker_session_timeout_ms();
         Duration::from_millis(u64::try_from(ms).unwrap_or(0))
     }
 
     /// Fences all brokers whose sessions have expired, in one change. This node's broker never expires.
-    pub fn expire_sessions(&mut self, now: Instant) {
+    /// Returns each with the time of its last contact.
+    pub fn expire_sessions(&mut self, now: Instant) -> Vec<(NodeId, Instant)> {
         if !self.is_active() || !self.jobs.is_empty() {
-            return;
+            return Vec::new();
         }
         let me = self.local_broker();
         let unfenced = self
@@ -343,10 +352,16 @@ impl Controller {
                 session_timeout_ms = self.session_timeout()
             );
         }
+        let last_contacts = Vec::from_iter(
+            expired
+                .iter()
+                .map(|id| (NodeId(*id), self.sessions[id].last_contact)),
+        );
         if !expired.is_empty() {
             expired.extend(self.take_restarted());
             self.fence(expired);
         }
+        last_contacts
     }
 
     /// When [`Controller::expire_sessions`] is due: at once if an unfenced broker has no session yet, and else when the first one ends.

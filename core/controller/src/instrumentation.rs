@@ -20,4 +20,7 @@ trialog_base::mutants! {
     DropCordonReport = 260,
     PlaceInCordonedDirectory = 261,
     CancelToLaggingReplica = 375,
+    FenceIntoUncleanElection = 607,
+    AdmitCloneAfterEarlyFence = 608,
+    DisqualifyDeadBroker = 609,
 }

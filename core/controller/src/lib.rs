@@ -17,6 +17,7 @@ mod cordons;
 mod creation;
 mod decisions;
 mod directories;
+mod early_fence;
 mod elect_leaders;
 mod election;
 mod eligible;
@@ -128,6 +129,8 @@ pub struct Controller {
     contacted: BTreeSet<i32>,
     /// Restarted brokers that wait to register again, each with the epoch of its previous incarnation.
     restarted: BTreeMap<i32, i64>,
+    /// By the id of a broker that was fenced early.
+    reservations: BTreeMap<i32, early_fence::Reservation>,
     /// When the next automatic leader rebalance is due.
     balance_at: Option<Instant>,
     /// A directory failure that is not fully handled yet.
@@ -161,6 +164,7 @@ impl Controller {
             sessions: brokers::Sessions::new(),
             contacted: BTreeSet::new(),
             restarted: BTreeMap::new(),
+            reservations: BTreeMap::new(),
             balance_at: None,
             lost: None,
             creation: None,

@@ -512,7 +512,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
             .explicit(broker_key::LOG_INITIAL_TASK_DELAY_MS)
             .map(positive),
         producer_check_interval_ms: positive(config.producer_id_expiration_check_interval_ms()),
-        stall_check_interval_ms: (positive(config.broker_session_timeout_ms()) / 9).max(500),
+        stall_check_interval_ms: config.disk_stall_timeout_ms() / 3,
         cleaner: config.into(),
         ..defaults
     }

@@ -90,6 +90,7 @@ impl Quorum {
         let opens = matches!(controls.first(), Some(Control::LeaderChange(_)));
         if is_local && opens && matches!(self.role, Role::Leader(_)) {
             self.applier.emit(QuorumEvent::Leads { epoch });
+            self.leader_loss.report_failover(cx);
         }
         // A node that catches up does not report the sets that were superseded.
         if self.voters_offset() == Some(last) {

@@ -45,6 +45,8 @@ pub struct QuorumConfig {
     pub election_backoff_max: Duration,
     /// `trialog.leader.verification.timeout.ms`: how long a restarted voter waits for the others.
     pub verification_timeout: Duration,
+    /// `trialog.fast.failover.enable`.
+    pub fast_failover: bool,
     /// The first of `controller.listener.names`, by which this node reaches the voters.
     pub listener: String,
     /// The names of `listeners`, in order.
@@ -99,6 +101,7 @@ impl QuorumConfig {
                 config.trialog_leader_verification_timeout_ms(),
                 0,
             )),
+            fast_failover: config.trialog_fast_failover_enable(),
             bootstrap_servers: servers
                 .map(|(nth, server)| (NodeId(-nth), server))
                 .collect(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
-use trialog_base::event::{ClusterEvent, Event};
+use trialog_base::event::{ClusterEvent, Event, FailoverReason};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::peer::{Failure, Reply};
@@ -41,6 +41,8 @@ pub(super) struct Following {
     pub(super) last_contact_at: Instant,
     /// The leader has responded since this node began to follow it. Until then there is no evidence that it is alive, so pre-votes are granted.
     pub(super) has_responded: bool,
+    /// Set while this node suspects the leader: when it acts on that. `suspicion` has the rules.
+    pub(super) abandon_at: Option<Instant>,
     pub(super) fetching: Fetching,
     /// This node has caught up with a high watermark of the leader's epoch.
     pub(super) is_caught_up: bool,
@@ -100,6 +102,7 @@ impl Quorum {
             leader,
             last_contact_at: cx.now.mono,
             has_responded: false,
+            abandon_at: None,
             fetching: Fetching::Due(cx.now.mono),
             is_caught_up: false,
             joining: Joining::default(),
@@ -112,6 +115,7 @@ impl Quorum {
 
     pub(super) fn follower_deadline(&self, following: &Following) -> Instant {
         let deadline = following.last_contact_at + self.config.fetch_timeout;
+        let deadline = following.abandon_at.map_or(deadline, |at| at.min(deadline));
         let deadline = deadline.max(self.search.next_at());
         let is_ready = self.log.is_synced() && !self.log.is_truncating() && !self.is_saving();
         match following.fetching {
@@ -124,19 +128,34 @@ impl Quorum {
         let Role::Follower(following) = &self.role else {
             return;
         };
-        if cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout {
+        let has_timed_out =
+            cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout;
+        if has_timed_out || following.abandon_at.is_some_and(|at| at <= cx.now.mono) {
+            self.leader_loss.note(
+                following.leader,
+                FailoverReason::Timeout,
+                following.last_contact_at,
+            );
             if self.membership.may_campaign(self.log.high_watermark()) {
                 cx.out.mark(Mark::LeaderLost);
                 decision!(
                     cx.out,
                     Subject::Quorum,
                     "gives up on its leader",
-                    "its fetches have timed out",
+                    if has_timed_out {
+                        "its fetches have timed out"
+                    } else {
+                        "the leader refuses connections"
+                    },
                     leader = following.leader,
                     silent_ms = cx.now.mono.since(following.last_contact_at),
                     fetch_timeout_ms = self.config.fetch_timeout
                 );
-                let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
+                let pre_vote = !cx.mutants.has(if has_timed_out {
+                    Mutant::SkipPreVote
+                } else {
+                    Mutant::SkipPreVoteOnSuspicion
+                });
                 return self.start_election(cx, store, pre_vote);
             }
             self.seek_leader(cx, store);
@@ -281,6 +300,8 @@ impl Quorum {
                 } else if pre && reply.outcome == Err(Failure::NotSent) && self.peers.knows(from) {
                     // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
                     self.count_vote(cx, store, from, (epoch, pre), true);
+                } else if self.role.is_early_candidate() {
+                    self.count_vote(cx, store, from, (epoch, pre), false);
                 }
             }
             SentRequest::BeginEpoch { epoch: _ } => {
@@ -475,6 +496,7 @@ impl Quorum {
         following.verified_until = verified_until;
         self.role.on_leader_contact(cx);
         self.reports.clear();
+        self.leader_loss.clear();
         Some(partition)
     }
 

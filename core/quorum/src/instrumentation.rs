@@ -39,6 +39,13 @@ trialog_base::mutants! {
     VoteUnverified = 397,
     FetchWhileTruncating = 580,
     FetchAfterForgottenVote = 581,
+    AwaitFetchTimeout = 600,
+    SuspectLeaderOnDisconnect = 601,
+    SuspectUnreachedLeader = 602,
+    SkipPreVoteOnSuspicion = 603,
+    CampaignTogether = 604,
+    RequestPreVoteOnce = 605,
+    CampaignAgainstLiveLeader = 606,
 }
 
 trialog_base::marks! {

@@ -35,6 +35,7 @@ pub mod state_file;
 mod state_writer;
 pub mod status;
 mod store;
+mod suspicion;
 mod voter_reports;
 mod voters;
 mod voting;
@@ -62,6 +63,7 @@ use observer::Search;
 use role::Role;
 use snapshots::Snapshots;
 use state_writer::StateWriter;
+use suspicion::LeaderLoss;
 use voter_reports::VoterReports;
 
 pub use changes::{AppendedChange, Rejection};
@@ -190,6 +192,7 @@ pub struct Quorum {
     peers: Peers<SentRequest>,
     contacts: Contacts,
     search: Search,
+    leader_loss: LeaderLoss,
     addition: Addition,
     bootstrap: Vec<MetadataRecord>,
     /// A warning about why this node cannot vote or be elected has been logged.
@@ -223,6 +226,7 @@ impl Quorum {
             peers,
             contacts: Contacts::default(),
             search: Search::default(),
+            leader_loss: LeaderLoss::default(),
             addition: Addition::default(),
             bootstrap: Vec::new(),
             warned: false,
@@ -239,6 +243,7 @@ impl Quorum {
     ) {
         act(&mut self.peers, cx);
         self.take_replies(cx, store);
+        self.suspect_dead_leader(cx);
     }
 
     /// The connections to other voters.

@@ -38,7 +38,13 @@ impl Role {
         if let Role::Follower(following) = self {
             following.last_contact_at = cx.now.mono;
             following.has_responded = true;
+            following.abandon_at = None;
         }
+    }
+
+    /// Does this node request pre-votes because it suspects its leader?
+    pub fn is_early_candidate(&self) -> bool {
+        matches!(self, Role::Candidate(campaign) if campaign.is_early)
     }
 
     pub fn is_fetching_snapshot(&self) -> bool {

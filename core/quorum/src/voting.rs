@@ -28,6 +28,7 @@ use trialog_wire::{
     begin_quorum_epoch_response, vote_request, vote_response,
 };
 
+use super::follower::RETRY_BACKOFF;
 use super::local_log::LogEnd;
 use super::membership::address_in;
 use super::state_writer::{HeldRequest, SaveProgress};
@@ -45,6 +46,10 @@ const EPOCH_LIMIT: LeaderEpoch = LeaderEpoch(i32::MAX);
 pub(super) struct Campaign {
     /// This is a pre-vote, which begins no epoch.
     pub(super) pre: bool,
+    /// This pre-vote follows a suspicion. The other voters may yet share it, so no denial is final.
+    pub(super) is_early: bool,
+    /// When an early pre-vote is requested again from the voters in `rejected`.
+    retry_at: Option<Instant>,
     granted: BTreeSet<NodeId>,
     rejected: BTreeSet<NodeId>,
     /// The election counts as lost at this time.
@@ -102,7 +107,11 @@ impl Quorum {
         match &self.role {
             _ if self.is_storing_snapshot() => None,
             Role::Unattached { election_at } => Some(*election_at),
-            Role::Candidate(campaign) => Some(campaign.ends_at),
+            Role::Candidate(campaign) => campaign
+                .retry_at
+                .into_iter()
+                .chain([campaign.ends_at])
+                .min(),
             Role::Follower(following) => Some(self.follower_deadline(following)),
             Role::Leader(_) if self.is_alone() => None,
             Role::Leader(leading) => Some(leading.check_at),
@@ -114,11 +123,16 @@ impl Quorum {
         if self.role_deadline().is_none_or(|due| due > cx.now.mono) {
             return;
         }
-        match &self.role {
+        match &mut self.role {
             Role::Unattached { .. } if !self.membership.may_campaign(self.log.high_watermark()) => {
                 self.seek_leader(cx, store)
             }
             Role::Unattached { .. } => self.start_election(cx, store, true),
+            Role::Candidate(campaign) if cx.now.mono < campaign.ends_at => {
+                campaign.retry_at = None;
+                let rejected = std::mem::take(&mut campaign.rejected);
+                self.request_votes(cx, store, true, |voter| rejected.contains(&voter));
+            }
             Role::Candidate(_) => self.on_election_lost(cx, store),
             Role::Follower(_) => self.on_follower_timer(cx, store),
             Role::Leader(_) => self.check_quorum(cx),
@@ -175,24 +189,46 @@ impl Quorum {
             );
         }
         let wait = self.config.election_timeout;
-        let campaign = Campaign {
+        let is_early = pre
+            && matches!(&self.role, Role::Follower(following) if following.abandon_at.is_some());
+        let mut ends_at = cx.now.mono + wait + jitter(cx, me, wait);
+        if is_early {
+            // A voter without fast failover grants nothing before its fetch timeout.
+            ends_at = ends_at + self.config.fetch_timeout;
+        }
+        self.become_role(Role::Candidate(Campaign {
             pre,
+            is_early,
+            retry_at: None,
             granted: BTreeSet::new(),
             rejected: BTreeSet::new(),
-            ends_at: cx.now.mono + wait + jitter(cx, self.config.node_id, wait),
-        };
-        self.become_role(Role::Candidate(campaign));
+            ends_at,
+        }));
+        self.request_votes(cx, store, pre, |_| true);
+        if self.is_voter() {
+            self.count_vote(cx, store, me, (self.state.epoch(), pre), true);
+        }
+    }
+
+    fn request_votes<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        pre: bool,
+        is_recipient: impl Fn(NodeId) -> bool,
+    ) {
         let epoch = self.state.epoch();
         let partition = vote_request::PartitionData {
             replica_epoch: epoch.0,
-            replica_id: me.0,
+            replica_id: self.config.node_id.0,
             replica_directory_id: self.replica_key().directory,
             last_offset_epoch: self.last_written_epoch(store).0,
             last_offset: self.log.end().0,
             pre_vote: pre,
             ..Default::default()
         };
-        for voter in self.membership.other_voters() {
+        let others = self.membership.other_voters().into_iter();
+        for voter in others.filter(|voter| is_recipient(voter.id)) {
             let partition = vote_request::PartitionData {
                 voter_directory_id: voter.directory,
                 ..partition.clone()
@@ -208,9 +244,6 @@ impl Quorum {
                 ..Default::default()
             };
             self.send_when_saved(cx, voter.id, request, SentRequest::Vote { epoch, pre });
-        }
-        if self.is_voter() {
-            self.count_vote(cx, store, me, (epoch, pre), true);
         }
     }
 
@@ -280,6 +313,13 @@ impl Quorum {
             // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
             let end = (self.last_written_epoch(store), self.log.end());
             self.on_voter_report(cx, store, voter, end);
+        }
+        let is_from_leader = (leader, current) == (from, self.state.epoch());
+        if is_from_leader
+            && self.role.is_early_candidate()
+            && !cx.mutants.has(Mutant::CampaignAgainstLiveLeader)
+        {
+            return self.on_election_lost(cx, store);
         }
         if !has_changed_role {
             self.count_vote(cx, store, from, (epoch, pre), partition.vote_granted);
@@ -363,6 +403,10 @@ impl Quorum {
             match pre {
                 true => self.start_election(cx, store, false),
                 false => self.lead(cx, store, votes),
+            }
+        } else if campaign.is_early {
+            if !is_granted && !cx.mutants.has(Mutant::RequestPreVoteOnce) {
+                campaign.retry_at.get_or_insert(cx.now.mono + RETRY_BACKOFF);
             }
         } else if campaign.rejected.len() > all - needed {
             self.on_election_lost(cx, store);
@@ -492,6 +536,9 @@ impl Quorum {
                 leader = self.leader(),
                 blank_disk = self.state.is_lacking()
             );
+            if vote_granted && requested.pre_vote {
+                self.postpone_candidacy(cx);
+            }
             if vote_granted && !requested.pre_vote {
                 invariant!(
                     cx.mutants,
@@ -549,6 +596,7 @@ impl Quorum {
             Role::Follower(following) => {
                 let silent = cx.now.mono.since(following.last_contact_at);
                 pre && (!following.has_responded
+                    || following.abandon_at.is_some()
                     || silent >= self.config.fetch_timeout
                     || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
             }
@@ -560,6 +608,9 @@ impl Quorum {
         };
         let local_end = (self.last_written_epoch(store), self.log.end());
         if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
+            return false;
+        }
+        if pre && end == local_end && self.has_precedence_over(cx, candidate.id) {
             return false;
         }
         if self.state.is_surveying(&self.log, &self.membership)

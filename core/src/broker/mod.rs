@@ -22,7 +22,7 @@ use std::time::Duration;
 use trialog_base::config::Config;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::{Boot, Component, Cx, Wake};
-use trialog_base::peer::Versions;
+use trialog_base::peer::{PeerInput, Versions};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_metadata::Image;
@@ -85,6 +85,15 @@ impl Broker {
             directories: DirectoryReports::new(boot.log_dirs.len()),
             incarnation: Incarnation::new(boot),
         }
+    }
+
+    /// Handles an input for the connection to the controller. That suspects a broker without a
+    /// connection, so a heartbeat follows each close.
+    pub fn on_peer_input(&mut self, cx: &mut Cx, config: &Config, input: PeerInput) {
+        if matches!(input, PeerInput::Closed(_)) && config.trialog_fast_failover_enable() {
+            self.lifecycle.expedite(cx.now.mono);
+        }
+        self.client.peers.on_input(cx, input);
     }
 
     /// The API versions of the active controller, if it is another node and connected.

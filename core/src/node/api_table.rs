@@ -6,7 +6,7 @@ use trialog_base::acl::Operation::{Alter, AlterConfigs, ClusterAction, Describe,
 use trialog_base::io::Cx;
 use trialog_controller::{describe_scram_credentials, list_partition_reassignments};
 use trialog_group::share::Request as ShareRequest;
-use trialog_wire::ApiKey;
+use trialog_wire::{ApiKey, ErrorCode};
 
 use super::Node;
 use crate::api::authorization::{
@@ -236,8 +236,13 @@ api_table! {
             let responses = node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
             node.hold(cx, responses)
         };
-        BrokerHeartbeat(Controller, Local, Cluster(ClusterAction)):
-            Decision::heartbeat(heartbeat::handle(cx, &request, &mut node.controller, &node.image)) => commit;
+        BrokerHeartbeat(Controller, Local, Cluster(ClusterAction)): {
+            let response = heartbeat::handle(cx, &request, &mut node.controller, &node.image);
+            if response.error_code == ErrorCode::NONE && node.conns.access(ctx.conn).is_some() {
+                node.monitor.on_heartbeat(cx, ctx.conn, &request);
+            }
+            Decision::heartbeat(response)
+        } => commit;
         AllocateProducerIds(Controller, Write, Cluster(ClusterAction)): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
         AlterPartition(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.alter_partition(&request, cx.mutants)) => commit;
         AssignReplicasToDirs(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.assign_directories(&request)) => commit;

@@ -94,6 +94,7 @@ impl Node {
                 // The quorum, tiered storage and the followers have taken their reads above, and the log completes its own without an event.
                 Component::Quorum
                 | Component::Remote
+                | Component::Monitor
                 | Component::Log
                 | Component::Broker
                 | Component::Forward

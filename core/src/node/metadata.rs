@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trialog_base::event::FailoverReason;
 use trialog_base::io::{Cx, Halt, Wake};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -78,6 +79,7 @@ impl Node {
             }
             QuorumEvent::Resigned => {
                 self.controller.deactivate(&self.image, cx.mutants);
+                self.monitor.failovers.abort();
                 self.on_resigned(cx);
             }
             QuorumEvent::Joined => {
@@ -173,6 +175,7 @@ impl Node {
 
     fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
         cx.wake(Trigger::Metadata);
+        self.monitor.failovers.on_committed(cx, &self.image);
         if delta.configures_brokers() {
             self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             self.store
@@ -221,6 +224,10 @@ impl Node {
         if self.broker.lifecycle.entry(&self.image).is_some() {
             self.api.share.leaders.on_metadata(cx, &self.image, &delta);
         }
+        self.api
+            .share
+            .client
+            .abandon_fenced_brokers(cx, &self.image);
         self.with_remote(|remote| remote.on_metadata(cx, &delta));
         self.followers.guard.note(self.id, &self.image, &delta);
         self.replicas.note(&self.image, delta);
@@ -362,7 +369,11 @@ impl Node {
     }
 
     pub(super) fn expire_broker_sessions(&mut self, cx: &mut Cx) {
-        self.controller.expire_sessions(cx.now.mono);
+        for (broker, last_contact) in self.controller.expire_sessions(cx.now.mono) {
+            self.monitor
+                .failovers
+                .begin(broker, FailoverReason::Timeout, last_contact);
+        }
         cx.wake(Trigger::Controller);
     }
 }

@@ -76,7 +76,7 @@ const FINAL: Task = Task {
     ..SHORT
 };
 
-pub(super) const TASKS: [Task; 29] = [
+pub(super) const TASKS: [Task; 30] = [
     Task {
         name: "full and stalled disks",
         triggers: &[Storage, Quorum, Metadata],
@@ -304,6 +304,16 @@ pub(super) const TASKS: [Task; 29] = [
         triggers: &[Quorum, Metadata],
         run: Run::Repeat(Node::write_snapshot),
         timer: |node| Some((node.quorum.next_snapshot(node.now)?, Wake::Quorum)),
+        ..FINAL
+    },
+    Task {
+        name: "probes of brokers",
+        triggers: &[Trigger::Monitor, Quorum, Controller, Metadata],
+        run: Run::Once(|node, cx| {
+            let is_current = node.has_current_metadata();
+            node.monitor.poll(cx, &node.controller, is_current);
+        }),
+        timer: |node| node.monitor.next_wakeup(),
         ..FINAL
     },
     Task {

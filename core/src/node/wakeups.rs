@@ -218,6 +218,7 @@ impl Node {
         let started = conns.closed(cx.now.mono, conn, cx.out);
         self.api.logins.closed(cx, conns, conn);
         self.api.share.on_disconnect(cx, conn);
+        self.monitor.on_disconnect(cx, conn);
         (self.api.produce).on_disconnect(cx, conns, logs, delayed, conn, &started);
         for id in started {
             self.delayed.cancel(cx, &mut handler_env!(self), id);

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{Parts, Token};
+use trialog_core::io::{Component, Parts, Token};
 
 use crate::admission::ACCEPTED_MAX;
 use crate::conn::{self, Control, Message, Socket, Task};
@@ -60,10 +60,20 @@ impl Network {
 
     pub(super) fn connect(&self, token: Token, host: String, port: u16, timeout: Duration) {
         let (inbox, sockets) = (self.inbox.clone(), self.sockets);
-        let endpoint = self.tls.channel(token.component.channel());
+        // A probe needs no credentials, and the core reports its failures.
+        let is_probe = token.component == Component::Monitor;
+        let endpoint = if is_probe {
+            None
+        } else {
+            self.tls.channel(token.component.channel())
+        };
         drop(self.runtime_for(endpoint.as_ref()).spawn(async move {
             // A busy driver may miss a warning: the next attempt repeats it.
-            let warn = |kind, line| _ = inbox.try_send(Message::Warning { kind, line });
+            let warn = |kind, line| {
+                if !is_probe {
+                    _ = inbox.try_send(Message::Warning { kind, line });
+                }
+            };
             let result =
                 crate::connect::connect((&host, port), timeout, sockets, endpoint, warn).await;
             let _ = inbox.send(Message::Connected { token, result }).await;

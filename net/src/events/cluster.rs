@@ -135,6 +135,15 @@ impl ClusterLog {
                 log!(limiter, CHANGES, leader; Level::Info, "controller_elected", leader = leader.0, epoch = epoch.0,
                     "Node {leader} is the active controller.");
             }
+            ClusterEvent::Failover {
+                node,
+                role,
+                reason,
+                duration,
+            } => {
+                log!(limiter, CHANGES, node; Level::Info, "failover", failed_node = node.0, role = role.name(), reason = reason.name(),
+                    duration_ms = duration.as_millis() as u64, "Other nodes have taken over from a failed node.");
+            }
             ClusterEvent::VotersChanged { voters, offset } => {
                 let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
                 let voters = voters.join(",");

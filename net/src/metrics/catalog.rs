@@ -12,7 +12,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use trialog_core::config::Config;
 use trialog_core::config::limits::Limit;
 use trialog_core::config::quotas::QuotaKind;
-use trialog_core::event::EvictionReason;
+use trialog_core::event::{EvictionReason, FailoverReason, FailoverRole};
 use trialog_core::node::gauges::{
     DirectoryGauges, Gauges, LeaderGauges, OffsetGauges, ReplicaGauges,
 };
@@ -382,6 +382,20 @@ impl Snapshot {
             "kafka_controller_controllerstats_uncleanleaderelections_total",
             "Elections of a leader that may lack committed records.",
             self.counters.unclean_elections,
+        )?;
+        let failovers = FailoverRole::ALL.into_iter().flat_map(|role| {
+            FailoverReason::ALL.map(|reason| {
+                let labels = [("role", Text(role.name())), ("reason", Text(reason.name()))];
+                (
+                    labels,
+                    &self.counters.failovers[role as usize][reason as usize],
+                )
+            })
+        });
+        out.histograms(
+            "trialog_failover_duration_seconds",
+            "From the first sign of a node's failure until this controller has committed its replacement.",
+            failovers,
         )?;
         out.gauges(
             "kafka_topic_partitions",

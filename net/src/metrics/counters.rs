@@ -7,8 +7,8 @@ use std::time::Duration;
 use trialog_core::acl::ResourceType;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
-    CleanerEvent, ClusterEvent, CompletedRequest, Delivery, Event, EvictionReason, Flow,
-    GroupEvent, LoginEvent, RebalanceReason, ShareEvent, StorageEvent,
+    CleanerEvent, ClusterEvent, CompletedRequest, Delivery, Event, EvictionReason, FailoverReason,
+    FailoverRole, Flow, GroupEvent, LoginEvent, RebalanceReason, ShareEvent, StorageEvent,
 };
 use trialog_core::partition::throttle::Side;
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
@@ -54,6 +54,8 @@ pub struct Counters {
     pub missing_committed_records: u64,
     pub controller_changes: u64,
     pub peer_failures: u64,
+    /// Indexed by [`FailoverRole`] and [`FailoverReason`].
+    pub failovers: [[Histogram; FailoverReason::ALL.len()]; FailoverRole::ALL.len()],
     pub logins: u64,
     pub failed_logins: u64,
     pub denials: BTreeMap<ResourceType, u64>,
@@ -259,6 +261,12 @@ impl Counters {
             ClusterEvent::LeaderUnverified { .. } => self.unverified_leaderships += 1,
             ClusterEvent::CommittedRecordsMissing { .. } => self.missing_committed_records += 1,
             ClusterEvent::ControllerElected { .. } => self.controller_changes += 1,
+            ClusterEvent::Failover {
+                role,
+                reason,
+                duration,
+                ..
+            } => self.failovers[*role as usize][*reason as usize].observe(*duration),
             ClusterEvent::PeerFailed { .. } => self.peer_failures += 1,
             _ => {}
         }

@@ -449,6 +449,7 @@ enums! {
         9 => Share {}
         10 => ShareState {}
         12 => Remote {}
+        13 => Monitor {}
     }
     Input {
         0 => Start {}

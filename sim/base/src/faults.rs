@@ -264,6 +264,18 @@ catalogue! {
     StoreUnmounted "store-unmounted": Operator, on Node, nodes 1, seeds 45 every 15, lasts 1000 to 8000;
     /// A topic's tiering, or only its uploads, is turned off and later on again.
     TieringToggled "tiering-toggled": Operator, on Any, nodes 1, seeds 45 every 15, lasts 500 to 8000;
+    /// A firewall resets a live node's connections with other nodes, and refuses new ones in one direction or both.
+    FirewallRejects "firewall-rejects": Network, on Node, nodes 2, seeds 25 every 15, lasts 100 to 12000;
+    /// A proxy beside a live node restarts, often repeatedly, and refuses connections in both directions meanwhile.
+    ProxyRestarts "proxy-restarts": Network, on Node, nodes 2, seeds 25 every 15, lasts 20 to 600;
+    /// The process is killed. A proxy still accepts the connections of other nodes, and then resets them.
+    CrashBehindProxy "crash-behind-proxy": Process, on Node, nodes 2, seeds 15 every 20, lasts 300 to 12000, involves [ProcessCrash];
+    /// A live node loses its connections with other nodes. It accepts new ones and closes them at once.
+    ConnectionLimit "connection-limit": Network, on Node, nodes 2, seeds 15 every 15, lasts 100 to 6000;
+    /// The process is killed three to six times, each time soon after its start.
+    CrashLoop "crash-loop": Process, on Node, nodes 2, seeds 15 every 25, involves [ProcessCrash];
+    /// All processes, or all brokers, are killed one after the other within a second.
+    CrashCascade "crash-cascade": Process, on Any, nodes 2, seeds 15 every 25, involves [ProcessCrash];
 }
 
 impl Fault {

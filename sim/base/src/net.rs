@@ -9,6 +9,7 @@ mod abandoning;
 mod arrival;
 mod connecting;
 mod connection;
+mod middlebox;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use trialog_core::io::{CloseReason, ConnectError, Parts, Token};
 use crate::choice::{Choices, Subsystem};
 use connecting::SlowLookups;
 use connection::{Connection, End, Item};
+pub use middlebox::Middlebox;
 
 /// A client's index in the workload.
 pub type ClientId = usize;
@@ -201,6 +203,8 @@ pub struct Net {
     slow: BTreeMap<LinkDirection, (u64, u64)>,
     lost: Vec<ConnId>,
     lookups: SlowLookups,
+    /// By the direction of the connects that they intercept, each with the time at which it ends.
+    middleboxes: BTreeMap<LinkDirection, (Middlebox, u64)>,
 }
 
 /// How many pauses in a million take effect only after one more read.
@@ -581,10 +585,11 @@ impl Net {
         self.slow.insert(direction, (until, longer));
     }
 
-    /// Ends all stalls and slowdowns.
+    /// Ends all stalls, slowdowns and interceptions.
     pub fn unclog(&mut self, now: u64, out: &mut Outcome) {
         self.clogs.clear();
         self.slow.clear();
+        self.middleboxes.clear();
         self.lookups = SlowLookups::default();
         for (conn, connection) in &mut self.conns {
             for side in [Side::Listener, Side::Opener] {

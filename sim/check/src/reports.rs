@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_core::ids::ConnId;
 use trialog_core::metadata::Image;
-use trialog_core::wire::Str;
+use trialog_core::wire::{RegisterBrokerRecord, Str};
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{ClientId, MachineId};
@@ -393,6 +393,16 @@ impl Checker {
     /// Whether a replica outside the ISR may be waiting for a replication throttle.
     pub fn is_throttling(&mut self, machines: &[Machine]) -> bool {
         self.cluster.is_throttling(machines, &self.model)
+    }
+
+    /// Whether the controller on machine `at` must keep the id of this fenced broker from a clone.
+    pub fn reserves_id(
+        &self,
+        at: MachineId,
+        broker: &RegisterBrokerRecord,
+        machines: &[Machine],
+    ) -> bool {
+        self.cluster.reserves_id(at, broker, machines, &self.model)
     }
 
     /// Checks only the voter sets in the nodes' snapshots.

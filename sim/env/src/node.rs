@@ -338,10 +338,10 @@ impl<H: Host> Env<H> {
                 fails: error.is_some(),
             },
         );
-        // The node's limits are a third of the session timeout for a write and two for a sync. A pause of the process may add to the delay.
+        // The node's limits are one stall timeout for a write and six for a sync. A pause of the process may add to the delay.
         let is_long = delay > SECOND / 2 && {
-            let session = self.timeout(broker_key::BROKER_SESSION_TIMEOUT_MS);
-            delay > if syncs { session * 3 / 2 } else { session / 5 }
+            let stall = self.machines[machine].config().disk_stall_timeout_ms() * (SECOND / 1000);
+            delay > if syncs { stall * 9 / 2 } else { stall * 3 / 5 }
         };
         let host = &mut self.machines[machine];
         let is_blocked = host.stall.is_some_and(|stall| stall.blocks(&host.disk, id));

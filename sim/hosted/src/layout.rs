@@ -139,6 +139,10 @@ fn add_defaults(properties: &mut Properties, brokers: usize, is_complete: bool) 
             defaults.extend(session);
         }
     }
+    // The application may run on Kafka, where the crash of a broker is an outage of a session timeout.
+    properties
+        .entry("trialog.fast.failover.enable".to_owned())
+        .or_insert_with(|| false.to_string());
     for (name, value) in defaults {
         properties
             .entry(name.to_owned())

@@ -35,6 +35,8 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::delete_state, 2, 4),
     (World::forget_vote, 1, 4),
     (World::replace_disk, 2, 4),
+    (World::kill, 2, 2),
+    (World::reject_connections, 2, 3),
 ];
 
 impl World {
@@ -168,6 +170,22 @@ impl World {
     fn lose_power(&mut self, node: usize) -> Checked {
         let until = self.begin_fault(node, "loses power");
         self.crash(node, until);
+        Ok(())
+    }
+
+    fn kill(&mut self, node: usize) -> Checked {
+        let until = self.begin_fault(node, "is killed");
+        self.disconnect_clients(node);
+        self.crash(node, until);
+        Ok(())
+    }
+
+    fn reject_connections(&mut self, node: usize) -> Checked {
+        let until = self.begin_fault(node, "is behind a firewall that rejects");
+        for other in 0..self.nodes.len() {
+            self.network.reject(other, node, until);
+        }
+        self.disconnect_clients(node);
         Ok(())
     }
 

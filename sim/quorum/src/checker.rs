@@ -261,10 +261,13 @@ impl Checker {
     }
 
     fn commit(&mut self, quorum: &Quorum, batch: &Batch, disks: &[MemoryLog]) -> Checked {
-        let (node, epoch, offset) = (quorum.replica_key().id, quorum.epoch(), batch.base);
+        let (node, offset) = (quorum.replica_key().id, batch.base);
+        // One step can commit, and then enter the epoch of a Vote that has waited behind a Fetch.
+        let led_epoch = self.led_epochs.get(&node).copied();
+        let epoch = led_epoch.unwrap_or(quorum.epoch());
         // The log of the only voter is committed as soon as it is synced.
         require!(
-            quorum.is_alone() || quorum.is_leading() || self.led_epochs.get(&node) == Some(&epoch),
+            quorum.is_alone() || quorum.is_leading() || led_epoch.is_some(),
             InconsistentOffset,
             "node {node} takes offset {offset} for committed, but no leader has committed it"
         );

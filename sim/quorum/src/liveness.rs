@@ -1,7 +1,9 @@
-//! The end of a run: the quorum must recover, keep a healthy leader, and replace an isolated one.
+//! The end of a run: the quorum must recover, keep a healthy leader, and replace a dead or
+//! isolated one.
 
 use std::time::Duration;
 
+use trialog_core::quorum::Quorum;
 use trialog_core::time::Instant;
 use trialog_sim_harness::{Checked, Invariant, require};
 
@@ -11,6 +13,10 @@ use crate::world::World;
 
 /// The time for an election and a commit on all nodes, without faults.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time from the death of a leader until all nodes know its successor.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The duration of a short network fault.
+const GLITCH: Duration = Duration::from_millis(300);
 
 impl World {
     pub fn check_liveness(&mut self) -> Checked {
@@ -25,6 +31,14 @@ impl World {
             return Ok(());
         }
         self.check_stability(leader)?;
+        if self.runtime.draws.one_in(2) {
+            let leader = self.commit_on(&nodes)?;
+            self.check_wrong_suspicion(leader)?;
+            let leader = self.commit_on(&nodes)?;
+            self.check_fast_failover(leader)?;
+            nodes.remove(leader);
+            return self.commit_on(&nodes).map(drop);
+        }
         self.runtime.note(format_args!(
             "node {} is isolated for good",
             node_id(leader)
@@ -67,6 +81,59 @@ impl World {
             Invariant::Progress,
             format!("{problem} after {seconds} s with a healthy majority"),
         ))
+    }
+
+    /// Neither resets nor a firewall before one node cause an election, and that node soon follows again.
+    fn check_wrong_suspicion(&mut self, leader: usize) -> Checked {
+        let other = (leader + 1) % self.nodes.len();
+        let (id, other_id) = (node_id(leader), node_id(other));
+        self.runtime.note(format_args!(
+            "the connections to node {id} are reset, and a firewall briefly rejects node {other_id}"
+        ));
+        self.network
+            .reject(other, leader, self.runtime.now() + GLITCH);
+        self.disconnect_clients(leader);
+        let is_deposed = |world: &World| world.leaders().all(|(node, _)| node != leader);
+        require!(
+            !self.run_until(FETCH_TIMEOUT, is_deposed)?,
+            Election,
+            "node {id} stops leading, although it refused only node {other_id}"
+        );
+        require!(
+            self.quorum(other).and_then(Quorum::leader) == Some(id),
+            Progress,
+            "node {other_id} does not follow node {id}, which it reaches again"
+        );
+        Ok(())
+    }
+
+    /// One quick election replaces a dead leader, even if one node lags and notices late.
+    fn check_fast_failover(&mut self, leader: usize) -> Checked {
+        let id = node_id(leader);
+        let epoch = self.quorum(leader).expect("a leader runs").epoch();
+        if self.runtime.draws.one_in(2) {
+            let other = (leader + 1) % self.nodes.len();
+            self.block(leader, [other], self.runtime.now() + GLITCH);
+            // The response with the first batch still arrives.
+            for _ in 0..2 {
+                self.append()?;
+                self.run_until(GLITCH / 20, |_| false)?;
+            }
+        }
+        self.runtime
+            .note(format_args!("node {id} is killed for good"));
+        self.disconnect_clients(leader);
+        self.crash(leader, Instant(u64::MAX / 2));
+        let is_replaced = |world: &World| {
+            let mut running = (0..world.nodes.len()).filter_map(|node| world.quorum(node));
+            running.all(|quorum| quorum.leader().is_some() && quorum.epoch().0 == epoch.0 + 1)
+        };
+        require!(
+            self.run_until(FAILOVER_TIMEOUT, is_replaced)?,
+            Progress,
+            "not all nodes know a leader of the next epoch a second after the death of node {id}"
+        );
+        Ok(())
     }
 
     /// KIP-996: one node that cannot reach the leader causes no election.

@@ -32,6 +32,7 @@ pub struct Network {
     /// Indexed by [`ConnId`]. Includes the closed ones, which may still have frames in flight.
     connections: Vec<Connection>,
     blocked_until: BTreeMap<(usize, usize), Instant>,
+    rejected_until: BTreeMap<(usize, usize), Instant>,
 }
 
 impl Network {
@@ -45,6 +46,17 @@ impl Network {
 
     pub fn block(&mut self, from: usize, to: usize, until: Instant) {
         self.blocked_until.insert((from, to), until);
+    }
+
+    /// A firewall refuses the connects of one node to the other.
+    pub fn reject(&mut self, from: usize, to: usize, until: Instant) {
+        self.rejected_until.insert((from, to), until);
+    }
+
+    pub fn rejects(&self, from: usize, to: usize, now: Instant) -> bool {
+        self.rejected_until
+            .get(&(from, to))
+            .is_some_and(|until| now < *until)
     }
 
     /// The time from which packets pass from one node to the other.

@@ -357,7 +357,7 @@ impl World {
         let at = now.max(open_at) + self.latency(self.setup.network_us);
         let result = if at > now + timeout {
             PeerInput::ConnectFailed(token, ConnectError::TimedOut)
-        } else if self.nodes[to].process.is_none() {
+        } else if self.nodes[to].process.is_none() || self.network.rejects(from, to, now) {
             PeerInput::ConnectFailed(token, ConnectError::ConnectionRefused)
         } else {
             PeerInput::Connected(

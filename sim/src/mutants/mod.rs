@@ -76,6 +76,7 @@ mod controller;
 mod damage;
 mod directories;
 mod failover;
+mod fast_failover;
 mod groups;
 mod journal;
 mod log;
@@ -98,6 +99,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         controller::ENTRIES,
         directories::ENTRIES,
         failover::ENTRIES,
+        fast_failover::ENTRIES,
         groups::ENTRIES,
         journal::ENTRIES,
         damage::ENTRIES,

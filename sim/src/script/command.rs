@@ -12,6 +12,7 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{CHUNK, Target, root_at};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_client::caller::{Call, Placement, Writer};
+use trialog_sim_trace::Direction;
 
 use crate::plan::DynamicQuorum;
 use crate::world::Runner;
@@ -86,6 +87,7 @@ enum Command {
     Election,
     Pause(MachineId, u64),
     Isolate(MachineId, Option<MachineId>),
+    Reject(MachineId, Direction),
     Heal,
     Settle,
     BackUp(MachineId),
@@ -208,6 +210,7 @@ impl Statement {
                 output
             }
             Command::Pause(machine, ms) => runner.pause(machine, ms),
+            Command::Reject(machine, direction) => runner.reject(machine, direction),
             Command::Isolate(machine, from) => runner.isolate(machine, from),
             Command::BackUp(machine) => runner.back_up(machine),
             Command::LoseObjects(topic) => runner.lose_objects(&topic),
@@ -255,6 +258,7 @@ impl Command {
             | Command::Election
             | Command::Pause(..)
             | Command::Isolate(..)
+            | Command::Reject(..)
             | Command::Heal
             | Command::Settle
             | Command::BackUp(_)
@@ -523,6 +527,11 @@ fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
         }),
         ["feature", name, level] => call(Call::Feature((*name).to_owned(), level.parse().ok()?)),
         ["pause", node, length] => Some(Command::Pause(machine(node, nodes)?, span(length)?)),
+        ["reject", node] => Some(Command::Reject(machine(node, nodes)?, Direction::Both)),
+        ["reject", "to", node] => Some(Command::Reject(machine(node, nodes)?, Direction::Incoming)),
+        ["reject", "from", node] => {
+            Some(Command::Reject(machine(node, nodes)?, Direction::Outgoing))
+        }
         ["cut", "off", node] => Some(Command::Isolate(machine(node, nodes)?, None)),
         ["cut", "off", node, "from", other] if node != other => {
             let other = Some(machine(other, nodes)?);

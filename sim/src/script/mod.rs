@@ -84,6 +84,8 @@ In a cluster only:
   survivors                           after the only controller has lost its disk: each broker's metadata log, and how
                                       often it exited
   cut off NODE [from NODE] | heal     links between nodes; clients still reach all of them
+  reject [to|from] NODE               until `heal`, a firewall resets its connections with other nodes, and refuses
+                                      new ones
   settle                              wait until brokers and partitions no longer change
   describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds
   open session TOPIC-N                request a consumer's fetch session

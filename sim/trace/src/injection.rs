@@ -86,6 +86,13 @@ pub enum Injection {
         latency_ns: u64,
         duration_ns: u64,
     },
+    ConnectsRejected {
+        direction: Direction,
+        duration_ns: u64,
+    },
+    ConnectsReset {
+        duration_ns: u64,
+    },
     ConnectionReset {
         connection: u64,
         silent: bool,
@@ -163,6 +170,8 @@ impl Injection {
             | Self::BlockedLink { duration_ns, .. }
             | Self::SlowLink { duration_ns, .. }
             | Self::SlowConnect { duration_ns, .. }
+            | Self::ConnectsRejected { duration_ns, .. }
+            | Self::ConnectsReset { duration_ns }
             | Self::LateIsrExpansion { duration_ns, .. }
             | Self::LateVerification { duration_ns }
             | Self::LateRequest { duration_ns, .. }
@@ -239,6 +248,12 @@ impl fmt::Display for Injection {
                 "outgoing connections are reset, and DNS lookups take {} ms",
                 latency_ns / MILLISECOND
             ),
+            Self::ConnectsRejected { direction, .. } => {
+                write!(f, "connections {direction} other nodes are refused")
+            }
+            Self::ConnectsReset { .. } => {
+                f.write_str("connections from other nodes are accepted and reset")
+            }
             Self::ConnectionReset { silent: true, .. } => {
                 f.write_str("a connection is dropped silently")
             }

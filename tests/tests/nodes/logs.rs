@@ -10,7 +10,7 @@ use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{Cluster, until};
 
 /// The complete lines of these logs. Each must be JSON.
-fn lines(logs: &[PathBuf]) -> Vec<Value> {
+pub fn lines(logs: &[PathBuf]) -> Vec<Value> {
     let mut lines = Vec::new();
     for log in logs {
         let text = std::fs::read_to_string(log).expect("a log");
@@ -22,7 +22,7 @@ fn lines(logs: &[PathBuf]) -> Vec<Value> {
     lines
 }
 
-fn await_line(logs: &[PathBuf], fields: &Value) {
+pub fn await_line(logs: &[PathBuf], fields: &Value) {
     let matches = |line: &Value| {
         fields
             .as_object()

@@ -4,6 +4,7 @@ mod access_control;
 mod authorization;
 mod compose;
 mod disk_usage;
+mod failover;
 mod fetch_sessions;
 mod identity;
 mod image_variables;

@@ -167,10 +167,7 @@ fn one_replica_risks_more_than_three() {
     );
     let figure = |cell: usize, name: &str| cells[cell]["figures"][name].as_u64().expect(name);
     let outages = [0, 1].map(|cell| figure(cell, "longest_write_outage_ms"));
-    assert!(
-        outages[0] >= 30_000 && (5000..20_000).contains(&outages[1]),
-        "{outages:?}"
-    );
+    assert!(outages[0] >= 30_000 && outages[1] < 1500, "{outages:?}");
     assert_eq!([0, 1, 3].map(|cell| figure(cell, "lost_records")), [0; 3]);
     let (lost, loss) = (figure(2, "lost_records"), &cells[2]["figures"]["losses"][0]);
     assert!(lost > 0);

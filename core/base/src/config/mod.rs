@@ -294,6 +294,16 @@ impl Config {
         most.unwrap_or(u32::try_from(self.max_connections()).unwrap_or(u32::MAX))
     }
 
+    /// `trialog.disk.stall.timeout.ms`. A long session timeout raises its default, but a short one
+    /// does not lower it.
+    #[must_use]
+    pub fn disk_stall_timeout_ms(&self) -> u64 {
+        let default = (self.broker_session_timeout_ms() / 3).max(3_000);
+        self.trialog_disk_stall_timeout_ms()
+            .unwrap_or(default)
+            .unsigned_abs()
+    }
+
     /// The name of the listener that other brokers use.
     #[must_use]
     pub fn inter_broker_listener(&self) -> String {

@@ -1,5 +1,7 @@
 //! Events of partitions, brokers, the metadata quorum and the connections between nodes.
 
+use std::time::Duration;
+
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use trialog_wire::{ApiKey, Str};
 
@@ -82,6 +84,17 @@ pub enum ClusterEvent {
         /// Its epoch.
         epoch: LeaderEpoch,
     },
+    /// This node, as the active controller, has committed the replacement of a failed node.
+    Failover {
+        /// The failed node.
+        node: NodeId,
+        /// The role in which it was replaced.
+        role: FailoverRole,
+        /// The evidence of its failure.
+        reason: FailoverReason,
+        /// Since this node first suspected it or, after a timeout, last had contact with it.
+        duration: Duration,
+    },
     /// The latest voter set in this node's metadata log is committed.
     VotersChanged {
         /// The voters.
@@ -132,6 +145,53 @@ pub enum BrokerState {
     Stopped,
     /// Fenced without a controlled shutdown.
     Fenced,
+}
+
+/// The role that a failed node has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FailoverRole {
+    /// It is fenced, and its partitions have other leaders.
+    Broker,
+    /// Another node is the active controller.
+    Controller,
+}
+
+impl FailoverRole {
+    /// Every role.
+    pub const ALL: [FailoverRole; 2] = [FailoverRole::Broker, FailoverRole::Controller];
+
+    /// The value for log fields and metric labels.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            FailoverRole::Broker => "broker",
+            FailoverRole::Controller => "controller",
+        }
+    }
+}
+
+/// How the failure of a node was detected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FailoverReason {
+    /// Its connection closed, and its address refused a new one.
+    ConnectionRefused,
+    /// It was silent for the session timeout of a broker, or the fetch timeout of the quorum.
+    Timeout,
+}
+
+impl FailoverReason {
+    /// Every reason.
+    pub const ALL: [FailoverReason; 2] =
+        [FailoverReason::ConnectionRefused, FailoverReason::Timeout];
+
+    /// The value for log fields and metric labels.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            FailoverReason::ConnectionRefused => "connection_refused",
+            FailoverReason::Timeout => "timeout",
+        }
+    }
 }
 
 /// Why a connection to another node failed.

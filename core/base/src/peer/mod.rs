@@ -112,6 +112,8 @@ struct Peer<W> {
     handshake_timeouts: u32,
     /// A failure has been reported, and no recovery since.
     is_failing: bool,
+    /// The latest failure, until a connect succeeds.
+    last_failure: Option<PeerFailure>,
     /// The end of the reconnect backoff.
     backoff_until: Instant,
     /// The API keys of requests that could not be sent to this node, so that each is logged once.
@@ -213,6 +215,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             connect_failures: 0,
             handshake_timeouts: 0,
             is_failing: false,
+            last_failure: None,
             backoff_until: cx.now.mono,
             unsupported: BTreeSet::new(),
         };
@@ -224,6 +227,12 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
     #[must_use]
     pub fn knows(&self, node: K) -> bool {
         self.peers.contains_key(&node)
+    }
+
+    /// Why there is no connection to a node, if the last one or the last attempt has failed.
+    #[must_use]
+    pub fn last_failure(&self, node: K) -> Option<PeerFailure> {
+        self.peers.get(&node)?.last_failure
     }
 
     /// The API versions of a node, while there is a connection to it.
@@ -307,6 +316,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             correlation_id,
             until,
         };
+        peer.last_failure = None;
         self.conns.insert(conn, node);
         let limit = FRAME_BYTES_MAX;
         cx.out.push(Effect::FrameLimit { conn, limit });
@@ -688,6 +698,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             return;
         };
         peer.waiting = waiting;
+        peer.last_failure = Some(cause);
         let backoff = BACKOFF_INITIAL * 2_u32.saturating_pow(peer.failures.min(6));
         peer.failures += 1;
         let backoff = u64::try_from(backoff.min(BACKOFF_MAX).as_nanos()).unwrap_or(u64::MAX);

@@ -198,6 +198,13 @@ impl StateClient {
         None
     }
 
+    /// Fails the requests to fenced brokers, whose partitions have other leaders. Their calls are
+    /// routed again without waiting for the timeout.
+    pub fn abandon_fenced_brokers(&mut self, cx: &mut Cx, image: &Image) {
+        self.peers
+            .forget(cx, |Lane(broker, _)| !image.is_unfenced(broker.0));
+    }
+
     /// Times out requests, and queues the retries that are due.
     pub fn on_wakeup(&mut self, cx: &mut Cx) {
         self.peers.on_wakeup(cx);

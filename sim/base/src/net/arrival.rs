@@ -5,8 +5,8 @@ use trialog_core::io::{CloseReason, ConnectError};
 
 use super::connection::Item;
 use super::{
-    CONNECT_TIMEOUT, ClientId, Endpoint, Host, MachineId, Net, NetEvent, Outcome, PORTS, Side,
-    ToClient, ToNode,
+    CONNECT_TIMEOUT, ClientId, Endpoint, Host, MachineId, Middlebox, Net, NetEvent, Outcome, PORTS,
+    Side, ToClient, ToNode,
 };
 use crate::choice::Choices;
 
@@ -36,8 +36,17 @@ impl Net {
         };
         let back = connection.direction(Side::Opener);
         let listener = PORTS.iter().position(|port| *port == connection.port);
+        let middlebox = self.middleboxes.get(&back.reversed());
+        let middlebox =
+            middlebox.and_then(|(middlebox, until)| (now < *until).then_some(*middlebox));
         match (self.hosts[machine].1, listener) {
             _ if connection.connect_error.is_some() => {}
+            _ if middlebox == Some(Middlebox::Rejects) => {
+                connection.connect_error = Some(ConnectError::ConnectionRefused);
+            }
+            _ if middlebox == Some(Middlebox::AcceptsAndResets) => {
+                connection.listener.forgotten = true
+            }
             (Host::Listening, Some(listener)) => {
                 connection.listener.open = true;
                 let port = 30_000 + conn.0 % 30_000;
@@ -69,6 +78,9 @@ impl Net {
             connection.opener.incoming.last = at;
         }
         out.later.push((at, back.to, NetEvent::ConnectResult(conn)));
+        if middlebox == Some(Middlebox::AcceptsAndResets) {
+            self.push(now, (conn, Side::Opener), Item::Reset, choices, out);
+        }
     }
 
     fn connect_result(&mut self, conn: ConnId, out: &mut Outcome) {

@@ -2,6 +2,7 @@
 //! Each fault draws its details from its own stream, which its id keys.
 
 pub mod disk;
+pub mod middlebox;
 pub mod network;
 pub mod process;
 
@@ -200,6 +201,12 @@ pub fn apply_basic<H: FaultHost>(env: &mut Env<H>, fault: Active) {
         LinkClog => network::block_link,
         SlowLink => network::slow_link,
         SlowConnect => network::slow_connect,
+        FirewallRejects => middlebox::firewall,
+        ProxyRestarts => middlebox::restart_proxy,
+        CrashBehindProxy => middlebox::crash_behind_proxy,
+        ConnectionLimit => middlebox::accept_and_reset,
+        CrashLoop => process::crash_loop,
+        CrashCascade => process::crash_cascade,
         DistantRestart => network::restart_far_away,
         Isolation => |env, fault| isolate(env, fault.machine, fault.duration),
         SlowDisk => disk::slow_down,

@@ -23,6 +23,24 @@ pub(super) fn power_cuts(env: &mut Env<impl FaultHost>, mut fault: Active) {
     env.count(fault.name());
 }
 
+pub(super) fn crash_loop(env: &mut Env<impl FaultHost>, mut fault: Active) {
+    let mut delay = 0;
+    for _ in 0..fault.draws.between(3, 6) {
+        let crash = fault.step(Fault::ProcessCrash, fault.machine);
+        inject_after(env, delay, crash);
+        delay += crash.duration.unwrap_or_default().0 + fault.draws.millis(20, 2000);
+    }
+    env.count(fault.name());
+}
+
+pub(super) fn crash_cascade(env: &mut Env<impl FaultHost>, mut fault: Active) {
+    for machine in 0..fault.draws.pick(&[env.brokers, env.machines.len()]) {
+        let crash = fault.step(Fault::ProcessCrash, machine);
+        inject_after(env, fault.draws.millis(0, 1000), crash);
+    }
+    env.count(fault.name());
+}
+
 pub(super) fn restart(env: &mut Env<impl FaultHost>, fault: Active) {
     let machine = &mut env.machines[fault.machine];
     if machine.paused_until > env.now {

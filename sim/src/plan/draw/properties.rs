@@ -245,6 +245,12 @@ impl Drawn<'_> {
             self.set("broker.session.timeout.ms", &[3000]);
             self.set("broker.heartbeat.interval.ms", &[750]);
         }
+        if self.one_in(2, "short stall") {
+            self.set("trialog.disk.stall.timeout.ms", &[1500]);
+        }
+        if self.one_in(5, "slow failover") {
+            self.set("trialog.fast.failover.enable", &[false]);
+        }
         // With the default lag time, a broker is fenced before any leader shrinks its ISR.
         if self.one_in(4, "short lag") && !self.cx.fixes_any("replica.") {
             self.set("replica.lag.time.max.ms", &[2000]);

@@ -15,8 +15,10 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::{self, Identity, Machine};
 use trialog_sim_base::net::{ClientId, MachineId, Outcome};
 use trialog_sim_client::caller::{Call, values};
+use trialog_sim_env::inject::middlebox;
 use trialog_sim_env::inject::network::{clog, way};
 use trialog_sim_env::newest;
+use trialog_sim_trace::Direction;
 
 use super::{Runner, caller};
 use crate::plan::DynamicQuorum;
@@ -185,6 +187,12 @@ impl Runner {
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
         clog(&mut self.env, &ways.collect::<Vec<_>>(), FOREVER);
         "cut off".to_owned()
+    }
+
+    /// A firewall resets a machine's connections with other nodes, and refuses new ones.
+    pub(crate) fn reject(&mut self, machine: MachineId, direction: Direction) -> String {
+        middlebox::reject(&mut self.env, machine, direction, FOREVER);
+        "rejecting".to_owned()
     }
 
     /// A node leads a partition: it becomes the preferred leader, and is elected.

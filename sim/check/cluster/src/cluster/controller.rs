@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::{broker_key, topic_key};
 use trialog_core::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use trialog_core::io::Input;
 use trialog_core::metadata::Partition;
 use trialog_core::quorum::records::Content;
 use trialog_core::wire::{
@@ -28,7 +29,7 @@ use super::{Checked, Context, PartitionId, cordons, ensure};
 #[derive(Clone, Debug, Default)]
 pub(super) struct ControllerModel {
     requests: AdminRequests,
-    sessions: Sessions,
+    pub sessions: Sessions,
     term: Option<Term>,
 }
 
@@ -71,9 +72,17 @@ impl ControllerModel {
         self.requests.remove(&reply.call);
     }
 
+    pub fn input_received(&mut self, cx: Context<'_>, input: &Input) {
+        let idle = self.term.as_ref().filter(|term| term.idle_since.is_some());
+        self.sessions
+            .probes
+            .input_received(cx, input, idle.map(|term| &term.metadata));
+    }
+
     pub fn broker_request_received(&mut self, cx: Context<'_>, call: &Call) {
         if let Some(request) = call.decode() {
             self.sessions.heartbeat_received(cx.now, &request);
+            self.sessions.probes.heartbeat_received(&request);
         } else if let Some(request) = call.decode() {
             self.sessions.registration_received(cx.now, &request);
         }
@@ -98,6 +107,9 @@ impl ControllerModel {
         }
         self.sessions
             .heartbeat_accepted(cx, &request, reply.call.at);
+        self.sessions
+            .probes
+            .heartbeat_accepted(cx.now, &request, reply.call.conn, reply.call.at);
         if term.idle_since.is_some() {
             if !response.is_fenced {
                 self.sessions.confirm_unfenced(&request);
@@ -117,6 +129,7 @@ impl ControllerModel {
         let is_closing = cx.machine.stopping && !cx.node.is_ready();
         if !controller.is_active() || !quorum.is_leading() || is_closing {
             self.term = None;
+            self.sessions.probes.resigned(cx.now);
             return Ok(());
         }
         self.term.take_if(|term| term.epoch != quorum.epoch());

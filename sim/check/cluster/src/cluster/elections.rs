@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::ids::{ConnId, Offset, Uuid};
+use trialog_core::ids::{ConnId, NodeId, Offset, Uuid};
+use trialog_core::io::{Component, ConnectError, Effect, Input, Token};
 use trialog_core::wire::fetch_request::FetchPartition;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{
@@ -28,6 +29,8 @@ pub(super) struct VoterModel {
     voters: VoterSet,
     /// EndQuorumEpoch requests without a response yet.
     resignations: BTreeSet<(ConnId, i32)>,
+    /// The addresses of the quorum's connects in flight.
+    connects: BTreeMap<Token, (String, u16)>,
 }
 
 /// The state since the node's epoch or leader last changed.
@@ -38,6 +41,10 @@ struct Role {
     since: u64,
     /// On a follower, when its last fetch succeeded.
     fetched_at: Option<u64>,
+    /// On a follower: the leader has responded, perhaps to a request that no longer counts.
+    has_reached_leader: bool,
+    /// That leader has refused a connection since the last fetch succeeded.
+    suspects_leader: bool,
     /// On a leader, the progress of the other replicas.
     followers: BTreeMap<Replica, Follower>,
     high_watermark: i64,
@@ -52,6 +59,31 @@ struct Follower {
 }
 
 impl VoterModel {
+    pub fn effect_issued(&mut self, effect: &Effect) {
+        if let Effect::Connect {
+            token, host, port, ..
+        } = effect
+            && token.component == Component::Quorum
+        {
+            self.connects.insert(*token, (host.clone(), *port));
+        }
+    }
+
+    pub fn input_received(&mut self, cx: Context<'_>, input: &Input) {
+        if let Input::Connected { token, .. } | Input::ConnectFailed { token, .. } = input
+            && let Some((host, port)) = self.connects.remove(token)
+            && let Input::ConnectFailed {
+                reason: ConnectError::ConnectionRefused,
+                ..
+            } = input
+            && let Some(leader) = self.role.leader
+        {
+            self.role.suspects_leader |= self.role.has_reached_leader
+                && cx.machine.config().trialog_fast_failover_enable()
+                && cx.node.quorum().address(NodeId(leader)) == Some((&host, port));
+        }
+    }
+
     pub fn request_received(&mut self, cx: Context<'_>, call: &Call) {
         if call.api == ApiKey::EndQuorumEpoch {
             self.resignations.insert(call.id());
@@ -71,6 +103,9 @@ impl VoterModel {
                 .or_default()
                 .insert(voter);
         }
+        self.role.has_reached_leader = self.role.has_reached_leader
+            || reply.call.api == ApiKey::FetchSnapshot
+            || (self.replica_fetch(&reply.call).is_some() && successful_fetch(reply).is_some());
         // A follower ignores the response to a fetch from before it last changed its role, and to one that only searched for the leader.
         let quorum = cx.node.quorum();
         if reply.call.at >= self.role.since
@@ -82,6 +117,7 @@ impl VoterModel {
             && successful_fetch(reply).is_some()
         {
             self.role.fetched_at = Some(cx.now);
+            self.role.suspects_leader = false;
         }
     }
 
@@ -244,7 +280,9 @@ impl VoterModel {
             Some(leader) => {
                 let contact = role.fetched_at.unwrap_or(role.since);
                 ensure!(
-                    cx.may_have_elapsed(contact, timeout) || !self.resignations.is_empty(),
+                    cx.may_have_elapsed(contact, timeout)
+                        || role.suspects_leader
+                        || !self.resignations.is_empty(),
                     Election,
                     "node {id} abandoned quorum leader {leader} only {} ms after their last contact",
                     cx.ms_since(contact)
@@ -267,6 +305,7 @@ impl VoterModel {
                 || self
                     .role
                     .fetched_at
+                    .filter(|_| !self.role.suspects_leader)
                     .is_some_and(|at| !cx.may_have_elapsed(at, cx.duration(FETCH_TIMEOUT)))
         });
         ensure!(

@@ -12,6 +12,7 @@ mod isr;
 mod leftovers;
 mod metadata;
 mod partitions;
+mod probes;
 mod retries;
 mod sessions;
 mod throttles;
@@ -24,7 +25,7 @@ use trialog_core::group::Groups;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
-use trialog_core::wire::Str;
+use trialog_core::wire::{RegisterBrokerRecord, Str};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::{MachineId, is_probe};
@@ -165,6 +166,8 @@ impl ClusterChecker {
                 ..
             }
         );
+        process.controller.input_received(cx, input);
+        process.elections.input_received(cx, input);
         if let Input::Closed { conn, .. } = input {
             process.heartbeats.connection_closed(*conn);
         }
@@ -228,6 +231,19 @@ impl ClusterChecker {
         })
     }
 
+    /// Whether the controller on machine `at` must keep the id of this fenced broker from a clone.
+    pub fn reserves_id(
+        &self,
+        at: MachineId,
+        broker: &RegisterBrokerRecord,
+        machines: &[Machine],
+        model: &Model,
+    ) -> bool {
+        let cx = Context::new(at, machines, &model.ledger, model.now);
+        cx.zip(self.processes.get(&at))
+            .is_some_and(|(cx, process)| process.controller.sessions.reserves_id(cx, broker))
+    }
+
     /// Runs the checks that read the disks.
     fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         for (at, process) in &mut self.processes {
@@ -257,6 +273,7 @@ impl ClusterChecker {
         if has_peers {
             process.isr.stepped(cx, &mut self.proposals)?;
             process.controller.stepped(cx, &self.proposals)?;
+            process.controller.sessions.probes.stepped(cx, effects)?;
             process.retries.stepped(cx)?;
             if let Some(reply) = process.received.take() {
                 process.throttles.response_received(cx, &reply)?;
@@ -267,6 +284,7 @@ impl ClusterChecker {
                 .stepped(cx, voters, &mut self.quorum_epoch)?;
         }
         for effect in effects {
+            process.elections.effect_issued(effect);
             match process.traffic.send(effect, cx.now) {
                 Some(Packet::Request(call)) => process.heartbeats.request_sent(cx, &call)?,
                 Some(Packet::Response(reply)) => {

@@ -10,11 +10,13 @@ use trialog_core::wire::{
 };
 
 use super::metadata::Metadata;
+use super::probes::{EarlyFence, Probes};
 use super::{Checked, Context, ensure, ensure_in_time};
 
 /// The registrations and heartbeats that one node has received from brokers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sessions {
+    pub probes: Probes,
     /// By broker id and broker epoch.
     sessions: BTreeMap<(i32, i64), Session>,
     /// The previous broker epoch of each incarnation that has requested a registration and not got it from this node.
@@ -32,6 +34,8 @@ struct Session {
     renewed_max: u64,
     /// The session expired before its last renewal, and the controller has not been idle since.
     has_lapsed: bool,
+    /// When the session was last renewed before an early fence.
+    reserved_since: Option<u64>,
     wants_fence: bool,
     wants_unfence: bool,
     wants_shutdown: bool,
@@ -130,13 +134,19 @@ impl Sessions {
                 || self.registrations.keys().any(|(other, incarnation)| {
                     *other == id && *incarnation != broker.incarnation_id
                 });
-            ensure!(
-                has_expired || has_restarted || is_leaving || session.wants_fence,
-                BrokerSession,
-                "controller {} fenced broker {id} only {} ms after its session was renewed",
-                cx.id,
-                cx.ms_since(renewed)
-            );
+            match self.probes.fenced(cx.now, id) {
+                EarlyFence::Required => session.reserved_since = Some(renewed),
+                EarlyFence::Allowed => {}
+                EarlyFence::Forbidden(obstacle) => {
+                    ensure!(
+                        has_expired || has_restarted || is_leaving || session.wants_fence,
+                        BrokerSession,
+                        "controller {} fenced broker {id} only {} ms after its session was renewed, although {obstacle}",
+                        cx.id,
+                        cx.ms_since(renewed)
+                    );
+                }
+            }
         }
         if change.fenced < 0 {
             ensure!(
@@ -166,8 +176,16 @@ impl Sessions {
         Ok(())
     }
 
+    /// Whether this controller has fenced the broker early, and its session would still last.
+    pub fn reserves_id(&self, cx: Context<'_>, broker: &RegisterBrokerRecord) -> bool {
+        let session = self.sessions.get(&(broker.broker_id, broker.broker_epoch));
+        let since = session.and_then(|session| session.reserved_since);
+        since.is_some_and(|at| at >= self.activated_at && !cx.may_have_elapsed(at, self.timeout))
+    }
+
     /// Checks that expired sessions are fenced. The controller has had nothing to write since `idle_since`.
     pub fn check_idle(&mut self, cx: Context<'_>, metadata: &Metadata, idle_since: u64) -> Checked {
+        self.probes.check_idle(cx)?;
         for (id, broker) in metadata
             .brokers
             .iter()

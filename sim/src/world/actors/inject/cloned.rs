@@ -9,7 +9,7 @@ use trialog_core::io::{CloseReason, Input, Wake};
 use trialog_core::wire::broker_registration_request::{Feature, Listener};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
 use trialog_sim_base::faults::Fault;
-use trialog_sim_base::machine::{Machine, machine_of};
+use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_trace::Injection;
 
@@ -17,10 +17,8 @@ use crate::world::host::{CLONE, Env};
 
 /// Sends the registration of a clone of this machine's broker to the active controller.
 pub fn register_clone(env: &mut Env, machine: MachineId, as_kafka: bool) {
-    let mut controllers = env.machines.iter().enumerate();
-    let found = controllers.find_map(|(at, controller)| {
-        Some((at, clone_request(env, controller, machine, as_kafka)?))
-    });
+    let found = (0..env.machines.len())
+        .find_map(|at| Some((at, clone_request(env, at, machine, as_kafka)?)));
     let Some((controller, request)) = found.filter(|_| env.is_cluster) else {
         return;
     };
@@ -45,13 +43,14 @@ pub fn register_clone(env: &mut Env, machine: MachineId, as_kafka: bool) {
     env.step_node(controller, Input::Closed { conn, reason });
 }
 
-/// The clone's request, if `controller` is active and idle, so that it decides at once and by an image in which the original is unfenced.
+/// The clone's request, if the controller on machine `at` is active and idle, so that it decides at once, and the original has a session.
 fn clone_request(
     env: &Env,
-    controller: &Machine,
+    at: MachineId,
     original: MachineId,
     as_kafka: bool,
 ) -> Option<BrokerRegistrationRequest> {
+    let controller = &env.machines[at];
     let node = controller
         .node()
         .filter(|node| node.is_ready() && node.quorum().is_leading())?;
@@ -65,7 +64,10 @@ fn clone_request(
     let mut brokers = node.image().brokers.values();
     let broker = brokers.find(|broker| machine_of(broker.broker_id) == Some(original))?;
     let cluster_id = node.store().cluster_id()?;
-    (is_idle && !broker.fenced).then(|| request_like(broker, cluster_id, as_kafka))
+    // After an early fence, a process at the same address counts as the broker's restart.
+    let has_session =
+        !broker.fenced || (!as_kafka && env.host.checker.reserves_id(at, broker, &env.machines));
+    (is_idle && has_session).then(|| request_like(broker, cluster_id, as_kafka))
 }
 
 fn request_like(

@@ -63,7 +63,8 @@ fn apply(env: &mut Env, fault: Active) {
     let inject: fn(&mut Env, Active) = match fault.planned.kind {
         ProcessCrash | PowerCut | PowerCuts | CleanRestart | Pause | SlowWork | Clog | Reset
         | LinkReset | LinkClog | SlowLink | SlowConnect | DistantRestart | Isolation | SlowDisk
-        | DiskError | DiskFull => apply_basic,
+        | DiskError | DiskFull | FirewallRejects | ProxyRestarts | CrashBehindProxy
+        | ConnectionLimit | CrashLoop | CrashCascade => apply_basic,
         ClockJump => process::set_clock,
         MemberDies => process::kill_member,
         ClientVanishes => process::restart_client,

@@ -21,8 +21,6 @@ const SLOW_DISK: u64 = 20;
 const ELECTION_ROUNDS: u64 = 4;
 /// A node retries a write to a full disk for this long before it withdraws from the cluster.
 const FULL_DISK_RETRIES: u64 = 3 * SECOND;
-/// A shorter session timeout does not speed up the detection of a stalled disk.
-const STALL_SESSION_MIN: u64 = 4_500 * MILLISECOND;
 
 /// The timeouts of one goal, which the message of a violation lists.
 pub struct Timeouts<'a> {
@@ -68,7 +66,7 @@ impl<'a> Timeouts<'a> {
 
     fn add_detection(&mut self) {
         let session = broker_key::BROKER_SESSION_TIMEOUT_MS;
-        let stall = self.env.timeout(session).max(STALL_SESSION_MIN);
+        let stall = 3 * self.env.machines[0].config().disk_stall_timeout_ms() * MILLISECOND;
         let hands_over = self.env.machines[0].config().controlled_shutdown_enable();
         match (self.state.outage, self.state.goal) {
             // A previous incarnation's session, and a connection or request that the last faults
