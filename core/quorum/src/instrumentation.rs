@@ -39,6 +39,8 @@ trialog_base::mutants! {
     VoteUnverified = 397,
     FetchWhileTruncating = 580,
     FetchAfterForgottenVote = 581,
+    ReuseEpochOfRemovedLeader = 583,
+    HideLogOfRemovedVoter = 584,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

@@ -15,6 +15,13 @@ use super::{
 };
 use crate::instrumentation::Mutant;
 
+/// The only voter of a dynamic quorum skips so many epochs if it has lost the record of its votes.
+///
+/// Suppose that the voters are A and B, and B removes itself in epoch 10. A elects B in epoch 11,
+/// fetches the removal, and forgets its vote. Its log ends in epoch 10, but observers may have
+/// records of epoch 11, and no other voter can report that epoch.
+const FORGOTTEN_EPOCHS_MAX: i32 = 1_000;
+
 /// The bytes of one read in the search for voter sets, which decodes control batches only.
 const SCAN_BYTES: u32 = 512 << 10;
 
@@ -243,7 +250,14 @@ impl Quorum {
 
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let epoch = match super::voting::next_epoch(self.last_epoch(store)) {
+        let mut last = self.last_epoch(store);
+        if self.state.is_lacking()
+            && self.kraft_version() > 0
+            && !cx.mutants.has(Mutant::ReuseEpochOfRemovedLeader)
+        {
+            last.0 = last.0.saturating_add(FORGOTTEN_EPOCHS_MAX);
+        }
+        let epoch = match super::voting::next_epoch(last) {
             Ok(epoch) => epoch,
             Err(message) => return self.fail(message),
         };

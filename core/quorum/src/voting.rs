@@ -326,6 +326,23 @@ impl Quorum {
         }
     }
 
+    /// A removed voter starts no election, but the survey of a voter that has missed the removal
+    /// waits for its log end. So it sends a pre-vote to that one voter, and ignores the response.
+    fn report_longer_log<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        voter: NodeId,
+        voter_end: LogEnd,
+    ) {
+        if voter_end < (self.last_written_epoch(store), self.log.end())
+            && !self.membership.may_campaign(self.log.high_watermark())
+            && !cx.mutants.has(Mutant::HideLogOfRemovedVoter)
+        {
+            self.request_votes(cx, store, true, |other| other == voter);
+        }
+    }
+
     /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
     fn on_voter_report<L: MetadataLog>(
         &mut self,
@@ -538,6 +555,8 @@ impl Quorum {
             );
             if vote_granted && requested.pre_vote {
                 self.postpone_candidacy(cx);
+            } else if requested.pre_vote {
+                self.report_longer_log(cx, store, candidate.id, end);
             }
             if vote_granted && !requested.pre_vote {
                 invariant!(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trialog_core::ids::{Offset, Uuid};
-use trialog_core::quorum::{ReplicaKey, state_file};
+use trialog_core::quorum::{Quorum, ReplicaKey, state_file};
 use trialog_core::time::Instant;
 use trialog_sim_harness::Checked;
 
@@ -35,6 +35,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::delete_state, 2, 4),
     (World::forget_vote, 1, 4),
     (World::replace_disk, 2, 4),
+    (World::miss_removals, 2, 6),
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
 ];
@@ -303,6 +304,38 @@ impl World {
             self.disks[node].files.remove(state_file::COPY_NAME);
         }
         Ok(())
+    }
+
+    /// A voter is isolated while all but one of the others are removed, or the last one removes
+    /// itself. It then forgets its vote.
+    fn miss_removals(&mut self, node: usize) -> Checked {
+        let Some(leader) = self.any_leader().filter(|leader| *leader != node) else {
+            return Ok(());
+        };
+        let quorum = self.quorum(leader).expect("a leader runs");
+        let mut removed = Vec::from_iter(quorum.voters().keys());
+        let is_voter = quorum.voters().contains_id(node_id(node));
+        if self.has_lost_files || quorum.kraft_version() == 0 || !is_voter {
+            return Ok(());
+        }
+        let is_pair = removed.len() == 2;
+        removed.retain(|key| key.id != node_id(node) && (is_pair || key.id != node_id(leader)));
+        let until = self.begin_fault(node, "misses the removal of other voters");
+        self.block(node, 0..self.nodes.len(), until);
+        self.append()?;
+        for key in removed {
+            self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
+            self.call(leader, |process, cx, log| {
+                drop(process.quorum.remove_voter(cx, log, key))
+            })?;
+        }
+        if is_pair {
+            self.run_until(2 * FAULT_MAX, |world| {
+                let log = &world.disks[node];
+                world.quorum(node).is_some_and(Quorum::is_alone) && log.synced() == log.end()
+            })?;
+        }
+        self.forget_vote(node)
     }
 
     /// Once in a run, one of three or more voters gets an empty disk.

@@ -145,6 +145,12 @@ bank! {
     CompareLatestWitness: on 3 [NodeInvariant]
         missed "an observer must apply committed batches from a slow disk during the one round trip of its history check; a unit test covers it",
 
+    /// The only voter forgets that it has elected a removed leader, and leads in that epoch too.
+    ReuseEpochOfRemovedLeader: on quorum [Election],
+
+    /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
+    HideLogOfRemovedVoter: on quorum [Progress],
+
     /// A broker replaces its metadata log with the snapshot of a newly formatted controller.
     TrustForeignSnapshot: on 3 [Lost]
         missed "no fault destroys a majority of the voters; a scenario covers it",

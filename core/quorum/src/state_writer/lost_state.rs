@@ -116,7 +116,7 @@ impl StateWriter {
         cx.out.event(Event::Note { level, message });
     }
 
-    /// Starts to write the copy. A broker never votes, and the only voter finds its last epoch in its log, so they write none.
+    /// Starts to write the copy. A broker never votes, and the only voter continues from its log, so they write none.
     pub(super) fn save_vote_copy<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
