@@ -103,8 +103,12 @@ impl Transfer {
         let record = ctx
             .author(&topic, key)
             .started(&verified.segment, !verified.has_aborted);
+        let shard = consumer.current_shard(ctx, key)?;
+        if ctx.io.writer.has_backlog(shard) {
+            return None;
+        }
         // It is never repeated: a late duplicate could bring back a deleted segment.
-        let waiting = Some(ctx.write(consumer.current_shard(ctx, key)?, &[record]));
+        let waiting = Some(ctx.write(shard, &[record]));
         let stage = Stage::Announcing(ctx.after_ms(READ_BACK_MS));
         Some(Transfer {
             log,

@@ -75,7 +75,9 @@ pub fn write(ctx: &mut Context, shard: usize, records: &[RemoteLogRecord]) -> Wr
         .partition(topic, index.0)
         .map(|state| state.leader_epoch);
     writer.last_id.0 += 1;
-    let values = records.iter().flat_map(|record| record.encode_value(0));
+    let values = records
+        .iter()
+        .map(|record| record.encode_value(0).expect("version 0 has all fields"));
     writer
         .queued
         .entry((topic, index, epoch))

@@ -27,6 +27,8 @@ pub struct Lags {
     ends: BTreeMap<Follower, (i64, i64)>,
     /// The lag of each follower that has trailed since the last reset.
     backlogs: BTreeMap<Follower, Backlog>,
+    /// The same for the remote metadata, since the follower last caught up.
+    of_remote_metadata: BTreeMap<Follower, Backlog>,
     trailing_samples: u32,
 }
 
@@ -48,9 +50,17 @@ impl Lags {
             {
                 any_trails = true;
                 self.backlogs.entry(*follower).or_insert(Backlog::new(lag));
-                if Some(follower.0) == remote_metadata && leader_end - end < target - from {
-                    model.tiers.metadata_backlog_at = model.now;
+                if Some(follower.0) == remote_metadata {
+                    let backlog = self
+                        .of_remote_metadata
+                        .entry(*follower)
+                        .or_insert(Backlog::new(u64::MAX));
+                    backlog.observe(lag, model.now);
+                    let fell_at = &mut model.tiers.metadata_backlog_at;
+                    *fell_at = backlog.fell_at().max(*fell_at);
                 }
+            } else if lag == 0 {
+                self.of_remote_metadata.remove(follower);
             }
             if let Some(backlog) = self.backlogs.get_mut(follower) {
                 backlog.observe(lag, model.now);
