@@ -110,6 +110,7 @@ trialog_base::mutants! {
     FenceAmongSilentBrokers = 615,
     RepeatWrongFence = 616,
     AwaitSessionOfDeadController = 617,
+    TrustOldHeartbeat = 618,
 }
 
 trialog_base::marks! {

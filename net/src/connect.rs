@@ -126,6 +126,7 @@ async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let rank = |error: &io::Error| match error.kind() {
         // This machine lacks the address family, as with `localhost` without IPv6.
         io::ErrorKind::AddrNotAvailable | io::ErrorKind::NetworkUnreachable => 0,
+        _ if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => 0,
         io::ErrorKind::ConnectionRefused => 1,
         _ => 2,
     };

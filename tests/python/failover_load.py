@@ -41,13 +41,12 @@ def send(topic, partition, number):
 threading.Thread(target=consume).start()
 producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
 # Each record is a request, of which an idempotent producer has five in flight. A higher rate would measure its backlog.
-for first in itertools.count(1, 4):
-    if select.select([sys.stdin], [], [], 0.05)[0]:
+for number in itertools.count(1):
+    if select.select([sys.stdin], [], [], 0.04)[0]:
         break
-    for number in range(first, first + 4):
-        send("wide", number % partitions, number)
-    if first % 5 == 0:
-        send("single", first % 3, -first)
+    send("wide", number % partitions, number)
+    if number % 10 == 0:
+        send("single", number % 3, -number)
     producer.poll(0)
 producer.flush()
 os.write(1, b"flushed\n")

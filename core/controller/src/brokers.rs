@@ -108,7 +108,7 @@ impl Controller {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
             if self.is_reserved(known, now)
-                && !registration.has_addresses_of(known)
+                && !self.is_restart(known, &registration, is_clean, mutants)
                 && !mutants.has(Mutant::AdmitCloneAfterEarlyFence)
             {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
@@ -265,6 +265,9 @@ impl Controller {
         }
         // This comes before the unfencing, so that no replica is placed in between.
         self.note_cordons(request);
+        if request.want_fence {
+            self.reservations.remove(&id);
+        }
         let wants = (request.want_fence, request.want_shut_down);
         let should_shut_down = match (fenced, wants) {
             (true, (_, true)) => true,

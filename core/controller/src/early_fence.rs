@@ -18,7 +18,7 @@ use super::election::Election;
 use super::startup::Job;
 use crate::instrumentation::Mutant;
 
-/// Keeps a broker's id for its addresses until its session would have expired.
+/// Protects a broker's id as its session would have, until that expires or the broker requests its fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reservation {
     broker_epoch: i64,
@@ -70,12 +70,12 @@ impl Controller {
         reservation.is_some_and(|held| held.broker_epoch == known.broker_epoch && now < held.until)
     }
 
-    /// Whether `broker` is the last ISR member of a partition that would elect a lagging replica.
+    /// Whether `broker` is in the ISR of a partition that has a lagging replica, and may elect it.
     fn risks_unclean_election(&self, broker: NodeId) -> bool {
         let mut partitions = self.image.topics.partitions_after(None);
         partitions.any(|(topic, _, partition)| {
-            partition.isr == [broker.0]
-                && partition.replicas.len() > 1
+            partition.isr.contains(&broker.0)
+                && partition.isr.len() < partition.replicas.len()
                 && self.rules(topic).election == Election::Unclean
         })
     }

@@ -297,11 +297,12 @@ impl Quorum {
                     self.contacts
                         .report_cluster_id(cx, store, from, address, response.error_code);
                     self.on_vote_response(cx, store, from, (epoch, pre), &response);
+                } else if self.role.is_early_candidate() {
+                    // A suspicion needs real grants, which a voter without pre-vote cannot give.
+                    self.count_vote(cx, store, from, (epoch, pre), false);
                 } else if pre && reply.outcome == Err(Failure::NotSent) && self.peers.knows(from) {
                     // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
                     self.count_vote(cx, store, from, (epoch, pre), true);
-                } else if self.role.is_early_candidate() {
-                    self.count_vote(cx, store, from, (epoch, pre), false);
                 }
             }
             SentRequest::BeginEpoch { epoch: _ } => {

@@ -314,7 +314,8 @@ impl Quorum {
             let end = (self.last_written_epoch(store), self.log.end());
             self.on_voter_report(cx, store, voter, end);
         }
-        let is_from_leader = (leader, current) == (from, self.state.epoch());
+        let is_from_leader =
+            (leader, current) == (from, self.state.epoch()) && !partition.vote_granted;
         if is_from_leader
             && self.role.is_early_candidate()
             && !cx.mutants.has(Mutant::CampaignAgainstLiveLeader)

@@ -119,6 +119,19 @@ impl Incarnation {
         })
     }
 
+    /// Whether this process has the addresses of the registered one, and no copy of its files.
+    pub(super) fn is_successor(&self, logs: &LocalLogs) -> bool {
+        let registered = logs.image.brokers.get(&logs.config.node_id());
+        self.identity
+            .as_ref()
+            .zip(registered)
+            .is_some_and(|(me, registered)| {
+                let has_stopped = logs.store.clean_epoch() == Some(registered.broker_epoch);
+                (has_stopped || !logs.store.has_copied_directory())
+                    && me.has_addresses_of(registered)
+            })
+    }
+
     /// True if the registered incarnation may still be running elsewhere. Then this one neither fences nor replaces it.
     fn waits_for_other_process(
         &mut self,
@@ -132,17 +145,14 @@ impl Incarnation {
             config,
             ..
         } = logs;
-        let (Some(me), Some(registered)) = (&self.identity, image.brokers.get(&config.node_id()))
-        else {
+        let Some(registered) = image.brokers.get(&config.node_id()) else {
             return Ok(false);
         };
         if registered.fenced {
             return Ok(self.conflict.yields(cx.now.mono, config)
                 && !store.has_incarnation(registered.incarnation_id));
         }
-        let has_stopped = store.clean_epoch() == Some(registered.broker_epoch);
-        let is_copy = store.has_copied_directory() && !has_stopped;
-        if !is_copy && me.has_addresses_of(registered) {
+        if self.is_successor(logs) {
             return Ok(false);
         }
         self.conflict.wait(cx, config, quorum.epoch(), registered)?;

@@ -38,6 +38,8 @@ pub(super) struct Status<'a> {
     /// Log directories that take no new replicas; `None` if the metadata version cannot record them.
     pub cordoned: &'a Option<Vec<Uuid>>,
     pub previous: PreviousEpoch,
+    /// This process has replaced the registered one, and is not its clone.
+    pub is_successor: bool,
 }
 
 /// In the methods, `alone` means that this node is the entire cluster. Its broker needs no heartbeats once it is unfenced.
@@ -59,6 +61,8 @@ pub struct Lifecycle {
     waits_since: Option<Instant>,
     /// The last error, so that each is logged once.
     last_error: Option<ErrorCode>,
+    /// The last request has succeeded.
+    was_accepted: bool,
     /// The broker has requested to be unfenced, and the metadata does not show it yet. Taking that back would look like a restart.
     wants_unfence: bool,
     /// This incarnation has sent a heartbeat without `want_fence`, so only a stalled disk sets the flag again (Kafka's `readyToUnfence`).
@@ -85,6 +89,7 @@ impl Lifecycle {
             next_at: Instant(0),
             waits_since: None,
             last_error: None,
+            was_accepted: false,
             wants_unfence: false,
             was_ready: false,
             wants_fence: false,
@@ -159,7 +164,7 @@ impl Lifecycle {
             // Without its previous epoch this broker looks like a clone, which has to wait for the session to expire.
             (None, PreviousEpoch::Known(-1))
                 if self.controller != Some(self.node)
-                    && let Some(previous) = self.unfenced_predecessor(status) =>
+                    && let Some(previous) = self.live_predecessor(status) =>
             {
                 self.next_at = now + RETRY_BACKOFF;
                 LifecycleRequest::Heartbeat(fence_request(previous, status.image))
@@ -217,17 +222,21 @@ impl Lifecycle {
     ) -> Option<BrokerHeartbeatRequest> {
         self.next_at = now + RETRY_BACKOFF;
         let since = *self.waits_since.get_or_insert(now);
-        let previous = self.unfenced_predecessor(status)?;
+        let previous = self.live_predecessor(status)?;
         let is_due =
             status.previous == PreviousEpoch::Reading && now.since(since) >= FENCE_PREVIOUS_AFTER;
         is_due.then(|| fence_request(previous, status.image))
     }
 
     /// The registration of the previous incarnation on these log directories, while the controller takes it for alive.
-    fn unfenced_predecessor<'a>(&self, status: Status<'a>) -> Option<&'a RegisterBrokerRecord> {
+    fn live_predecessor<'a>(&self, status: Status<'a>) -> Option<&'a RegisterBrokerRecord> {
         let previous = status.image.brokers.get(&self.node.0)?;
         let mut dirs = previous.log_dirs.iter();
-        (!previous.fenced && dirs.any(|dir| status.online.contains(dir))).then_some(previous)
+        // After an early fence, the controller still keeps the id for it.
+        let is_reserved = status.is_successor
+            && self.last_error == Some(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+        ((!previous.fenced || is_reserved) && dirs.any(|dir| status.online.contains(dir)))
+            .then_some(previous)
     }
 
     /// The heartbeat of a broker that is closing its logs.
@@ -283,8 +292,11 @@ impl Lifecycle {
     /// Takes the error code of a response; `None` if the request failed. Returns a rejection that differs from the last one.
     pub(super) fn on_result(&mut self, now: Instant, code: Option<ErrorCode>) -> Option<ErrorCode> {
         self.in_flight = false;
+        let was_accepted = std::mem::replace(&mut self.was_accepted, code == Some(ErrorCode::NONE));
         match code {
             Some(ErrorCode::NONE) => self.last_error = None,
+            // The controller suspects this broker until a heartbeat arrives on a new connection.
+            None if was_accepted => self.next_at = now,
             None | Some(ErrorCode::NOT_CONTROLLER) => self.next_at = now + RETRY_BACKOFF,
             Some(code) => {
                 self.next_at = now + RETRY_BACKOFF * 5;
@@ -346,6 +358,7 @@ mod tests {
                 online: &[],
                 offline: &[],
                 cordoned: &None,
+                is_successor: true,
                 previous: PreviousEpoch::Known(-1),
             };
             let request = lifecycle.next_request(Instant(1), status, false);
@@ -372,6 +385,7 @@ mod tests {
                 online: &[],
                 offline: &[],
                 cordoned: &None,
+                is_successor: true,
                 previous: PreviousEpoch::Known(-1),
             };
             assert!(!lifecycle.heartbeat(Instant(1), &entry, status).want_fence);
@@ -403,6 +417,7 @@ mod tests {
                 online: &directory,
                 offline: &[],
                 cordoned: &None,
+                is_successor: true,
                 previous,
             };
             let now = Instant(0) + Duration::from_millis(ms);

@@ -128,6 +128,7 @@ impl Broker {
         }
         let status = Status {
             previous: self.incarnation.previous_epoch(cx, logs, quorum)?,
+            is_successor: self.incarnation.is_successor(logs),
             online: &self.incarnation.online_directories(logs.store),
             offline: &self.incarnation.offline_directories(logs.store),
             cordoned: &cordons::cordoned_directories(logs)

@@ -10,8 +10,9 @@
 //!
 //! 1. This node has reached the address since the broker was last unfenced.
 //! 2. Two probes in a row are refused, without a heartbeat in between.
-//! 3. All other unfenced brokers send heartbeats. If several are missing, the fault may be this
-//!    node's, or the ISR could shrink to a broker that is dead too.
+//! 3. All other unfenced brokers send heartbeats, and each has sent one or accepted a probe since the
+//!    suspicion began. Otherwise the fault may be this node's, or the ISR could shrink to a broker
+//!    that is dead too.
 //! 4. Every other broker that has left within a session timeout is back in sync. If brokers die one
 //!    after the other, only the last would stay electable.
 //! 5. This node has not recently fenced the same incarnation early, which was evidently wrong.
@@ -76,25 +77,33 @@ impl BrokerMonitor {
         let (now, brokers) = (cx.now.mono, &controller.image().brokers);
         self.watches.retain(|id, _| brokers.contains_key(&id.0));
         for broker in brokers.values() {
-            let id = NodeId(broker.broker_id);
             let watch = self
                 .watches
-                .entry(id)
+                .entry(NodeId(broker.broker_id))
                 .or_insert_with(|| Watch::new(now, broker));
             watch.follow(cx, broker, controller.is_active());
-            if id != self.node && self.may_probe && watch.next_probe().is_some_and(|at| at <= now) {
-                watch.probe(cx, broker, &self.listener, || self.probes.wait(id));
+        }
+        let suspected_at = self.latest_suspicion();
+        for ((id, watch), broker) in self.watches.iter_mut().zip(brokers.values()) {
+            if *id != self.node
+                && self.may_probe
+                && watch.next_probe(suspected_at).is_some_and(|at| at <= now)
+            {
+                watch.probe(cx, broker, &self.listener, || self.probes.wait(*id));
             }
         }
     }
 
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        let suspected_at = self.latest_suspicion();
         let remote = self
             .watches
             .iter()
             .filter(|(id, _)| self.may_probe && **id != self.node);
         Some((
-            remote.filter_map(|(_, watch)| watch.next_probe()).min()?,
+            remote
+                .filter_map(|(_, watch)| watch.next_probe(suspected_at))
+                .min()?,
             Wake::Broker,
         ))
     }
@@ -151,7 +160,7 @@ impl BrokerMonitor {
         if let Some(id) = self.probes.complete(token, cx.mutants)
             && let Some(watch) = self.watches.get_mut(&id)
             && let Some(since) = watch.on_probed(cx, token, result)
-            && self.is_only_failure(cx, controller, id)
+            && self.is_only_failure(cx, controller, id, since)
             && controller.may_fence_early(id, cx.mutants)
         {
             controller.fence_early(id, cx.now.mono, cx.mutants);
@@ -164,13 +173,27 @@ impl BrokerMonitor {
         }
     }
 
+    /// The time since which rule 3 needs evidence of the other brokers.
+    fn latest_suspicion(&self) -> Option<Instant> {
+        self.watches
+            .values()
+            .filter_map(Watch::rejecting_since)
+            .max()
+    }
+
     /// Rules 3 and 4.
-    fn is_only_failure(&self, cx: &mut Cx, controller: &Controller, dead: NodeId) -> bool {
+    fn is_only_failure(
+        &self,
+        cx: &mut Cx,
+        controller: &Controller,
+        dead: NodeId,
+        since: Instant,
+    ) -> bool {
         let (now, session) = (cx.now.mono, controller.session_timeout());
         let mut others = self.watches.iter().filter(|(id, _)| **id != dead);
         let is_any_silent = others
             .clone()
-            .any(|(id, watch)| *id != self.node && watch.is_silent(now, session / 2));
+            .any(|(id, watch)| *id != self.node && watch.is_silent(cx, session / 2, since));
         if is_any_silent && !cx.mutants.has(Mutant::FenceAmongSilentBrokers) {
             return false;
         }

@@ -13,7 +13,7 @@ use crate::instrumentation::Mutant;
 
 /// The pause between the probes of a suspect. A live broker can send a heartbeat within it.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// The limit of a probe, and the pause between those of an address that has accepted none.
+/// The limit of a probe, and the longest pause between those of an address that has accepted none.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a wrong early fence, only its session timeout fences that incarnation for this long.
 const WRONG_FENCE_BACKOFF: Duration = Duration::from_secs(600);
@@ -44,8 +44,12 @@ struct Probing {
     in_flight: Option<Token>,
     /// No probe starts earlier.
     next_at: Instant,
-    started: u64,
-    is_reached: bool,
+    started_at: Instant,
+    /// The start of the last probe that was accepted.
+    reached_at: Option<Instant>,
+    /// The pause after the last failure, until the address is reached.
+    backoff: Duration,
+    has_logged_failure: bool,
 }
 
 impl Watch {
@@ -104,15 +108,40 @@ impl Watch {
         self.fenced_early_at = Some(now);
     }
 
-    /// Whether the broker is unfenced, but has no open connection with a heartbeat within `period`.
-    pub fn is_silent(&self, now: Instant, period: Duration) -> bool {
-        self.probing.is_some()
-            && !matches!(self.contact, Contact::Heartbeat { at, .. } if now.since(at) < period)
+    /// The start of the suspicion, if the last probe was refused.
+    pub fn rejecting_since(&self) -> Option<Instant> {
+        match self.contact {
+            Contact::Suspect {
+                since,
+                rejected: 1..,
+            } if self.probing.is_some() => Some(since),
+            Contact::Suspect { .. } | Contact::Heartbeat { .. } | Contact::Standby => None,
+        }
     }
 
-    pub fn next_probe(&self) -> Option<Instant> {
+    /// Whether the broker is unfenced, but has no open connection with a heartbeat within `period`,
+    /// or may have lost power before `suspected_at`.
+    pub fn is_silent(&self, cx: &mut Cx, period: Duration, suspected_at: Instant) -> bool {
+        let Some(probing) = &self.probing else {
+            return false;
+        };
+        let Contact::Heartbeat { at, .. } = self.contact else {
+            return true;
+        };
+        let is_outdated = probing.reached_at.max(Some(at)) < Some(suspected_at);
+        cx.now.mono.since(at) >= period
+            || (is_outdated && !cx.mutants.has(Mutant::TrustOldHeartbeat))
+    }
+
+    /// `suspected_at` is set while any broker refuses probes.
+    pub fn next_probe(&self, suspected_at: Option<Instant>) -> Option<Instant> {
         let probing = self.probing.as_ref()?;
-        let is_needed = !probing.is_reached || matches!(self.contact, Contact::Suspect { .. });
+        let is_needed = probing.reached_at.is_none()
+            || match self.contact {
+                Contact::Standby => false,
+                Contact::Heartbeat { at, .. } => probing.reached_at.max(Some(at)) < suspected_at,
+                Contact::Suspect { .. } => true,
+            };
         (is_needed && probing.in_flight.is_none()).then_some(probing.next_at)
     }
 
@@ -136,10 +165,11 @@ impl Watch {
             return;
         };
         let (host, port) = (endpoint.host.as_str().to_owned(), endpoint.port);
-        probing.started += 1;
-        if probing.started == 3
-            && !probing.is_reached
+        probing.started_at = cx.now.mono;
+        if probing.backoff == PROBE_TIMEOUT
+            && probing.reached_at.is_none()
             && matches!(self.contact, Contact::Heartbeat { .. })
+            && !std::mem::replace(&mut probing.has_logged_failure, true)
         {
             let message = format!(
                 "This controller cannot connect to broker {} at {host}:{port}, so a crash of that broker will take broker.session.timeout.ms to detect. Allow the connection, or set trialog.fast.failover.enable=false.",
@@ -168,10 +198,12 @@ impl Watch {
     ) -> Option<Instant> {
         let (now, probing) = (cx.now.mono, self.probing.as_mut()?);
         probing.in_flight.take_if(|awaited| *awaited == token)?;
-        probing.is_reached =
-            probing.is_reached || result.is_ok() || cx.mutants.has(Mutant::FenceUnreachedBroker);
-        if !probing.is_reached {
-            probing.next_at = now + PROBE_TIMEOUT;
+        if result.is_ok() {
+            probing.reached_at = Some(probing.started_at);
+        }
+        if probing.reached_at.is_none() && !cx.mutants.has(Mutant::FenceUnreachedBroker) {
+            probing.backoff = (probing.backoff * 2).clamp(PROBE_INTERVAL, PROBE_TIMEOUT);
+            probing.next_at = now + probing.backoff;
             return None;
         }
         probing.next_at = now + PROBE_INTERVAL;

@@ -276,6 +276,8 @@ catalogue! {
     CrashLoop "crash-loop": Process, on Node, nodes 2, seeds 15 every 25, involves [ProcessCrash];
     /// All processes, or all brokers, are killed one after the other within a second.
     CrashCascade "crash-cascade": Process, on Any, nodes 2, seeds 15 every 25, involves [ProcessCrash];
+    /// In a healthy cluster, a firewall rejects a broker: twice, while a clone waits; only inbound; since its start; or just after another broker has lost power.
+    WrongSuspicion "wrong-suspicion": Targeted, on Any, nodes 3, seeds 40 every 8, involves [FirewallRejects, ClonedBroker, CleanRestart, PowerCut];
 }
 
 impl Fault {

@@ -137,6 +137,7 @@ fn add_defaults(properties: &mut Properties, brokers: usize, is_complete: bool) 
             .all(|(name, _)| !properties.contains_key(*name))
         {
             defaults.extend(session);
+            defaults.push(("trialog.disk.stall.timeout.ms", 1500));
         }
     }
     // The application may run on Kafka, where the crash of a broker is an outage of a session timeout.

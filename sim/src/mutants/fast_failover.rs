@@ -22,7 +22,7 @@ bank! {
     /// A voter keeps requesting pre-votes although the suspected leader responds again.
     CampaignAgainstLiveLeader: on quorum [Progress],
 
-    /// The last ISR member is fenced early although its topic allows unclean elections, so a wrong suspicion loses records.
+    /// An ISR member is fenced early although its partition may elect a lagging replica, so a wrong suspicion loses records.
     FenceIntoUncleanElection: on 3 [BrokerSession],
 
     /// A clone takes the id of a broker that was fenced early, and may be alive.
@@ -48,6 +48,9 @@ bank! {
 
     /// A broker is fenced early although others are missing too, so an ISR can shrink to a dead broker.
     FenceAmongSilentBrokers: on 3 [BrokerSession],
+
+    /// A heartbeat from before the suspicion vouches for another broker, which has lost power since.
+    TrustOldHeartbeat: on 3 [BrokerSession],
 
     /// Each restart of a proxy fences the live broker behind it again.
     RepeatWrongFence: on 3 [BrokerSession],

@@ -31,6 +31,10 @@ fn a_killed_controller_is_replaced_without_a_timeout() {
     run(Command::new(binary()).args(create.split(' ')), TIMEOUT);
     write_to_all_partitions(&nodes);
 
+    // Each controller probes a broker when it sees it unfenced, which precedes the topic.
+    until("all nodes know the topic", || {
+        (0..NODES).all(|at| cluster.topics(at).contains_key("t"))
+    });
     let elections = lines(&logs)
         .into_iter()
         .filter(|line| line["event"] == "controller_elected");

@@ -8,7 +8,8 @@ use trialog_core::io::{Component, ConnectError, Effect, Input, Token};
 use trialog_core::wire::fetch_request::FetchPartition;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{
-    ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, VoteRequest, vote_request,
+    ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, VoteRequest,
+    vote_request,
 };
 use trialog_sim_base::machine::machine_of;
 use trialog_sim_base::voter_set::{Replica, VoterSet};
@@ -104,7 +105,7 @@ impl VoterModel {
                 .insert(voter);
         }
         self.role.has_reached_leader = self.role.has_reached_leader
-            || reply.call.api == ApiKey::FetchSnapshot
+            || self.is_snapshot_of_leader(reply)
             || (self.replica_fetch(&reply.call).is_some() && successful_fetch(reply).is_some());
         // A follower ignores the response to a fetch from before it last changed its role, and to one that only searched for the leader.
         let quorum = cx.node.quorum();
@@ -324,6 +325,27 @@ impl VoterModel {
             "node {id} supported candidate {candidate}, whose metadata log is behind its own"
         );
         Ok(())
+    }
+
+    /// Whether this is a chunk of a snapshot, which only the leader of the requested epoch serves.
+    fn is_snapshot_of_leader(&self, reply: &Reply) -> bool {
+        let partitions = || {
+            let request = reply
+                .call
+                .decode::<FetchSnapshotRequest>()?
+                .topics
+                .pop()?
+                .partitions
+                .pop()?;
+            let response = reply
+                .decode::<FetchSnapshotRequest>()?
+                .topics
+                .pop()?
+                .partitions
+                .pop()?;
+            Some((request.current_leader_epoch, response.error_code))
+        };
+        partitions() == Some((self.role.epoch, ErrorCode::NONE))
     }
 
     /// The sender and position of a replica's fetch of the metadata log in the current epoch.

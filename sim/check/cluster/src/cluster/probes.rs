@@ -43,6 +43,11 @@ struct Evidence {
     heartbeats: Heartbeats,
     in_flight: Option<Token>,
     is_reached: bool,
+    /// The starts of the last probe, and of the last one that was accepted.
+    started_at: u64,
+    reached_at: u64,
+    /// When the controller became active, or later lost the connection of the heartbeats.
+    suspected_at: Option<u64>,
     /// Refused probes in a row, and when the last probe ended.
     rejected: u32,
     probed_at: Option<u64>,
@@ -98,6 +103,7 @@ impl Probes {
                     if matches!(broker.heartbeats, Heartbeats::Connected { conn, .. } if conn == *closed)
                     {
                         broker.heartbeats = Heartbeats::Disconnected;
+                        broker.suspected_at = Some(cx.now);
                     }
                 }
             }
@@ -128,10 +134,14 @@ impl Probes {
             {
                 broker.left_at = cx.now;
                 broker.is_reached = false;
+                broker.reached_at = 0;
                 broker.in_flight = None;
                 broker.probed_at = None;
             }
-            if !controller.is_active() {
+            if controller.is_active() {
+                broker.suspected_at.get_or_insert(cx.now);
+            } else {
+                broker.suspected_at = None;
                 broker.heartbeats = Heartbeats::Disconnected;
                 broker.rejected = 0;
             }
@@ -154,6 +164,7 @@ impl Probes {
                         cx.id
                     );
                     broker.in_flight = Some(*token);
+                    broker.started_at = cx.now;
                 }
             }
             broker.check_probed(cx, *id)?;
@@ -211,7 +222,10 @@ impl Probes {
         };
         broker.in_flight = None;
         broker.probed_at = Some(cx.now);
-        broker.is_reached |= error.is_none();
+        if error.is_none() {
+            broker.is_reached = true;
+            broker.reached_at = broker.started_at;
+        }
         let counts = error == Some(ConnectError::ConnectionRefused)
             && !matches!(broker.heartbeats, Heartbeats::Connected { .. });
         broker.rejected = if counts { broker.rejected + 1 } else { 0 };
@@ -251,6 +265,11 @@ impl Probes {
             let silent = Forbidden("another broker is silent too");
             decision = decision.min(match other.heartbeats {
                 _ if !other.is_unfenced || *other_id == cx.id => Required,
+                Heartbeats::Connected { at, .. }
+                    if Some(at.max(other.reached_at)) < broker.suspected_at =>
+                {
+                    Forbidden("another broker may have lost power before")
+                }
                 Heartbeats::Connected { at, .. } => by_age(at, session / 2, Required, silent),
                 Heartbeats::Unknown => Allowed,
                 Heartbeats::Disconnected => silent,
@@ -298,8 +317,8 @@ impl Evidence {
 fn risks_unclean_election(cx: Context<'_>, metadata: &Metadata, broker: i32) -> bool {
     let property = topic_key::UNCLEAN_LEADER_ELECTION_ENABLE.name;
     metadata.partitions.iter().any(|(id, state)| {
-        state.isr == [broker]
-            && state.replicas != [broker]
+        state.isr.contains(&broker)
+            && state.replicas.iter().any(|id| !state.isr.contains(id))
             && topic_config(cx, &metadata.configs, &metadata.name(id.0), property)
                 .is_some_and(|flag| flag.eq_ignore_ascii_case("true"))
     })

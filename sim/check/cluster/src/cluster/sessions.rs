@@ -70,6 +70,7 @@ impl Sessions {
             .or_default();
         session.renewed_max = now;
         session.wants_fence |= request.want_fence;
+        session.reserved_since.take_if(|_| request.want_fence);
         session.wants_shutdown |= request.want_shut_down;
         session.wants_unfence |= !request.want_fence
             && !request.want_shut_down
@@ -135,7 +136,9 @@ impl Sessions {
                     *other == id && *incarnation != broker.incarnation_id
                 });
             match self.probes.fenced(cx.now, id) {
-                EarlyFence::Required => session.reserved_since = Some(renewed),
+                EarlyFence::Required => {
+                    session.reserved_since = (!session.wants_fence).then_some(renewed)
+                }
                 EarlyFence::Allowed => {}
                 EarlyFence::Forbidden(obstacle) => {
                     ensure!(

@@ -64,9 +64,7 @@ fn clone_request(
     let mut brokers = node.image().brokers.values();
     let broker = brokers.find(|broker| machine_of(broker.broker_id) == Some(original))?;
     let cluster_id = node.store().cluster_id()?;
-    // After an early fence, a process at the same address counts as the broker's restart.
-    let has_session =
-        !broker.fenced || (!as_kafka && env.host.checker.reserves_id(at, broker, &env.machines));
+    let has_session = !broker.fenced || env.host.checker.reserves_id(at, broker, &env.machines);
     (is_idle && has_session).then(|| request_like(broker, cluster_id, as_kafka))
 }
 

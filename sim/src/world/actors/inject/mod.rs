@@ -105,6 +105,7 @@ fn apply(env: &mut Env, fault: Active) {
         UnsafeCancellation => targeted::unsafe_cancellation::arm,
         DivergedUploads => targeted::diverged_uploads::arm,
         LateCopyFinish => targeted::late_copy_finish::arm,
+        WrongSuspicion => targeted::wrong_suspicion::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,

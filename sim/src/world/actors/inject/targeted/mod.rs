@@ -18,6 +18,7 @@ pub mod two_elections;
 pub mod unsafe_cancellation;
 pub mod voter_changes;
 pub mod worst_majority;
+pub mod wrong_suspicion;
 
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
