@@ -43,6 +43,7 @@ jobs:
           - single
           - cluster
           - roles
+          - replication
           - tiered
           - storage,quorum,groups
         copy: [1, 2]

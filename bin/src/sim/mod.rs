@@ -60,6 +60,8 @@ pub enum Command {
     Storage(small_world::Args),
     /// Run the metadata quorum alone, with a fault every few steps.
     Quorum(small_world::Args),
+    /// Run the replicas of one topic and their controller, with a fault every few steps.
+    Replication(small_world::Args),
     /// Run the group coordinator alone, with stale requests and frequent failovers.
     Groups(small_world::Args),
 }
@@ -79,6 +81,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Mutants(args) => mutants::run(&args),
         Command::Storage(args) => small_world::run(&trialog_sim_storage::WORLD, &args),
         Command::Quorum(args) => small_world::run(&trialog_sim_quorum::WORLD, &args),
+        Command::Replication(args) => small_world::run(&trialog_sim_replication::WORLD, &args),
         Command::Groups(args) => small_world::run(&trialog_sim_groups::WORLD, &args),
     };
     outcome.map_err(|Failure { code, message }| Failure {

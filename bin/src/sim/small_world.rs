@@ -16,6 +16,7 @@ use crate::exit::{self, Failure};
 pub const ALL: &[&SmallWorld] = &[
     &trialog_sim_storage::WORLD,
     &trialog_sim_quorum::WORLD,
+    &trialog_sim_replication::WORLD,
     &trialog_sim_groups::WORLD,
 ];
 

@@ -33,6 +33,8 @@ pub enum World {
     Storage,
     /// `sim quorum`
     Quorum,
+    /// `sim replication`
+    Replication,
     /// `sim groups`
     Groups,
 }
@@ -59,6 +61,7 @@ impl World {
     pub fn weight(self) -> u128 {
         match self {
             World::Cluster => 6,
+            World::Replication => 3,
             World::Single | World::Roles | World::Tiered | World::Storage => 2,
             World::Quorum | World::Groups => 1,
         }
@@ -72,6 +75,9 @@ impl World {
             World::Tiered => (3, Some("remote.log.storage.system.enable=true")),
             World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
             World::Quorum => return Ok(run_small(&trialog_sim_quorum::WORLD, seed, mutant)),
+            World::Replication => {
+                return Ok(run_small(&trialog_sim_replication::WORLD, seed, mutant));
+            }
             World::Groups => return Ok(run_small(&trialog_sim_groups::WORLD, seed, mutant)),
         };
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));

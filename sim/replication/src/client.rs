@@ -1,0 +1,221 @@
+//! The requests of producers, consumers and admins. Each arrives at once, on a new connection.
+
+use trialog_core::ids::{ConnId, ListenerId};
+use trialog_core::io::Input;
+use trialog_core::wire::batch::Compression;
+use trialog_core::wire::{Request, request_frame};
+use trialog_sim_base::clock::EPOCH_MS;
+use trialog_sim_base::machine::{machine_of, node_id};
+use trialog_sim_base::message;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_base::records::{self, Outgoing, ProducerSequence, RecordId};
+use trialog_sim_model::traffic::LENGTH;
+
+use crate::world::World;
+
+/// The network numbers its own connections from 1, and drops the bytes of unknown ones.
+const FIRST_CONNECTION: u64 = 1 << 30;
+const TIMEOUT_MS: i32 = 5_000;
+
+#[derive(Debug, Default)]
+pub struct Client {
+    connections: u64,
+    /// The partition of each batch. A batch has a producer to itself, so any can be retried.
+    batches: Vec<i32>,
+}
+
+impl World {
+    pub fn create_topic(&mut self) -> Option<()> {
+        let configs = self
+            .setup
+            .topic_configs
+            .iter()
+            .cloned()
+            .map(|(name, value)| {
+                message!(create_topics_request::CreatableTopicConfig {
+                    name: name.into(),
+                    value: Some(value.into())
+                })
+            });
+        let topics = vec![message!(create_topics_request::CreatableTopic {
+            name: self.topic.clone(),
+            num_partitions: self.setup.partitions,
+            replication_factor: 3,
+            configs: configs.collect()
+        })];
+        self.send_to_controller(&message!(CreateTopicsRequest { topics }))
+    }
+
+    /// Every leader gets a batch, also one that is deposed and does not know it.
+    pub fn produce(&mut self) {
+        for broker in 0..self.env.brokers {
+            if self.leads(broker) {
+                self.produce_to(broker);
+            }
+        }
+    }
+
+    /// Returns the first record of the new batch.
+    pub fn produce_to(&mut self, broker: MachineId) -> Option<RecordId> {
+        self.client.batches.push(self.partition);
+        self.send_batch(broker, self.client.batches.len() as u32 - 1)
+    }
+
+    /// Sends the last batches again that were not acknowledged.
+    pub fn retry(&mut self) -> Option<()> {
+        let leader = self.leader()?;
+        let pending = (0..self.client.batches.len() as u32).filter(|&producer| {
+            self.client.batches[producer as usize] == self.partition
+                && !self
+                    .env
+                    .host
+                    .records
+                    .is_acknowledged(RecordId { producer, nth: 0 })
+        });
+        for producer in Vec::from_iter(pending.rev().take(4)) {
+            self.send_batch(leader, producer)?;
+        }
+        Some(())
+    }
+
+    pub fn fetch(&mut self, broker: MachineId, fetch_offset: i64) -> Option<()> {
+        let partitions = vec![message!(fetch_request::FetchPartition {
+            partition: self.partition,
+            fetch_offset,
+            partition_max_bytes: 1 << 20
+        })];
+        let topics = vec![message!(fetch_request::FetchTopic {
+            topic_id: self.replica(broker)?.topic_id,
+            partitions
+        })];
+        self.send(broker, ListenerId(0), &message!(FetchRequest { topics }))
+    }
+
+    pub fn delete_records(&mut self, offset: i64) -> Option<()> {
+        let partitions = vec![message!(delete_records_request::DeleteRecordsPartition {
+            partition_index: self.partition,
+            offset
+        })];
+        let topics = vec![message!(delete_records_request::DeleteRecordsTopic {
+            name: self.topic.clone(),
+            partitions
+        })];
+        let request = message!(DeleteRecordsRequest {
+            topics,
+            timeout_ms: TIMEOUT_MS
+        });
+        self.send(self.leader()?, ListenerId(0), &request)
+    }
+
+    /// `None` cancels the reassignment.
+    pub fn reassign(&mut self, target: Option<Vec<MachineId>>) -> Option<()> {
+        let replicas = target.map(|brokers| brokers.into_iter().map(node_id).collect());
+        let partitions = vec![message!(
+            alter_partition_reassignments_request::ReassignablePartition {
+                partition_index: self.partition,
+                replicas
+            }
+        )];
+        let topics = vec![message!(
+            alter_partition_reassignments_request::ReassignableTopic {
+                name: self.topic.clone(),
+                partitions
+            }
+        )];
+        self.send_to_controller(&message!(AlterPartitionReassignmentsRequest { topics }))
+    }
+
+    /// Makes a replica the preferred one, and requests its election.
+    pub fn elect(&mut self, broker: MachineId) -> Option<()> {
+        let ids = self.state()?.replicas.iter();
+        let mut replicas = Vec::from_iter(ids.filter_map(|id| machine_of(*id)));
+        replicas.sort_by_key(|replica| *replica != broker);
+        self.reassign(Some(replicas))?;
+        self.send_to_controller(&message!(ElectLeadersRequest {
+            topic_partitions: None
+        }))
+    }
+
+    pub fn set_min_isr(&mut self, min_isr: u64) -> Option<()> {
+        const TOPIC: i8 = 2;
+        let configs = vec![message!(
+            incremental_alter_configs_request::AlterableConfig {
+                name: "min.insync.replicas".into(),
+                value: Some(min_isr.to_string().into())
+            }
+        )];
+        let resources = vec![message!(
+            incremental_alter_configs_request::AlterConfigsResource {
+                resource_type: TOPIC,
+                resource_name: self.topic.clone(),
+                configs
+            }
+        )];
+        self.send_to_controller(&message!(IncrementalAlterConfigsRequest { resources }))
+    }
+
+    fn send_batch(&mut self, broker: MachineId, producer: u32) -> Option<RecordId> {
+        let outgoing = Vec::from_iter((0..=producer % 3 / 2).map(|nth| Outgoing {
+            id: RecordId { producer, nth },
+            timestamp: EPOCH_MS,
+            len: 0,
+        }));
+        let sequence = ProducerSequence {
+            producer_id: producer.into(),
+            epoch: 0,
+            sequence: 0,
+        };
+        let records = Some(records::batch(&outgoing, Some(sequence), Compression::None));
+        let partition_data = vec![message!(produce_request::PartitionProduceData {
+            index: self.partition,
+            records
+        })];
+        let topic_data = vec![message!(produce_request::TopicProduceData {
+            topic_id: self.replica(broker)?.topic_id,
+            partition_data
+        })];
+        let request = message!(ProduceRequest {
+            acks: -1,
+            timeout_ms: TIMEOUT_MS,
+            topic_data
+        });
+        self.send(broker, ListenerId(0), &request)?;
+        Some(outgoing[0].id)
+    }
+
+    fn send_to_controller(&mut self, request: &impl Request) -> Option<()> {
+        let (controller, node) = self.env.active_controller()?;
+        self.send(controller, ListenerId(node.is_broker().into()), request)
+    }
+
+    /// `None` if the node does not take the request.
+    fn send<R: Request>(&mut self, to: MachineId, listener: ListenerId, request: &R) -> Option<()> {
+        let machine = &self.env.machines[to];
+        if self.is_violated() || !machine.serves() || machine.paused_until > self.env.now {
+            return None;
+        }
+        self.client.connections += 1;
+        let conn = ConnId(FIRST_CONNECTION + self.client.connections);
+        let peer = "client".to_owned();
+        self.env.step_node(
+            to,
+            Input::Opened {
+                conn,
+                listener,
+                peer,
+            },
+        );
+        if self.env.host.finished.contains(&(to, conn)) {
+            return None;
+        }
+        let frame = request_frame(
+            R::API.latest_stable_version(),
+            0,
+            Some("client".into()),
+            request,
+        );
+        let frame = frame.expect("a valid request").to_bytes().slice(LENGTH..);
+        self.env.step_node(to, Input::Frame { conn, frame });
+        Some(())
+    }
+}

@@ -1,0 +1,126 @@
+//! The phases without faults: the start, and the recoveries after which all replicas must agree.
+
+use trialog_sim_base::Invariant;
+use trialog_sim_base::clock::SECOND;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_env::inject::repair;
+
+use crate::world::{World, topic_partition};
+
+const TIMEOUT: u64 = 60 * SECOND;
+
+impl World {
+    pub fn start(&mut self) -> Option<()> {
+        self.require("not all nodes serve", World::all_serve)?;
+        self.create_topic();
+        self.recover()
+    }
+
+    /// Ends all faults. The replicas must then catch up without the help of a write.
+    pub fn recover(&mut self) -> Option<()> {
+        repair(&mut self.env, false);
+        self.require("not all nodes serve", World::all_serve)?;
+        for _ in 0..self.setup.partitions {
+            self.partition = (self.partition + 1) % self.setup.partitions;
+            self.require("the replicas are not in sync", |world| {
+                world.is_in_sync() == Some(true)
+            })?;
+        }
+        Some(())
+    }
+
+    /// Each partition must take a write, and each of its replicas serve all committed records.
+    pub fn finish(&mut self) -> Option<()> {
+        self.recover()?;
+        for index in 0..self.setup.partitions {
+            self.partition = index;
+            self.repeat("no write is acknowledged", World::commit_batch)?;
+            self.repeat("a replica does not serve its records", |world| {
+                world.recover()?;
+                let mut replicas = world.followers().into_iter().chain([world.leader()?]);
+                replicas.try_for_each(|broker| world.read_log(broker))
+            })?;
+        }
+        Some(())
+    }
+
+    /// Writes a batch, and waits for its acknowledgement.
+    pub fn commit_batch(&mut self) -> Option<()> {
+        let record = self.produce_to(self.leader()?)?;
+        self.run_until(2 * SECOND, |world| {
+            world.env.host.records.is_acknowledged(record)
+        })
+    }
+
+    /// Repeats an attempt, which a late election may disturb, until it succeeds.
+    pub fn repeat(
+        &mut self,
+        failure: &str,
+        attempt: impl Fn(&mut World) -> Option<()>,
+    ) -> Option<()> {
+        let deadline = self.env.now + TIMEOUT;
+        while attempt(self).is_none() {
+            if self.env.now >= deadline || self.is_violated() {
+                return self.time_out(failure);
+            }
+            self.run_for(SECOND / 2);
+        }
+        Some(())
+    }
+
+    fn require(&mut self, failure: &str, is_done: impl Fn(&World) -> bool) -> Option<()> {
+        self.run_until(TIMEOUT, is_done)
+            .or_else(|| self.time_out(failure))
+    }
+
+    fn time_out(&mut self, failure: &str) -> Option<()> {
+        let (model, tp) = (&mut self.env.host.model, topic_partition(self.partition));
+        let message = format!(
+            "{}: {failure} after {} s without faults",
+            model.label(tp),
+            TIMEOUT / SECOND
+        );
+        model.violate_of(tp, Invariant::Progress, message);
+        None
+    }
+
+    fn all_serve(&self) -> bool {
+        let env = &self.env;
+        env.machines
+            .iter()
+            .all(|machine| machine.serves() && !machine.stopping && machine.paused_until < env.now)
+            && env.active_controller().is_some_and(|(_, node)| {
+                (0..env.brokers).all(|broker| node.image().is_active(node_id(broker)))
+            })
+    }
+
+    fn is_in_sync(&self) -> Option<bool> {
+        let state = self
+            .state()
+            .filter(|state| state.isr.len() == state.replicas.len())?;
+        let leader = self.leader()?;
+        let end = self.log(leader)?.end;
+        let is_current = |broker| {
+            self.replica(broker).is_some_and(|replica| {
+                replica.is_open()
+                    && replica.assignment().partition_epoch == state.partition_epoch
+                    && replica.high_watermark() == end
+            })
+        };
+        Some(is_current(leader) && self.followers().into_iter().all(is_current))
+    }
+
+    fn read_log(&mut self, broker: MachineId) -> Option<()> {
+        let (mut next, end) = self.log(broker).map(|log| (log.log_start.0, log.end.0))?;
+        let host = &mut self.env.host;
+        host.records
+            .check_bounds(self.partition, next, end, &mut host.model);
+        while next < end {
+            self.fetch(broker, next)?;
+            self.run_for(SECOND / 20);
+            next = self.env.host.records.take_read_end()?;
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,225 @@
+//! Actions of several steps, which lead to states that independent faults rarely reach.
+
+use trialog_core::wire::ApiKey;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::damage::{Cell, Extent, How, Kind};
+use trialog_sim_base::faults::Fault;
+use trialog_sim_base::machine::node_id;
+use trialog_sim_base::net::MachineId;
+use trialog_sim_check_cluster::protection;
+use trialog_sim_env::inject::network::block;
+use trialog_sim_env::inject::repair;
+use trialog_sim_trace::{Direction, Injection};
+
+use crate::actions::FAULT_MAX;
+use crate::world::{World, topic_partition};
+
+impl World {
+    /// A lagging follower is elected, and is replaced before the others have truncated (KIP-279).
+    pub fn elect_twice(&mut self, _: MachineId) -> Option<()> {
+        let (first, second) = self.restore_isr()?;
+        self.block(first, second, SECOND / 2);
+        for _ in 0..3 {
+            self.produce();
+            self.take_steps();
+        }
+        self.hand_over(second)?;
+        for follower in self.followers() {
+            self.block(second, follower, SECOND / 2);
+        }
+        self.produce();
+        let third = self.draws.choose(self.followers())?;
+        self.hand_over(third)
+    }
+
+    /// A follower's abandoned fetch arrives after its log start has moved, and while it is fenced.
+    pub fn delay_last_fetch(&mut self, _: MachineId) -> Option<()> {
+        self.restore_isr()?;
+        self.produce();
+        let (sender, call) = self.await_request(ApiKey::Fetch)?;
+        self.delay(sender, &call, FAULT_MAX)?;
+        self.lose_response(sender, &call, 0);
+        self.block(sender, self.env.active_controller()?.0, FAULT_MAX);
+        self.delete_records(self.replica(self.leader()?)?.high_watermark().0)?;
+        self.run_for(FAULT_MAX);
+        self.recover()
+    }
+
+    /// A follower rejoins the ISR. The request or its response is late, and the cluster changes.
+    pub fn disturb_expansion(&mut self, _: MachineId) -> Option<()> {
+        let (leader, follower) = self.restore_isr()?;
+        self.shrink_isr(leader, follower)?;
+        repair(&mut self.env, false);
+        let (sender, call) = self.await_request(ApiKey::AlterPartition)?;
+        if self.draws.one_in(2) {
+            self.delay(sender, &call, SECOND)?;
+        } else {
+            self.delay_metadata(sender, &call, SECOND);
+            self.lose_response(sender, &call, SECOND / 4);
+            self.run_for(20 * MILLISECOND);
+        }
+        match self.draws.below(4) {
+            0 => self.inject(Fault::ProcessCrash, follower, MILLISECOND),
+            1 => self.fault(Fault::CleanRestart, follower)?,
+            2 => self.block(leader, follower, SECOND),
+            _ => self.elect(
+                self.followers()
+                    .into_iter()
+                    .find(|other| *other != follower)?,
+            )?,
+        }
+        self.produce();
+        self.run_for(SECOND);
+        Some(())
+    }
+
+    /// A leader is away while its successor deletes the records up to its end. Then it leads again.
+    pub fn delete_past_old_leader(&mut self, _: MachineId) -> Option<()> {
+        let (old, new) = self.restore_isr()?;
+        if self.draws.one_in(2) {
+            self.inject(Fault::Isolation, old, FAULT_MAX);
+            self.produce();
+        } else {
+            self.commit_batch();
+        }
+        self.take_steps();
+        let end = self.log(old)?.end;
+        self.inject(Fault::ProcessCrash, old, FAULT_MAX);
+        self.hand_over(new)?;
+        self.await_removal(old)?;
+        while self.log(self.leader()?)?.end < end {
+            self.commit_batch()?;
+        }
+        self.run_for(20 * MILLISECOND);
+        self.delete_records(end.0)?;
+        self.recover()?;
+        self.hand_over(old)?;
+        self.retry()
+    }
+
+    /// `min.insync.replicas` falls while the ISR is below it, perhaps after the leader was deposed.
+    pub fn lower_min_isr(&mut self, _: MachineId) -> Option<()> {
+        let (leader, follower) = self.restore_isr()?;
+        self.set_min_isr(3)?;
+        self.shrink_isr(leader, follower)?;
+        if self.draws.one_in(2) {
+            self.run_for(50 * MILLISECOND);
+            for broker in (0..self.env.brokers).filter(|broker| *broker != follower) {
+                self.inject(Fault::Isolation, broker, FAULT_MAX);
+            }
+            self.run_until(FAULT_MAX, |world| world.leads(follower));
+        }
+        self.set_min_isr(2)?;
+        self.run_for(SECOND / 10);
+        self.recover()
+    }
+
+    /// A reassignment is cancelled when only an added replica is in sync.
+    pub fn cancel_late(&mut self, _: MachineId) -> Option<()> {
+        let (leader, follower) = self.restore_isr()?;
+        let absent = (0..self.env.brokers).find(|other| ![leader, follower].contains(other))?;
+        self.reassign(Some(vec![leader]))?;
+        self.await_removal(follower)?;
+        self.block(leader, absent, FAULT_MAX);
+        self.block(follower, absent, FAULT_MAX);
+        self.reassign(Some(vec![follower, absent, leader]))?;
+        self.run_until(SECOND, |world| world.is_in_isr(follower))?;
+        self.inject(Fault::CleanRestart, leader, SECOND);
+        self.await_removal(leader)?;
+        self.cancel_reassignment()
+    }
+
+    /// All nodes lose power, and one disk returns to an older state. The guarantee for one damaged
+    /// broker needs the others back in time, so no fault follows until it has caught up.
+    pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
+        // A voter would lose metadata too.
+        (self.setup.cluster.controllers == 1).then_some(())?;
+        let (victim, follower) = self.restore_isr()?;
+        self.recover()?;
+        let older = self.env.machines[victim].disk.snapshot(0);
+        if self.draws.one_in(2) {
+            self.shrink_isr(victim, follower)?;
+        }
+        self.commit_batch()?;
+        let host = &self.env.host;
+        let logs = Vec::from_iter(
+            (0..self.setup.partitions).map(|index| host.model.label(topic_partition(index))),
+        );
+        logs.iter()
+            .all(|log| host.protection.is_protected(victim, log))
+            .then_some(())?;
+        for node in 0..self.env.machines.len() {
+            let downtime = if node == victim || node >= self.env.brokers {
+                MILLISECOND
+            } else {
+                self.draws.pick(&[SECOND / 10, 5 * SECOND / 2, FAULT_MAX])
+            };
+            self.inject(Fault::PowerCut, node, downtime);
+        }
+        let disk = &mut self.env.machines[victim].disk;
+        let (now, cell) = (
+            disk.snapshot(0),
+            Cell {
+                kind: Kind::LogDirectory,
+                how: How::Older,
+            },
+        );
+        let path = now.draw_target(cell, &older, |_| true, &mut self.draws)?;
+        let damage = now.damage(cell, path, Extent::draw(&mut self.draws), &older);
+        disk.edit(0, &damage.edits);
+        for log in &logs {
+            self.env.host.model.note_damage(victim, log, &damage);
+        }
+        self.env.emit_fault(victim, || Injection::Corruption {
+            fault: Fault::FilesDamaged.name(),
+            path: format!("/data/0 ({cell})"),
+            byte: None,
+        });
+        self.recover()?;
+        self.repeat("a damaged replica has not caught up", |world| {
+            protection::audit(&world.env.machines, &mut world.env.host.model).then_some(())
+        })
+    }
+
+    /// Gets three replicas in sync, and usually ends all faults. Returns the leader and a follower.
+    fn restore_isr(&mut self) -> Option<(MachineId, MachineId)> {
+        let is_ready = |world: &World| {
+            world.leader().is_some() && world.state().is_some_and(|state| state.isr.len() >= 3)
+        };
+        if !is_ready(self) || !self.draws.one_in(3) {
+            repair(&mut self.env, false);
+            if self.state()?.replicas.len() < 3 {
+                self.reassign(Some(vec![0, 1, 2]))?;
+            }
+            self.run_until(FAULT_MAX, is_ready)?;
+            self.commit_batch();
+        }
+        let mut followers = self.followers();
+        followers.retain(|follower| self.is_in_isr(*follower));
+        self.leader().zip(self.draws.choose(followers))
+    }
+
+    fn is_in_isr(&self, broker: MachineId) -> bool {
+        self.state()
+            .is_some_and(|state| state.isr.contains(&node_id(broker)))
+    }
+
+    fn block(&mut self, one: MachineId, other: MachineId, duration: u64) {
+        block(&mut self.env, one, other, Direction::Both, duration);
+    }
+
+    fn hand_over(&mut self, successor: MachineId) -> Option<()> {
+        self.elect(successor)?;
+        self.run_until(SECOND, |world| world.leader() == Some(successor))
+    }
+
+    fn shrink_isr(&mut self, leader: MachineId, follower: MachineId) -> Option<()> {
+        self.block(leader, follower, FAULT_MAX);
+        self.produce();
+        self.await_removal(follower)
+    }
+
+    fn await_removal(&mut self, broker: MachineId) -> Option<()> {
+        self.run_until(FAULT_MAX, |world| !world.is_in_isr(broker))
+    }
+}

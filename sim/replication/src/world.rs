@@ -1,0 +1,177 @@
+//! The state of a run, its event loop, and the questions that actions have about the cluster.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::PartitionIndex;
+use trialog_core::io::{CloseReason, Input};
+use trialog_core::log::LogView;
+use trialog_core::metadata;
+use trialog_core::partition::Partition;
+use trialog_core::wire::Str;
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::ids::TopicPartition;
+use trialog_sim_base::machine::{self, machine_of};
+use trialog_sim_base::names::topic_name;
+use trialog_sim_base::net::{Link, MachineId, Net};
+use trialog_sim_env::inject::Injector;
+use trialog_sim_env::newest;
+use trialog_sim_harness::{Plan, Report};
+use trialog_sim_model::topics::TopicRules;
+use trialog_sim_model::voters::VoterHistory;
+
+use crate::client::Client;
+use crate::host::{Env, Observer};
+use crate::setup::Setup;
+
+#[derive(Debug)]
+pub struct World {
+    pub env: Env,
+    pub setup: Setup,
+    pub client: Client,
+    pub topic: Str,
+    /// The random stream of the current action.
+    pub draws: Draws,
+    /// The partition that the current action concerns.
+    pub partition: i32,
+}
+
+pub fn topic_partition(index: i32) -> TopicPartition {
+    TopicPartition { topic: 0, index }
+}
+
+impl World {
+    pub fn new(plan: &Plan) -> World {
+        let mut draws = Draws::new(plan.seed, "setup", 0);
+        let setup = Setup::draw(&mut draws);
+        let mut machines = setup
+            .cluster
+            .build(plan.seed, &setup.properties, plan.mutant);
+        let mut net = Net::new(machine::names(machines.len()), Vec::new());
+        // The check for lost wake-ups is expensive in a short run, in which most steps are rare.
+        let is_checked = draws.one_in(16);
+        for (index, machine) in machines.iter_mut().enumerate() {
+            machine.is_checked = is_checked;
+            for other in 0..index {
+                let link = Link {
+                    latency: draws.pick(&[100_000, 500_000, 3_000_000]),
+                    per_kib: 100,
+                    split_per_million: 0,
+                    buffer: 1 << 20,
+                };
+                net.join([other, index], link);
+            }
+        }
+        let (mut host, topic) = (Observer::default(), topic_name(0));
+        host.model.voters = VoterHistory::new(&machines);
+        host.model.topics.creating(
+            0,
+            &topic,
+            setup.partitions,
+            TopicRules::of(&setup.topic_configs),
+        );
+        World {
+            env: Env::new(
+                plan.seed,
+                machines,
+                net,
+                host,
+                vec![Box::new(Injector::default())],
+            ),
+            setup,
+            client: Client::default(),
+            topic: topic.into(),
+            draws,
+            partition: 0,
+        }
+    }
+
+    pub fn is_violated(&self) -> bool {
+        self.env.host.model.violation().is_some()
+    }
+
+    /// Runs until `find` has a result. `None` after `timeout` nanoseconds, or after a violation.
+    pub fn run_to<T>(&mut self, timeout: u64, find: impl Fn(&World) -> Option<T>) -> Option<T> {
+        let deadline = self.env.now + timeout;
+        while !self.is_violated() {
+            if let Some((machine, conn)) = self.env.host.finished.pop_first() {
+                let reason = CloseReason::PeerClosed;
+                self.env.step_node(machine, Input::Closed { conn, reason });
+            } else if let Some(found) = find(self) {
+                return Some(found);
+            } else if self.env.now >= deadline || !self.env.advance() {
+                break;
+            }
+        }
+        None
+    }
+
+    pub fn run_until(&mut self, timeout: u64, is_done: impl Fn(&World) -> bool) -> Option<()> {
+        self.run_to(timeout, |world| is_done(world).then_some(()))
+    }
+
+    pub fn run_for(&mut self, duration: u64) {
+        self.run_until(duration, |_| false);
+    }
+
+    /// The partition in the newest metadata.
+    pub fn state(&self) -> Option<&metadata::Partition> {
+        let topic = newest(&self.env.machines)?.topics.by_name(&self.topic)?;
+        topic.partitions.get(&self.partition)
+    }
+
+    pub fn replica(&self, machine: MachineId) -> Option<&Partition> {
+        let mut replicas = self.env.machines[machine].node()?.partitions().iter();
+        replicas.find(|replica| replica.index == PartitionIndex(self.partition))
+    }
+
+    pub fn log(&self, machine: MachineId) -> Option<LogView<'_>> {
+        self.env.machines[machine]
+            .node()?
+            .store()
+            .view(self.replica(machine)?.log)
+    }
+
+    /// Whether the broker acts as the leader, perhaps as a deposed one.
+    pub fn leads(&self, machine: MachineId) -> bool {
+        self.replica(machine)
+            .is_some_and(|replica| replica.usable(None).is_ok())
+    }
+
+    /// The leader in the newest metadata, once it acts as one.
+    pub fn leader(&self) -> Option<MachineId> {
+        machine_of(self.state()?.leader.0).filter(|leader| self.leads(*leader))
+    }
+
+    /// In the order of the assignment, which is that of elections.
+    pub fn followers(&self) -> Vec<MachineId> {
+        let ids = self
+            .state()
+            .into_iter()
+            .flat_map(|state| state.replicas.iter().filter(|id| **id != state.leader.0));
+        ids.filter_map(|id| machine_of(*id)).collect()
+    }
+
+    pub fn report(&self, last_action: u16) -> Report {
+        let env = &self.env;
+        let partitions = newest(&env.machines)
+            .into_iter()
+            .flat_map(|image| image.topics.partitions_after(None));
+        let epochs = partitions.map(|(.., state)| u64::from(state.leader_epoch.0.unsigned_abs()));
+        Report {
+            hash: env.hash(),
+            last_action,
+            operations: env.host.model.operations(),
+            counts: BTreeMap::from([
+                ("steps", env.queue.popped()),
+                ("leader_epochs", epochs.sum()),
+            ]),
+            marks: env.marks.clone(),
+            mattered: env
+                .machines
+                .iter()
+                .map(|machine| machine.mutants().mattered())
+                .sum(),
+            violation: env.host.model.violation().cloned(),
+        }
+    }
+}
