@@ -41,6 +41,7 @@ trialog_base::mutants! {
     CutToHighWatermark = 197,
     SkipFollowerWakeup = 214,
     KeepProgressOfLateFetch = 347,
+    DetectLateFetchByOffset = 630,
     ClaimFormerEpoch = 237,
     TrustWholeLogs = 238,
     TrustCopiedDirectory = 239,

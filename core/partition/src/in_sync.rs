@@ -186,6 +186,18 @@ impl InSync {
         (!after.progress[&follower].is_caught_up(now, lag)).then_some(after)
     }
 
+    /// True if any part of `state` is below that of the last fetch of `follower`.
+    pub(super) fn regresses(&self, follower: NodeId, state: FollowerState) -> bool {
+        self.progress.get(&follower).is_some_and(|last| {
+            let FollowerState {
+                end,
+                start,
+                broker_epoch,
+            } = last.state;
+            state.end < end || state.start < start || state.broker_epoch < broker_epoch
+        })
+    }
+
     /// The offset of the last fetch of `follower`.
     pub(super) fn fetch_offset(&self, follower: NodeId) -> Option<Offset> {
         Some(self.progress.get(&follower)?.state.end)

@@ -518,6 +518,12 @@ impl Partition {
         self.in_sync.on_response(follower, high_watermark);
     }
 
+    /// True if a fetch with this `state` would set the recorded progress of `follower` back.
+    #[must_use]
+    pub fn regresses(&self, follower: NodeId, state: FollowerState) -> bool {
+        self.in_sync.regresses(follower, state)
+    }
+
     /// The offset of the last recorded fetch of `follower`.
     #[must_use]
     pub fn fetch_offset(&self, follower: NodeId) -> Option<Offset> {

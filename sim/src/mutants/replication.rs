@@ -77,6 +77,10 @@ bank! {
     KeepProgressOfLateFetch: on 3 [Late, Isr, Progress]
         missed "a late fetch must arrive after the last write to its partition, and before that write is committed",
 
+    /// A leader does not notice that a late fetch has set a follower's log start back. That
+    /// follower does not rejoin the ISR of an idle partition.
+    DetectLateFetchByOffset: on replication [Progress],
+
     /// A follower keeps uncommitted batches below the leader's log start. As leader, it acknowledges their retries as duplicates.
     KeepDivergedBelowStart: on 3 [InconsistentOffset]
         missed "a leader must delete records past a replica's point of divergence while that replica is away: 2 seeds in 800; a scenario does it",

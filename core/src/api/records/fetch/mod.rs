@@ -209,7 +209,7 @@ impl Fetches {
         fetch: PendingFetch,
     ) {
         // A late fetch from an abandoned connection sets the follower's progress back. Its current session reports only partitions that are
-        // due, so the high watermark would wait for the next write.
+        // due, so the high watermark and ISR changes would wait for the next write.
         if fetch.has_regressed && !cx.mutants.has(Mutant::KeepProgressOfLateFetch) {
             self.sessions.make_all_due();
         }

@@ -43,7 +43,7 @@ pub struct PendingFetch {
     pub(super) long_poll: Option<LongPoll>,
     /// The follower's progress has moved a high watermark.
     pub(super) has_committed: bool,
-    /// The follower's offset in a partition is below that of its previous fetch.
+    /// The follower's offset, log start or broker epoch is below that of its previous fetch.
     pub(super) has_regressed: bool,
     /// The slots before this index have reported the follower's progress.
     reported: usize,
@@ -116,7 +116,12 @@ impl PendingFetch {
                 start: result.position.log_start,
                 broker_epoch,
             };
-            self.has_regressed |= partition.fetch_offset(follower) > Some(position.end);
+            let regresses = partition.regresses(follower, position);
+            self.has_regressed |=
+                cx.mutants
+                    .instead(Mutant::DetectLateFetchByOffset, regresses, || {
+                        partition.fetch_offset(follower) > Some(position.end)
+                    });
             partition.on_fetched(follower, position, cx.now.mono, cx.mutants);
             logs.partitions.note_progress(log);
             let has_moved = logs.review_followers(cx, log);
