@@ -31,62 +31,62 @@ bank! {
 
     /// A replica joins the ISR although its broker has restarted since its last fetch. (KIP-903, KAFKA-14139.) It returns empty from a wiped
     /// disk, counts as in sync, and is elected without the records.
-    AdmitFormerLife: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
+    AdmitFormerLife: on replication [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
     /// A replica joins the ISR although its broker is fenced or shutting down. (KIP-841, KAFKA-13916.) Writes wait for it until the leader
     /// removes it again.
-    AdmitFenced: on 3 [Progress, Fencing],
+    AdmitFenced: on replication [Progress, Fencing, Isr],
 
     /// The controller accepts an AlterPartition with a stale partition epoch. (KIP-497.) A replica that has left the ISR meanwhile is added
     /// back, and may be elected without the records acknowledged since.
-    AlterOlderState: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
+    AlterOlderState: on replication [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing, Isr],
 
     /// If no ISR member can lead, the controller elects another replica although `unclean.leader.election.enable` is false. The records that it
     /// lacks are lost.
-    ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+    ElectOutsideIsr: on replication [Lost, InconsistentOffset, HighWatermarkRegressed, Election],
 
     /// Replicas stay in the ELR when `min.insync.replicas` changes. (KIP-966.) With a lower minimum the leader commits alone, and they are
     /// elected without those records.
-    KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+    KeepElrAtNewMinimum: on replication [Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// The controller accepts the heartbeats of an unfenced broker without renewing its session, and fences it again and again.
-    IgnoreHeartbeats: on 3 [BrokerSession],
+    IgnoreHeartbeats: on replication [BrokerSession],
 
     /// The controller unfences a broker that has not replayed its own registration. (KIP-631.)
     UnfenceLaggingBroker: on 3 [BrokerSession, Protocol],
 
     /// The controller unfences a broker and leaves the partitions leaderless that only this broker can lead.
-    SkipElectionAfterUnfence: on 3 [Election],
+    SkipElectionAfterUnfence: on replication [Election],
 
     /// The automatic leader rebalance holds no elections, so leaders pile up on the brokers that restarted first.
-    SkipAutoRebalance: on 3 [Election],
+    SkipAutoRebalance: on replication [Election],
 
     /// The controller accepts an AlterPartition from an earlier leader epoch. (KIP-497.)
     AlterInStaleLeaderEpoch: on 3 [Protocol],
 
     /// An ISR change ends a reassignment although a new replica is not in sync. (KIP-455.)
-    CompleteReassignmentEarly: on 3 [Assignment],
+    CompleteReassignmentEarly: on replication [Assignment],
 
     /// The controller cancels a reassignment although only added replicas are in sync, and puts an original one in the ISR. (KIP-455.)
-    CancelToLaggingReplica: on 3 [Isr, Election, Protocol],
+    CancelToLaggingReplica: on replication [Isr, Election, Protocol],
 
     /// The controller registers brokers without their racks, so all replicas of a partition can land in one rack. (KIP-36.)
-    ForgetBrokerRack: on 3 [Assignment],
+    ForgetBrokerRack: on replication [Assignment],
 
     /// A leader has a follower removed from the ISR after a quarter of `replica.lag.time.max.ms`.
-    ShrinkIsrEarly: on 3 [Isr],
+    ShrinkIsrEarly: on replication [Isr],
 
     /// A leader never has a lagging follower removed from the ISR. Writes stall until that broker is fenced.
-    KeepLaggingFollower: on 3 [Isr, Progress],
+    KeepLaggingFollower: on replication [Isr, Progress],
 
     /// A leader appends with acks=all although the ISR is below `min.insync.replicas`.
-    AppendBelowMinIsr: on 3 [Isr],
+    AppendBelowMinIsr: on replication [Isr],
 
     /// A heartbeat renews a session for a minute too long, so a dead broker keeps its partitions.
     ExtendBrokerSession: on 3 [BrokerSession, Progress],
 
     /// A leader does not retry an AlterPartition that got no response. The ISR of that partition stays as it is.
-    DropFailedAlterPartition: on 3 [Isr, Progress],
+    DropFailedAlterPartition: on replication [Isr, Progress],
 
     /// A broker stops serving a replica that was reassigned, but leaves its log on disk.
     KeepReassignedLog: on 3 [Assignment],

@@ -37,7 +37,7 @@ bank! {
     StopBeforeSuccessor: on 3 [Progress],
 
     /// A follower keeps waiting for a fetch that it sent before its leader lost power, although that broker is back and leads again.
-    AwaitFetchOfDeadLeader: on 3 [Progress],
+    AwaitFetchOfDeadLeader: on replication [Progress],
 
     /// A broker whose metadata directory has stalled keeps its session, so it keeps leading and acknowledges nothing.
     StayUnfencedOnStalledDisk: on 3 [Progress],
@@ -60,17 +60,17 @@ bank! {
     IgnoreStalledSyncs: on 3 [Progress],
 
     /// A replica that is elected after a restart leads at once, although its damaged log may be short. The intact replicas truncate.
-    LeadUnverified: on 3 [Lost],
+    LeadUnverified: on replication [Lost],
 
     /// Such a replica compares its log with any follower, also with one that lagged.
-    TrustAnyWitness: on 3 [Lost],
+    TrustAnyWitness: on replication [Lost],
 
     /// Such a replica leads after the timeout although it knows a longer log, because it could not write the difference.
     LeadWhileBlocked: on 3 [Lost]
         missed "the disk that has lost a tail must also be full for the whole timeout; a scenario does it",
 
     /// Such a replica leads although another electable replica has a longer log.
-    IgnoreLongerLog: on 3 [Lost],
+    IgnoreLongerLog: on replication [Lost],
 
     /// An electable replica that returns after the wait of a restarted leader truncates its tail without keeping a copy.
     DiscardTailOfLateWitness: on 3 []

@@ -2,66 +2,65 @@
 
 bank! {
     /// A follower fetches again before it has synced. The leader counts the unsynced records, and a power loss removes acknowledged ones.
-    CopyBeforeSync: on 3 [Lost, Damaged, InconsistentOffset],
+    CopyBeforeSync: on replication [Lost, Damaged, InconsistentOffset],
 
     /// A follower keeps records that its leader does not have. (KIP-101, KAFKA-7164.) The replica stalls or diverges.
-    KeepDivergingCopy: on 3 [Progress, Lost, InconsistentOffset],
+    KeepDivergingCopy: on replication [Progress, Lost, InconsistentOffset],
 
     /// A leader counts the fetch offset of a follower whose log has diverged. (KAFKA-13141.)
-    CountDivergedCopy: on 3 [Lost, InconsistentOffset, Damaged],
+    CountDivergedCopy: on replication [Lost, InconsistentOffset, Damaged],
 
     /// A leader adds a follower to the ISR that lacks committed records. (KAFKA-7128.)
-    JoinTooEarly: on 3 [Lost, InconsistentOffset, Damaged],
+    JoinTooEarly: on replication [Lost, InconsistentOffset, Damaged, Isr],
 
     /// A leader commits records that its followers have not synced. (KIP-101.)
-    CommitWithoutFollowers: on 3 [Lost, InconsistentOffset, Damaged],
+    CommitWithoutFollowers: on replication [Lost, InconsistentOffset, Damaged],
 
     /// A follower truncates to its own high watermark when the leader changes. (KIP-101.) If it leads next, it lacks the committed records
     /// above that offset.
-    CutToHighWatermark: on 3 [Lost, InconsistentOffset, Damaged],
+    CutToHighWatermark: on replication [Lost, InconsistentOffset, Damaged],
 
     /// A follower takes the end offset in the leader's response for the point of divergence, and ignores its epoch. (KIP-279.)
-    CutWithoutEpoch: on 3 [Lost, InconsistentOffset, Progress],
+    CutWithoutEpoch: on replication [Lost, InconsistentOffset, Progress],
 
     /// A follower omits the current leader epoch from its fetches, so a deposed leader serves them. (KIP-320, KAFKA-9338.)
-    FetchWithoutEpoch: on 3 [Lost, InconsistentOffset, Damaged, Fencing],
+    FetchWithoutEpoch: on replication [Lost, InconsistentOffset, Damaged, Fencing],
 
     /// A new leader records its epoch only with the first append. (KAFKA-7415.) It then reports a wrong end offset for an epoch without
     /// records.
-    ForgetEmptyEpochs: on 3 [Lost, InconsistentOffset, Progress, LeaderEpoch],
+    ForgetEmptyEpochs: on replication [Lost, InconsistentOffset, Progress, LeaderEpoch],
 
     /// The high watermark does not wait for a replica whose addition to the ISR is in flight. (KIP-497.) That replica may lead next, without
     /// acknowledged records.
-    CommitWithoutJoining: on 3 [Lost, InconsistentOffset, Damaged, Isr, Progress],
+    CommitWithoutJoining: on replication [Lost, InconsistentOffset, Damaged, Isr, Progress],
 
     /// A follower adopts the leader's high watermark before it has truncated its diverging records. (KAFKA-14704.)
-    BelieveBeforeCut: on 3 [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
+    BelieveBeforeCut: on replication [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
 
     /// A follower omits the last fetched epoch, so the leader cannot detect divergence. (KAFKA-15510.)
-    ForgetLastEpoch: on 3 [InconsistentOffset, Lost, Progress],
+    ForgetLastEpoch: on replication [InconsistentOffset, Lost, Progress],
 
     /// A follower appends batches of a later leader epoch than that of its fetch. (KAFKA-18723.)
     TakeLaterEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
     /// A broker keeps leading a partition that was reassigned to other brokers.
-    LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay],
+    LeadWhatHasMoved: on replication [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay, Isr],
 
     /// A leader treats every AlterPartition error as final, even that of a retry whose first attempt succeeded.
-    SettleAtAnyRefusal: on 3 [Isr, Lost, InconsistentOffset, Damaged],
+    SettleAtAnyRefusal: on replication [Isr, Lost, InconsistentOffset, Damaged],
 
     /// A former leader fetches from its log end before it has synced, so the new leader counts unsynced records as durable.
     FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
         missed "a deposed leader's sync must outlast the election and its first fetch: one seed of some hundreds",
 
     /// A leader serves and counts a follower that fetches in an older leader epoch. (The first attempt at KIP-320.)
-    ServeOlderEpoch: on 3 [Fencing],
+    ServeOlderEpoch: on replication [Fencing],
 
     /// A follower ignores a new leader epoch if the same broker leads in it. (KAFKA-7164.) The leader fences its fetches from then on.
-    IgnoreEpochOfSameLeader: on 3 [Progress],
+    IgnoreEpochOfSameLeader: on replication [Progress],
 
     /// A deposed leader applies a lower `min.insync.replicas` to its former ISR, and commits records that the new leader lacks.
-    CommitByNewMinimum: on 3 [Lost, InconsistentOffset]
-        missed "a leader below the minimum must learn of its successor and of a lower minimum in one fetch: one seed of some thousands",
+    CommitByNewMinimum: on replication [Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// The high watermark does not wait for a caught-up follower outside the ISR. Under steady writes a distant follower never rejoins.
     OutrunJoiningFollower: on 3 [Progress],
@@ -82,8 +81,7 @@ bank! {
     DetectLateFetchByOffset: on replication [Progress],
 
     /// A follower keeps uncommitted batches below the leader's log start. As leader, it acknowledges their retries as duplicates.
-    KeepDivergedBelowStart: on 3 [InconsistentOffset]
-        missed "a leader must delete records past a replica's point of divergence while that replica is away: 2 seeds in 800; a scenario does it",
+    KeepDivergedBelowStart: on replication [InconsistentOffset],
 
     /// A restarted follower whose log ends at the leader's log start forgets its producers, although it has not diverged.
     ForgetProducersAtLeaderStart: on 3 [Order]

@@ -33,6 +33,20 @@ fn a_soak_saves_a_failure_that_replays() {
 }
 
 #[test]
+fn the_replication_world_passes_and_finds_its_mutants() {
+    let home = Home::new();
+    let all = home.json(0, "replication --seeds 1..8");
+    let alone = home.json(0, "replication --seed 8");
+    assert_eq!(all[7]["hash"], alone[0]["hash"]);
+    for mutant in ["CountDivergedCopy", "DetectLateFetchByOffset"] {
+        // The search also requires that its seed passes without the mutant.
+        let found = &home.json(0, &format!("mutants --starts 1 --only {mutant}"))[0];
+        let (trace, _) = home.run(1, text(&found["replay"]));
+        assert!(trace.contains("FAULT node"), "{found}");
+    }
+}
+
+#[test]
 fn the_shortest_soak_runs_one_seed_of_each_world() {
     let home = Home::new();
     let summary = &home.json(0, "soak --for 0s --first-seed 1 --worlds quorum,groups")[0];
