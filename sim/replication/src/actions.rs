@@ -47,6 +47,12 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::lower_min_isr, 1, 3),
     (World::cancel_late, 1, 3),
     (World::damage_broker, 2, 2),
+    (
+        |world, node| world.fault(Fault::FirewallRejects, node),
+        1,
+        3,
+    ),
+    (World::suspect_live_leader, 2, 2),
 ];
 
 impl World {

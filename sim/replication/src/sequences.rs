@@ -7,6 +7,7 @@ use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::node_id;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_check_cluster::protection;
+use trialog_sim_env::inject::middlebox::reject;
 use trialog_sim_env::inject::network::block;
 use trialog_sim_env::inject::repair;
 use trialog_sim_trace::{Direction, Injection};
@@ -30,6 +31,29 @@ impl World {
         self.produce();
         let third = self.draws.choose(self.followers())?;
         self.hand_over(third)
+    }
+
+    /// A firewall makes the leader look dead, in a state that forbids an early fence.
+    pub fn suspect_live_leader(&mut self, _: MachineId) -> Option<()> {
+        let (leader, follower) = self.restore_isr()?;
+        match self.draws.below(4) {
+            0 => self.shrink_isr(leader, follower)?,
+            1 => self.inject(Fault::PowerCut, follower, SECOND),
+            2 => {
+                self.inject(Fault::ProcessCrash, leader, MILLISECOND);
+                reject(&mut self.env, leader, Direction::Incoming, FAULT_MAX);
+                self.run_for(SECOND);
+            }
+            _ => {
+                let direction = self.draws.pick(&[Direction::Incoming, Direction::Both]);
+                reject(&mut self.env, leader, direction, SECOND / 4);
+                self.run_for(SECOND);
+            }
+        }
+        self.produce();
+        reject(&mut self.env, leader, Direction::Both, SECOND / 2);
+        self.run_for(SECOND / 2);
+        Some(())
     }
 
     /// A follower's abandoned fetch arrives after its log start has moved, and while it is fenced.

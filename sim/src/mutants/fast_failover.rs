@@ -23,38 +23,38 @@ bank! {
     CampaignAgainstLiveLeader: on quorum [Progress],
 
     /// An ISR member is fenced early although its partition may elect a lagging replica, so a wrong suspicion loses records.
-    FenceIntoUncleanElection: on 3 [BrokerSession],
+    FenceIntoUncleanElection: on replication [BrokerSession],
 
     /// A clone takes the id of a broker that was fenced early, and may be alive.
     AdmitCloneAfterEarlyFence: on 3 [Fencing],
 
     /// A broker that is fenced early leaves the ELR, even as the last ISR member.
-    DisqualifyDeadBroker: on 3 [Isr, Election],
+    DisqualifyDeadBroker: on replication [Isr],
 
     /// The controller fences a broker whose connection has closed, although it accepts new ones.
-    FenceOnDisconnect: on 3 [BrokerSession],
+    FenceOnDisconnect: on replication [BrokerSession],
 
     /// The controller believes the refusals of an address that it has never reached. (Ceph tracker 78385.)
-    FenceUnreachedBroker: on 3 [BrokerSession],
+    FenceUnreachedBroker: on replication [BrokerSession],
 
     /// A heartbeat does not end the suspicion of a broker behind a firewall.
-    FenceDespiteHeartbeat: on 3 [BrokerSession],
+    FenceDespiteHeartbeat: on replication [BrokerSession],
 
     /// The first refused probe fences a broker, before its heartbeat can arrive.
-    FenceAfterOneProbe: on 3 [BrokerSession],
+    FenceAfterOneProbe: on replication [BrokerSession],
 
     /// Brokers that die one after the other are all fenced early, so only the last stays electable.
-    FenceSecondBrokerEarly: on 5 [BrokerSession],
+    FenceSecondBrokerEarly: on replication [BrokerSession],
 
     /// A broker is fenced early although others are missing too, so an ISR can shrink to a dead broker.
-    FenceAmongSilentBrokers: on 3 [BrokerSession],
+    FenceAmongSilentBrokers: on replication [BrokerSession],
 
     /// A heartbeat from before the suspicion vouches for another broker, which has lost power since.
-    TrustOldHeartbeat: on 3 [BrokerSession],
+    TrustOldHeartbeat: on replication [BrokerSession],
 
     /// Each restart of a proxy fences the live broker behind it again.
-    RepeatWrongFence: on 3 [BrokerSession],
+    RepeatWrongFence: on replication [BrokerSession],
 
     /// A new controller suspects no broker before its first heartbeat, so its dead predecessor gets a full session.
-    AwaitSessionOfDeadController: on 3 [BrokerSession],
+    AwaitSessionOfDeadController: on replication [BrokerSession],
 }
