@@ -56,5 +56,5 @@ bank! {
     RepeatWrongFence: on replication [BrokerSession],
 
     /// A new controller suspects no broker before its first heartbeat, so its dead predecessor gets a full session.
-    AwaitSessionOfDeadController: on replication [BrokerSession],
+    AwaitSessionOfDeadController: on 3 [BrokerSession],
 }

@@ -93,21 +93,18 @@ impl Probes {
 
     /// `idle` is the metadata of an active controller that has nothing to write.
     pub fn input_received(&mut self, cx: Context<'_>, input: &Input, idle: Option<&Metadata>) {
-        match input {
-            Input::Connected { token, .. } => self.probe_ended(cx, *token, None, idle),
-            Input::ConnectFailed { token, reason } => {
-                self.probe_ended(cx, *token, Some(*reason), idle)
-            }
-            Input::Closed { conn: closed, .. } => {
-                for broker in self.brokers.values_mut() {
-                    if matches!(broker.heartbeats, Heartbeats::Connected { conn, .. } if conn == *closed)
-                    {
-                        broker.heartbeats = Heartbeats::Disconnected;
-                        broker.suspected_at = Some(cx.now);
-                    }
+        if let Input::Connected { token, .. } = input {
+            self.probe_ended(cx, *token, None, idle);
+        } else if let Input::ConnectFailed { token, reason } = input {
+            self.probe_ended(cx, *token, Some(*reason), idle);
+        } else if let Input::Closed { conn: closed, .. } = input {
+            for broker in self.brokers.values_mut() {
+                if matches!(broker.heartbeats, Heartbeats::Connected { conn, .. } if conn == *closed)
+                {
+                    broker.heartbeats = Heartbeats::Disconnected;
+                    broker.suspected_at = Some(cx.now);
                 }
             }
-            _ => {}
         }
     }
 
