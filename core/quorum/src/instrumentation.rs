@@ -41,6 +41,7 @@ trialog_base::mutants! {
     FetchAfterForgottenVote = 581,
     ReuseEpochOfRemovedLeader = 583,
     HideLogOfRemovedVoter = 584,
+    TrustSnapshotBelowStart = 585,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

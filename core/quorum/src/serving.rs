@@ -75,7 +75,12 @@ impl Quorum {
         let (start, _) = store.bounds(log);
         response.log_start_offset = start.0;
         let last = LeaderEpoch(requested.last_fetched_epoch);
-        let oldest = self.snapshots.oldest();
+        let oldest = self.snapshots.oldest_from(start);
+        let oldest = cx
+            .mutants
+            .instead(Mutant::TrustSnapshotBelowStart, oldest, || {
+                self.snapshots.oldest()
+            });
         // Only the snapshot that ends at the log start has the epoch of the record before it.
         let differs = |id: SnapshotId| last < id.epoch || (from == id.end && last != id.epoch);
         let is_behind = from < start || oldest.is_some_and(differs);

@@ -68,7 +68,15 @@ impl Snapshots {
         self.taken.last().map(|taken| taken.id)
     }
 
-    /// The oldest on disk. The log has all records after it.
+    /// The oldest that a log with this `start` continues. A power loss can bring back an older one.
+    pub fn oldest_from(&self, start: Offset) -> Option<SnapshotId> {
+        self.taken
+            .iter()
+            .map(|taken| taken.id)
+            .find(|id| id.end >= start)
+    }
+
+    /// The oldest on disk.
     pub fn oldest(&self) -> Option<SnapshotId> {
         self.taken.first().map(|taken| taken.id)
     }

@@ -320,7 +320,12 @@ impl World {
         }
         let is_pair = removed.len() == 2;
         removed.retain(|key| key.id != node_id(node) && (is_pair || key.id != node_id(leader)));
-        let until = self.begin_fault(node, "misses the removal of other voters");
+        self.runtime.note(format_args!(
+            "node {} misses the removal of other voters",
+            node_id(node)
+        ));
+        // The leader resigns within this time.
+        let until = self.runtime.now() + 2 * FETCH_TIMEOUT;
         self.block(node, 0..self.nodes.len(), until);
         self.append()?;
         for key in removed {

@@ -145,6 +145,10 @@ bank! {
     CompareLatestWitness: on 3 [NodeInvariant]
         missed "an observer must apply committed batches from a slow disk during the one round trip of its history check; a unit test covers it",
 
+    /// A leader compares a fetch at its log start with an older snapshot, and misses a divergence.
+    TrustSnapshotBelowStart: on quorum [InconsistentOffset]
+        missed "a diverged log must end exactly at that start, which takes thousands of seeds; a unit test covers it",
+
     /// The only voter forgets that it has elected a removed leader, and leads in that epoch too.
     ReuseEpochOfRemovedLeader: on quorum [Election],
 

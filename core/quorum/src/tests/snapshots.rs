@@ -93,9 +93,10 @@ fn a_replica_whose_last_record_is_another_gets_a_snapshot() {
         world.snapshots()[0],
         *world.snapshots().last().expect("two"),
     );
-    let mut fetch = |last_fetched_epoch| {
+    let mut fetch = |start: Offset, last_fetched_epoch| {
+        world.store.start = start.0;
         let partition = FetchPartition {
-            fetch_offset: oldest.end.0,
+            fetch_offset: start.0,
             current_leader_epoch: -1,
             last_fetched_epoch,
             ..Default::default()
@@ -114,8 +115,11 @@ fn a_replica_whose_last_record_is_another_gets_a_snapshot() {
         | FetchOutcome::Reading(_, response)) = fetched;
         (response.error_code, response.snapshot_id.end_offset)
     };
-    assert_eq!(fetch(oldest.epoch.0), (ErrorCode::NONE, -1));
-    assert_eq!(fetch(oldest.epoch.0 + 1), (ErrorCode::NONE, newest.end.0));
+    // With the second start, a snapshot from below it is still on disk.
+    for SnapshotId { end, epoch } in [oldest, newest] {
+        assert_eq!(fetch(end, epoch.0), (ErrorCode::NONE, -1));
+        assert_eq!(fetch(end, epoch.0 + 1), (ErrorCode::NONE, newest.end.0));
+    }
 }
 
 #[test]
