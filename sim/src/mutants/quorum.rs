@@ -150,7 +150,7 @@ bank! {
         missed "a diverged log must end exactly at that start, which takes thousands of seeds; a unit test covers it",
 
     /// The only voter forgets that it has elected a removed leader, and leads in that epoch too.
-    ReuseEpochOfRemovedLeader: on quorum [Election],
+    ReuseEpochOfRemovedLeader: on quorum [LeaderEpoch],
 
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
