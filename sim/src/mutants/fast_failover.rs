@@ -26,7 +26,7 @@ bank! {
     FenceIntoUncleanElection: on replication [BrokerSession],
 
     /// A clone takes the id of a broker that was fenced early, and may be alive.
-    AdmitCloneAfterEarlyFence: on 3 [Fencing],
+    AdmitCloneAfterEarlyFence: on 3 [Assignment, Fencing],
 
     /// A broker that is fenced early leaves the ELR, even as the last ISR member.
     DisqualifyDeadBroker: on replication [Isr],
