@@ -21,6 +21,7 @@ mod failovers;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use trialog_base::config::Config;
 use trialog_base::event::FailoverReason;
@@ -45,6 +46,8 @@ pub struct BrokerMonitor {
     is_enabled: bool,
     /// `inter.broker.listener.name`.
     listener: String,
+    /// `socket.connection.setup.timeout.ms`, which must cover a slow DNS lookup.
+    timeout: Duration,
     /// Every registered broker in the controller's image.
     watches: BTreeMap<NodeId, Watch>,
     probes: Pending<NodeId>,
@@ -56,11 +59,13 @@ pub struct BrokerMonitor {
 
 impl BrokerMonitor {
     pub fn new(config: &Config) -> BrokerMonitor {
+        let timeout_ms = config.socket_connection_setup_timeout_ms();
         BrokerMonitor {
             failovers: Failovers::default(),
             node: NodeId(config.node_id()),
             is_enabled: config.roles().controller && config.trialog_fast_failover_enable(),
             listener: config.inter_broker_listener(),
+            timeout: Duration::from_millis(timeout_ms.clamp(1, i32::MAX.into()).unsigned_abs()),
             watches: BTreeMap::new(),
             probes: Pending::new(Component::Monitor),
             closing: Vec::new(),
@@ -89,7 +94,9 @@ impl BrokerMonitor {
                 && self.may_probe
                 && watch.next_probe(suspected_at).is_some_and(|at| at <= now)
             {
-                watch.probe(cx, broker, &self.listener, || self.probes.wait(*id));
+                watch.probe(cx, broker, &self.listener, self.timeout, || {
+                    self.probes.wait(*id)
+                });
             }
         }
     }

@@ -13,8 +13,8 @@ use crate::instrumentation::Mutant;
 
 /// The pause between the probes of a suspect. A live broker can send a heartbeat within it.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// The limit of a probe, and the longest pause between those of an address that has accepted none.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest pause between the probes of an address that has accepted none.
+const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// After a wrong early fence, only its session timeout fences that incarnation for this long.
 const WRONG_FENCE_BACKOFF: Duration = Duration::from_secs(600);
 
@@ -151,6 +151,7 @@ impl Watch {
         cx: &mut Cx,
         broker: &RegisterBrokerRecord,
         listener: &str,
+        timeout: Duration,
         new_token: impl FnOnce() -> Token,
     ) {
         let Some(probing) = &mut self.probing else {
@@ -161,12 +162,12 @@ impl Watch {
             .iter()
             .find(|endpoint| endpoint.name == listener);
         let Some(endpoint) = named.or(broker.end_points.first()) else {
-            probing.next_at = cx.now.mono + PROBE_TIMEOUT;
+            probing.next_at = cx.now.mono + PROBE_BACKOFF_MAX;
             return;
         };
         let (host, port) = (endpoint.host.as_str().to_owned(), endpoint.port);
         probing.started_at = cx.now.mono;
-        if probing.backoff == PROBE_TIMEOUT
+        if probing.backoff == PROBE_BACKOFF_MAX
             && probing.reached_at.is_none()
             && matches!(self.contact, Contact::Heartbeat { .. })
             && !std::mem::replace(&mut probing.has_logged_failure, true)
@@ -185,7 +186,7 @@ impl Watch {
             token,
             host,
             port,
-            timeout: PROBE_TIMEOUT,
+            timeout,
         });
     }
 
@@ -202,7 +203,7 @@ impl Watch {
             probing.reached_at = Some(probing.started_at);
         }
         if probing.reached_at.is_none() && !cx.mutants.has(Mutant::FenceUnreachedBroker) {
-            probing.backoff = (probing.backoff * 2).clamp(PROBE_INTERVAL, PROBE_TIMEOUT);
+            probing.backoff = (probing.backoff * 2).clamp(PROBE_INTERVAL, PROBE_BACKOFF_MAX);
             probing.next_at = now + probing.backoff;
             return None;
         }
