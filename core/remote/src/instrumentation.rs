@@ -22,6 +22,7 @@ trialog_base::mutants! {
     RestoreWithoutFindingCopies = 529,
     TrustNewLeadersHighWatermark = 554,
     FloodRemoteMetadata = 582,
+    FinishCopyInWrongStore = 586,
 }
 
 trialog_base::marks! {

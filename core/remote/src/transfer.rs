@@ -2,6 +2,11 @@
 //!
 //! A failed request is repeated with the same name and bytes, so an outage adds no metadata. Each write needs a current catalog in which the
 //! copy is still started. That bounds how long after DELETE_SEGMENT_STARTED a write can land.
+//!
+//! A mount can vanish and return during a transfer, which leaves objects in the directory below it.
+//! Such a copy must not finish: the next time that the mount is missing, a lone broker would find a
+//! known copy there, and take that directory for the cluster's store. So a transfer ends once the
+//! marker is missing, and looks for its records again after it has read the marker.
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -64,6 +69,7 @@ enum Stage {
     WritingManifest,
     /// The objects count only if the store is still the cluster's.
     ReadingMarker,
+    ConfirmingLog,
     Finishing,
 }
 
@@ -104,7 +110,7 @@ impl Transfer {
             .author(&topic, key)
             .started(&verified.segment, !verified.has_aborted);
         let shard = consumer.current_shard(ctx, key)?;
-        if ctx.io.writer.has_backlog(shard) {
+        if ctx.io.writer.has_backlog(shard) || !ctx.may_write() {
             return None;
         }
         // It is never repeated: a late duplicate could bring back a deleted segment.
@@ -156,6 +162,10 @@ impl Transfer {
                 return None;
             }
             _ => return None,
+        }
+        let is_misplaced = !ctx.may_write() && self.stage != Stage::Finishing;
+        if is_misplaced && !ctx.cx.mutants.has(Mutant::FinishCopyInWrongStore) {
+            return None;
         }
         loop {
             if self.waiting.is_none() && ctx.has_reached(self.retry_at) {
@@ -262,7 +272,9 @@ impl Transfer {
                 names.manifest(),
                 ObjectOp::Put(self.verified.manifest.clone()),
             ),
-            Stage::FindingLog => return Some(ctx.check(names.log(), ObjectOp::Head)),
+            Stage::FindingLog | Stage::ConfirmingLog => {
+                return Some(ctx.check(names.log(), ObjectOp::Head));
+            }
             Stage::ReadingMarker => return Some(ctx.marker()?.read(ctx)),
             Stage::Finishing if !self.reason.may_finish(ctx, self.log, segment.start) => {
                 return None;
@@ -277,7 +289,7 @@ impl Transfer {
         ctx.may_upload().then(|| ctx.request(key, op))
     }
 
-    /// `None` if the local segment is gone, or is no longer the verified one.
+    /// `None` if the local segment is gone or has changed, or the objects may be in another store.
     fn on_result(&mut self, ctx: &mut Context, result: Completion) -> Option<()> {
         match result {
             Completion::Records(records) => {
@@ -288,9 +300,12 @@ impl Transfer {
                 self.buffer.append(records.parts);
             }
             Completion::Object(result)
-                if matches!(self.stage, Stage::FindingLog | Stage::ReadingMarker) =>
+                if matches!(
+                    self.stage,
+                    Stage::FindingLog | Stage::ReadingMarker | Stage::ConfirmingLog
+                ) =>
             {
-                self.on_checked(ctx, &result)
+                self.on_checked(ctx, &result)?
             }
             Completion::Object(Ok(done)) => self.on_stored(ctx, done)?,
             Completion::Object(Err(ObjectError::TimedOut))
@@ -324,23 +339,32 @@ impl Transfer {
         }
     }
 
-    fn on_checked(&mut self, ctx: &mut Context, result: &ObjectResult) {
-        let size = ObjectDone::Size(self.verified.segment.size.into());
+    fn on_checked(&mut self, ctx: &mut Context, result: &ObjectResult) -> Option<()> {
+        let has_log = *result == Ok(ObjectDone::Size(self.verified.segment.size.into()));
         match self.stage {
             _ if !is_conclusive(result) => self.back_off(ctx),
-            Stage::FindingLog if *result == Ok(size) => {
+            Stage::FindingLog if has_log => {
                 self.upload = None;
                 self.stage = Stage::WritingIndexes;
             }
             Stage::FindingLog if self.failed_completions < COMPLETIONS_MAX => {
                 self.stage = Stage::CompletingUpload
             }
-            Stage::ReadingMarker if Marker::is_found(ctx, result) => self.stage = Stage::Finishing,
-            _ => {
+            Stage::ReadingMarker if Marker::is_found(ctx, result) => {
+                self.stage = Stage::ConfirmingLog
+            }
+            Stage::ConfirmingLog
+                if has_log || ctx.cx.mutants.has(Mutant::FinishCopyInWrongStore) =>
+            {
+                self.stage = Stage::Finishing
+            }
+            Stage::FindingLog => {
                 self.back_off(ctx);
                 self.rewind(ctx);
             }
+            _ => return None,
         }
+        Some(())
     }
 
     fn back_off(&mut self, ctx: &mut Context) {

@@ -211,6 +211,8 @@ impl Uploads {
         reason: Reason,
     ) -> Option<()> {
         let (offsets, local_start) = (segment.offsets.clone(), ctx.view(log)?.start);
+        // The log may have deleted the segment's records since a repair was requested.
+        (local_start < offsets.end).then_some(())?;
         let key = (log, offsets.end);
         let source = source(ctx, log, offsets.end).filter(|_| !self.running.contains_key(&key))?;
         self.attempts += 1;

@@ -56,6 +56,8 @@ bank! {
     /// Each write of remote metadata gets its own batch, even while earlier ones time out.
     FloodRemoteMetadata: on 3 [Progress, Tiered, Retained]
         missed "the followers of that topic must be slower than the retries; a test of the simulator covers it",
+    /// An upload finishes although a missing mount has sent its records to another directory.
+    FinishCopyInWrongStore: on 1 [Tiered],
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
     /// A broker with tiered storage confirms a log start that only the first segment's name records.

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
@@ -148,6 +150,18 @@ impl Identity {
         let first = Stamp::new(ctx, store.unwrap_or(random), 1);
         match evidence.obstacle() {
             None => {
+                decision!(
+                    ctx.cx.out,
+                    Subject::Quorum,
+                    "writes the cluster's marker to its object store",
+                    "the store lacks it, and seems to be the cluster's",
+                    is_first_store = self.bound.is_none(),
+                    has_owner = evidence.owner.is_some(),
+                    sampled_copies = evidence.sample.sampled,
+                    found_copies = evidence.sample.found,
+                    seen_by_second_broker = is_shared,
+                    is_only_broker = is_lone
+                );
                 let stamp = self.bound.is_none().then_some(first);
                 Some(Stage::Writing(names.marker(first.store).write(ctx), stamp))
             }

@@ -25,7 +25,7 @@ use trialog_core::wire::batch::{self, BatchHeader};
 use trialog_core::work::{self, Job, JobResult};
 use trialog_sim_base::machine::Machine;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::objects::{ObjectStore, creates_object};
+use trialog_sim_base::objects::{Location, ObjectStore, creates_object};
 use trialog_sim_model::Model;
 
 use binding::{Binding, STAMP_TOPIC, is_of_segment};
@@ -91,6 +91,8 @@ pub struct TieredModel {
     first_names: BTreeMap<Key, String>,
     /// The objects of segments as a store without faults would have them.
     written: BTreeMap<String, Bytes>,
+    /// The keys in `written` that have reached the cluster's store.
+    shared: BTreeSet<String>,
     binding: Binding,
     disabling: disabling::Disabling,
     freshness: freshness::Freshness,
@@ -138,9 +140,13 @@ impl TieredModel {
         let key = &request.key;
         if request.op == ObjectOp::Delete {
             self.written.remove(key);
+            self.shared.remove(key);
         } else if !is_of_segment(key) {
             self.binding.on_success(process, key, store.location)?;
         } else if creates_object(&request.op) {
+            if store.location == Location::Shared {
+                self.shared.insert(key.clone());
+            }
             let after = &store.objects[key];
             if self
                 .written
@@ -530,6 +536,11 @@ impl TieredModel {
                         "the copy of {name} is finished, but one of its objects is missing"
                     ));
                 };
+                if !self.shared.contains(&format!("{name}.log")) {
+                    return Err(format!(
+                        "the copy of {name} is finished, but only a wrong store has its records"
+                    ));
+                }
                 segment.batches = batch::batches(log)
                     .map_while(Result::ok)
                     .filter(|batch| batch.crc_holds())
