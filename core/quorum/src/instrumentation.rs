@@ -42,6 +42,7 @@ trialog_base::mutants! {
     ReuseEpochOfRemovedLeader = 583,
     HideLogOfRemovedVoter = 584,
     TrustSnapshotBelowStart = 585,
+    SurveyAsOnlyVoter = 587,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_log::{ReadError, ReadOutcome, Records};
 use trialog_wire::batch;
-use trialog_wire::ids::Offset;
+use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::local_log::chunk_read;
 use super::{
@@ -248,15 +248,19 @@ impl Quorum {
         }
     }
 
+    /// The last epoch in which this node may have voted, if `known` is the last that it remembers.
+    pub(super) fn last_possible_epoch(&self, cx: &mut Cx, known: LeaderEpoch) -> LeaderEpoch {
+        let is_unknown = self.is_alone() && self.state.is_lacking() && self.kraft_version() > 0;
+        if is_unknown && !cx.mutants.has(Mutant::ReuseEpochOfRemovedLeader) {
+            LeaderEpoch(known.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
+        } else {
+            known
+        }
+    }
+
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let mut last = self.last_epoch(store);
-        if self.state.is_lacking()
-            && self.kraft_version() > 0
-            && !cx.mutants.has(Mutant::ReuseEpochOfRemovedLeader)
-        {
-            last.0 = last.0.saturating_add(FORGOTTEN_EPOCHS_MAX);
-        }
+        let last = self.last_possible_epoch(cx, self.last_epoch(store));
         let epoch = match super::voting::next_epoch(last) {
             Ok(epoch) => epoch,
             Err(message) => return self.fail(message),

@@ -144,8 +144,11 @@ impl Quorum {
         let me = self.config.node_id;
         // Such a node still sends pre-votes, which report its log end to the others.
         let end = (self.last_written_epoch(store), self.log.end());
+        // A node can become the only voter during its survey, which no report then ends.
+        let awaits_reports = self.state.is_surveying(&self.log, &self.membership)
+            && (!self.is_alone() || cx.mutants.has(Mutant::SurveyAsOnlyVoter));
         let is_unfit = !pre
-            && (self.state.is_surveying(&self.log, &self.membership)
+            && (awaits_reports
                 || self.state.is_below_survey(end)
                 || self.reports.withholds_vote(cx, &self.membership, end));
         if self.is_storing_snapshot() || self.log.is_truncating() || is_unfit {
@@ -153,7 +156,7 @@ impl Quorum {
             return self.unattached(cx);
         }
         if !pre {
-            let next = match next_epoch(self.state.epoch()) {
+            let next = match next_epoch(self.last_possible_epoch(cx, self.state.epoch())) {
                 Ok(next) => next,
                 Err(message) => {
                     if !std::mem::replace(&mut self.warned, true) {

@@ -324,8 +324,14 @@ impl World {
             "node {} misses the removal of other voters",
             node_id(node)
         ));
-        // The leader resigns within this time.
-        let until = self.runtime.now() + 2 * FETCH_TIMEOUT;
+        // The leader resigns during the longer isolation.
+        let is_brief = is_pair && self.runtime.draws.one_in(2);
+        let isolation = if is_brief {
+            FETCH_TIMEOUT / 3
+        } else {
+            2 * FETCH_TIMEOUT
+        };
+        let until = self.runtime.now() + isolation;
         self.block(node, 0..self.nodes.len(), until);
         self.append()?;
         for key in removed {
@@ -334,7 +340,7 @@ impl World {
                 drop(process.quorum.remove_voter(cx, log, key))
             })?;
         }
-        if is_pair {
+        if is_pair && !is_brief {
             self.run_until(2 * FAULT_MAX, |world| {
                 let log = &world.disks[node];
                 world.quorum(node).is_some_and(Quorum::is_alone) && log.synced() == log.end()
@@ -352,6 +358,8 @@ impl World {
             self.disks[other].files.contains_key(state_file::COPY_NAME)
                 && self.quorum(other).is_some_and(|quorum| {
                     (quorum.epoch(), quorum.committed_voters()) == (leader.epoch(), leader.voters())
+                        // A deposed leader's uncommitted set may need this voter for a majority.
+ && quorum.voters() == leader.voters()
                         && quorum.high_watermark() > Offset(0)
                 })
         });

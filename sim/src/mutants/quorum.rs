@@ -152,6 +152,9 @@ bank! {
     /// The only voter forgets that it has elected a removed leader, and leads in that epoch too.
     ReuseEpochOfRemovedLeader: on quorum [LeaderEpoch],
 
+    /// A voter that has lost its votes and then becomes the only one waits forever for reports.
+    SurveyAsOnlyVoter: on quorum [Progress],
+
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
 
