@@ -14,7 +14,7 @@ use trialog_wire::ids::{LogId, Offset};
 
 use super::{FetcherId, Followers, Phase};
 use crate::instrumentation::Mutant;
-use crate::throttle::{RESUME_INTERVAL, Side, Throttle, ThrottleStatus, WaitQueue};
+use crate::throttle::{RESUME_INTERVAL, Reservation, Side, Throttle, ThrottleStatus, WaitQueue};
 use crate::{Partition, Partitions};
 
 /// The allowance is not split into smaller grants than this.
@@ -32,7 +32,7 @@ pub(super) struct FollowerThrottle {
 
 #[derive(Clone, Copy, Debug)]
 struct Grant {
-    bytes: u64,
+    reservation: Reservation,
     /// The fetcher whose request in flight carries the grant.
     sent_by: Option<FetcherId>,
 }
@@ -65,7 +65,7 @@ impl FollowerThrottle {
     pub fn forget(&mut self, log: LogId) {
         self.held.remove(log);
         if let Some(grant) = self.grants.remove(&log) {
-            self.throttle.refund(grant.bytes);
+            self.throttle.refund(grant.reservation);
         }
     }
 
@@ -73,7 +73,7 @@ impl FollowerThrottle {
     pub fn send_grant(&mut self, log: LogId, id: FetcherId) -> Option<i32> {
         let grant = self.grants.get_mut(&log)?;
         grant.sent_by = Some(id);
-        Some(i32::try_from(grant.bytes.max(1)).unwrap_or(i32::MAX))
+        Some(i32::try_from(grant.reservation.bytes().max(1)).unwrap_or(i32::MAX))
     }
 
     pub fn next_wakeup(&self) -> Option<Instant> {
@@ -192,9 +192,15 @@ impl Followers {
                 .map_or(0, |replica| replica.grant_min);
             let max = u64::from(self.partition_bytes.max(1).unsigned_abs());
             let bytes = share.max(allowance.min(SHARE_BYTES_MIN)).max(min).min(max);
-            self.throttling.throttle.reserve(now, bytes);
+            let reservation = self.throttling.throttle.reserve(now, bytes);
             let sent_by = None;
-            self.throttling.grants.insert(log, Grant { bytes, sent_by });
+            self.throttling.grants.insert(
+                log,
+                Grant {
+                    reservation,
+                    sent_by,
+                },
+            );
             self.set_phase(cx, log, Phase::Ready);
         }
     }
@@ -210,10 +216,19 @@ impl Followers {
         if bytes == 0 || !self.throttling.throttle.applies_to(partition) {
             return;
         }
-        let has_grant = self.throttling.grants.contains_key(&partition.log);
-        match !has_grant && self.is_in_sync(cx, store, partition) {
-            true => self.throttling.throttle.charge_in_sync(cx.now.mono, bytes),
-            false => self.throttling.throttle.charge(cx.now.mono, bytes),
+        let reservation = self
+            .throttling
+            .grants
+            .get(&partition.log)
+            .map(|grant| grant.reservation);
+        if reservation.is_none() && self.is_in_sync(cx, store, partition) {
+            self.throttling.throttle.charge_in_sync(cx.now.mono, bytes);
+        } else {
+            self.throttling.throttle.charge_reserved(
+                cx.now.mono,
+                reservation.unwrap_or_default(),
+                bytes,
+            );
         }
         if let Some(replica) = self.replicas.get_mut(&partition.log) {
             replica.grant_min = replica.grant_min.min(bytes);
@@ -235,19 +250,19 @@ impl Followers {
         for (log, grant) in grants.iter_mut().filter(|_| is_lost) {
             let replica = self.replicas.get(log).filter(|_| grant.sent_by == Some(id));
             if replica.is_some_and(|replica| replica.sync.high_watermark.is_none()) {
-                throttle.refund(std::mem::take(&mut grant.bytes));
+                throttle.refund(std::mem::take(&mut grant.reservation));
                 grant.sent_by = None;
             }
         }
         for (log, grant) in grants.extract_if(.., |_, grant| grant.sent_by == Some(id)) {
-            throttle.refund(grant.bytes);
+            throttle.refund(grant.reservation);
             if let Some(replica) = self.replicas.get_mut(&log)
                 && replica.phase == Phase::Ready
                 && let Some(fetcher) = self.fetchers.get_mut(&id)
             {
                 // It got no records. Its next batch may exceed the grant, and only the first records of a response may do that.
                 if has_records {
-                    replica.grant_min = grant.bytes * 2;
+                    replica.grant_min = grant.reservation.bytes() * 2;
                 }
                 fetcher.changed.insert(log);
             }

@@ -89,6 +89,8 @@ pub struct Throttle {
     /// The part of the open reservations that a refund may return, in [`BYTE`]s, at the time `at`. It counts towards the limit of one window.
     /// Otherwise each reservation that waits in a long poll would add a window to the next burst.
     refundable: i128,
+    /// Counts the changes of the rate.
+    generation: u64,
     /// By topic name.
     listed: BTreeMap<Str, Listed>,
 }
@@ -106,6 +108,7 @@ impl Throttle {
             credit: 0,
             at: Instant(0),
             refundable: 0,
+            generation: 0,
             listed: BTreeMap::new(),
         }
     }
@@ -138,7 +141,11 @@ impl Throttle {
     fn set_rate(&mut self, now: Instant, rate: Option<u64>) -> bool {
         let is_new = self.rate != rate;
         if is_new {
-            (self.rate, self.credit, self.at) = (rate, 0, now);
+            self.rate = rate;
+            self.credit = 0;
+            self.at = now;
+            self.refundable = 0;
+            self.generation += 1;
         }
         is_new
     }
@@ -177,7 +184,7 @@ impl Throttle {
     }
 
     /// Charges a transfer that the throttle controls. Its debt is paid in full, however large a batch is.
-    pub fn charge(&mut self, now: Instant, bytes: u64) {
+    fn charge(&mut self, now: Instant, bytes: u64) {
         self.advance(now);
         self.credit = self.credit.saturating_sub(i128::from(bytes) * BYTE);
     }
@@ -192,23 +199,38 @@ impl Throttle {
     }
 
     /// Charges bytes in advance. The caller must refund them, after it has charged what was transferred.
-    pub fn reserve(&mut self, now: Instant, bytes: u64) {
+    pub fn reserve(&mut self, now: Instant, bytes: u64) -> Reservation {
         self.charge(now, bytes);
         self.refundable += i128::from(bytes) * BYTE;
+        Reservation {
+            bytes,
+            generation: self.generation,
+        }
+    }
+
+    /// Charges the transfer that `reservation` has permitted.
+    pub fn charge_reserved(&mut self, now: Instant, reservation: Reservation, bytes: u64) {
+        if reservation.generation == self.generation {
+            self.charge(now, bytes);
+        } else {
+            self.charge(now, bytes.saturating_sub(reservation.bytes));
+        }
     }
 
     /// Ends a reservation, and returns its bytes unless new credit has displaced them.
-    pub fn refund(&mut self, bytes: u64) {
-        let refund = self.refundable.min(i128::from(bytes) * BYTE);
-        self.refundable -= refund;
-        self.credit = self.credit.saturating_add(refund);
+    pub fn refund(&mut self, reservation: Reservation) {
+        if reservation.generation == self.generation {
+            let refund = self.refundable.min(i128::from(reservation.bytes) * BYTE);
+            self.refundable -= refund;
+            self.credit = self.credit.saturating_add(refund);
+        }
     }
 
     fn advance(&mut self, now: Instant) {
         let accrued = self.accrued(now.since(self.at));
         let total = (self.credit + self.refundable).saturating_add(accrued);
         let overflow = total.saturating_sub(self.accrued(self.burst));
-        // Only new credit displaces a reservation. One from before a lower rate must still pay for its transfer.
+        // Only new credit displaces a reservation.
         self.refundable -= overflow.clamp(0, accrued.min(self.refundable));
         (self.credit, self.at) = (self.credit(now), now);
     }
@@ -225,6 +247,22 @@ impl Throttle {
     fn accrued(&self, time: Duration) -> i128 {
         let rate = i128::from(self.rate.unwrap_or(0));
         rate.saturating_mul(i128::try_from(time.as_nanos()).unwrap_or(i128::MAX))
+    }
+}
+
+/// Bytes that a [`Throttle`] has charged in advance. After a change of the rate they pay only for
+/// their own transfer: a refund could be worth minutes of a lower rate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reservation {
+    bytes: u64,
+    generation: u64,
+}
+
+impl Reservation {
+    /// The reserved bytes.
+    #[must_use]
+    pub fn bytes(self) -> u64 {
+        self.bytes
     }
 }
 
@@ -286,21 +324,24 @@ mod tests {
     #[test]
     fn a_reservation_that_waits_adds_nothing_to_the_burst() {
         let mut throttle = throttle(1_000);
-        throttle.reserve(at(1_000), 1_000);
+        let reservation = throttle.reserve(at(1_000), 1_000);
         assert_eq!(throttle.allowance(at(1_600)), 600, "others continue");
         throttle.charge(at(1_600), 600);
-        throttle.refund(1_000);
+        throttle.refund(reservation);
         assert_eq!(throttle.allowance(at(1_600)), 400);
     }
 
     #[test]
-    fn a_reservation_pays_for_its_transfer_after_the_rate_is_lowered() {
-        let mut throttle = throttle(1_000_000);
-        throttle.reserve(at(1_000), 1_000_000);
-        throttle.set_rate(at(1_000), Some(1_000));
-        throttle.charge(at(1_010), 1_000_000);
-        throttle.refund(1_000_000);
-        assert_eq!(throttle.resumes_at(), Some(at(1_110)));
+    fn a_reservation_pays_only_for_its_transfer_after_the_rate_is_lowered() {
+        for transferred in [0, 1_000_000] {
+            let mut throttle = throttle(1_000_000);
+            let reservation = throttle.reserve(at(1_000), 1_000_000);
+            throttle.set_rate(at(1_000), Some(1_000));
+            throttle.charge_in_sync(at(1_000), 5_000);
+            throttle.charge_reserved(at(1_010), reservation, transferred);
+            throttle.refund(reservation);
+            assert_eq!(throttle.resumes_at(), Some(at(6_100)));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use trialog_log::{ReadId, ReadOutcome, Records};
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
 use trialog_partition::read::{Isolation, ReadRequest, read};
+use trialog_partition::throttle::Reservation;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
@@ -23,7 +24,7 @@ pub(super) struct Slot {
     /// The leader's throttle kept the last read from returning records.
     pub is_held: bool,
     /// The bytes that the throttle has charged in advance.
-    pub reserved: u64,
+    pub reserved: Reservation,
     pub result: FetchResult,
 }
 
@@ -36,7 +37,7 @@ impl Slot {
             readable: 0,
             reading: None,
             is_held: false,
-            reserved: 0,
+            reserved: Reservation::default(),
             result: FetchResult::failed(key, position, error),
         }
     }

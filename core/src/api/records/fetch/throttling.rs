@@ -97,8 +97,7 @@ impl LeaderThrottle {
 
     /// Charges a limited read in advance, so that concurrent disk reads do not share one allowance.
     pub fn reserve(&mut self, now: Instant, slot: &mut Slot) {
-        slot.reserved = slot.bytes;
-        self.throttle.reserve(now, slot.reserved);
+        slot.reserved = self.throttle.reserve(now, slot.bytes);
         // More will not fit, so there is no reason to wait for `min_bytes`.
         if slot.result.more {
             slot.readable = slot.readable.max(u64::from(u32::MAX));
@@ -128,10 +127,10 @@ impl LeaderThrottle {
                 && let Some(partition) = slot.log.and_then(|log| logs.partitions.of(log))
                 && self.throttle.applies_to(partition)
             {
-                match slot.reserved {
+                match slot.reserved.bytes() {
                     0 if cx.mutants.has(Mutant::ExemptInSyncBytes) => {}
                     0 => self.throttle.charge_in_sync(now, bytes),
-                    _ => self.throttle.charge(now, bytes),
+                    _ => self.throttle.charge_reserved(now, slot.reserved, bytes),
                 }
                 cx.out.event(Event::Traffic {
                     topic: partition.topic.clone(),

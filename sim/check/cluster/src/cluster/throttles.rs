@@ -342,6 +342,7 @@ fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
     };
     let since = replica(leader, (held.topic_id, held.index.0))
         .filter(|replica| replica.leads() && term(replica).1 == term(held).1)
+        .filter(|replica| !awaits_discarded_log(replica, held, NodeId(cx.id)))
         .and_then(|replica| replica.joining_since(NodeId(cx.id)));
     // Both clocks drift.
     let lag = leader.duration(LAG);
@@ -353,6 +354,13 @@ fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
         leader.id
     );
     Ok(())
+}
+
+/// A fetch can arrive after a repair has replaced the log that sent it. The leader then waits for
+/// that log until it applies the metadata of the repair, or the new log fetches.
+fn awaits_discarded_log(leader: &Partition, held: &Partition, follower: NodeId) -> bool {
+    leader.assignment().partition_epoch < held.assignment().partition_epoch
+        && leader.fetch_offset(follower) > Some(held.written())
 }
 
 fn term(replica: &Partition) -> (LogId, LeaderEpoch) {
