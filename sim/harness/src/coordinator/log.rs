@@ -60,8 +60,9 @@ impl Log {
     }
 
     /// Keeps the last record of each key, apart from the `tail` last batches and transactions.
+    /// Like the cleaner, it stops at the last stable offset.
     pub fn compact(&mut self, tail: usize) {
-        self.cleaned = self.before_tail(tail);
+        self.cleaned = self.stable(self.before_tail(tail));
         let mut keys = BTreeSet::new();
         for (batch, ..) in self.batches[..self.cleaned].iter_mut().rev() {
             if let Batch::Records(records, None) = batch {
@@ -80,7 +81,47 @@ impl Log {
         machine
     }
 
+    /// The greatest number of first batches, up to `max`, that leaves no transaction open.
+    fn stable(&self, max: usize) -> usize {
+        let mut open = BTreeSet::new();
+        let mut stable = 0;
+        for ((batch, ..), count) in self.batches.iter().zip(1..=max) {
+            match batch {
+                Batch::Records(_, producer) => open.extend(*producer),
+                Batch::Marker { producer, .. } => _ = open.remove(producer),
+            }
+            if open.is_empty() {
+                stable = count;
+            }
+        }
+        stable
+    }
+
     fn before_tail(&self, batches: usize) -> usize {
         self.batches.len().saturating_sub(batches).max(self.cleaned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compaction_stops_before_a_transaction_whose_marker_can_be_lost() {
+        let (mut log, producer) = (Log::default(), ProducerId(1));
+        for writer in [None, Some(producer), None] {
+            log.append(Batch::Records(Vec::new(), writer), LeaderEpoch(0));
+        }
+        log.append(
+            Batch::Marker {
+                producer,
+                commit: true,
+            },
+            LeaderEpoch(0),
+        );
+        log.compact(1);
+        assert_eq!(log.cleaned, 1);
+        log.compact(0);
+        assert_eq!(log.cleaned, 4);
     }
 }
