@@ -335,7 +335,11 @@ impl Client for GroupFuzzer {
             }
         }
         if !self.stopped && self.is_idle() && self.next_request <= cx.now {
-            self.send_next(cx);
+            if cx.is_load_paused && !self.transaction.is_open() {
+                self.next_request = cx.now + SECOND;
+            } else {
+                self.send_next(cx);
+            }
         }
     }
 
