@@ -155,6 +155,8 @@ trialog_base::mutants! {
     RemoveListedJournalFile = 455,
     WriteToDeletedJournal = 456,
     MissDeletedLogByName = 509,
+    RollBackLeaderEpoch = 588,
+    MissDeletedLogInJournal = 589,
     TrustTransactionIndex = 512,
     TrustShiftedBatch = 540,
     SkipShiftedBatch = 541,

@@ -241,20 +241,23 @@ fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<
 /// True if the metadata assigns this missing log to broker `node`.
 fn is_assigned(store: &LogStore, image: &Image, node: i32, log: &Missing) -> bool {
     let (topic, index) = match log {
-        Missing::OfTopic(id, index) => (image.topics.by_id(*id), *index),
+        Missing::OfTopic(id, index) | Missing::Unlisted(id, index) => {
+            (image.topics.by_id(*id), *index)
+        }
         Missing::Named(name, index) => (image.topics.by_name(name), *index),
     };
     topic.is_some_and(|topic| {
         let partition = topic.partitions.get(&index.0);
-        partition.is_some_and(|partition| must_have_records(partition, node))
+        partition.is_some_and(|partition| must_have_records(partition, node, log))
             && store.find(topic.id, PartitionIndex(index.0)).is_none()
             && store.repair_directory(topic.id, index).is_none()
     })
 }
 
 /// A replica that a reassignment is adding starts empty, even if the broker has had an earlier one.
-fn must_have_records(partition: &Partition, node: i32) -> bool {
+/// A second reassignment hides that it is being added, but the manifest shows the deletion.
+fn must_have_records(partition: &Partition, node: i32, log: &Missing) -> bool {
     let is_electable = partition.isr.contains(&node) || partition.elr.contains(&node);
-    partition.replicas.contains(&node)
-        && (is_electable || !partition.adding_replicas.contains(&node))
+    let is_new = partition.adding_replicas.contains(&node) || matches!(log, Missing::Unlisted(..));
+    partition.replicas.contains(&node) && (is_electable || !is_new)
 }

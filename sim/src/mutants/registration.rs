@@ -40,4 +40,8 @@ bank! {
     /// with that name. The intact brokers leave every ELR, so a damaged one leads without a
     /// witness.
     MissDeletedLogByName: on 3 [Isr, Lost],
+
+    /// A broker counts a log that it has deleted as lost, if the replica is assigned to it again.
+    MissDeletedLogInJournal: on 3 [Isr]
+        missed "the exemption returned-replica permits it; the scenario cluster_returned_after_crash covers it",
 }

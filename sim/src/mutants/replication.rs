@@ -99,4 +99,8 @@ bank! {
     /// again, it admits no follower to the ISR.
     KeepStartOfTruncatedLog: on 3 [Progress]
         missed "it takes a deletion, an unclean election and a failback: one seed in a thousand; a scenario does it",
+
+    /// A full disk rolls back the first batch of a leader epoch, and the log forgets that epoch.
+    RollBackLeaderEpoch: on replication [LeaderEpoch]
+        missed "the high watermark must then move before the next append: one seed in thousands; the scenario full_disk_epoch covers it",
 }

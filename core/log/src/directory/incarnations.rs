@@ -20,6 +20,9 @@ const LENGTH_MAX: usize = 1_000;
 pub enum Missing {
     /// By topic id.
     OfTopic(Uuid, PartitionIndex),
+    /// By topic id, in the journal but not in the manifest. The broker has deleted this log, or
+    /// had only just created it.
+    Unlisted(Uuid, PartitionIndex),
     /// By topic name.
     Named(String, PartitionIndex),
 }

@@ -389,7 +389,13 @@ impl Directory {
         for (key, log) in startup.journal.remaining() {
             needs_all |= vanished.contains(&key);
             logs.note_departed(key, log.truncations);
-            missing.extend((log.durable > Offset(0)).then_some(Missing::OfTopic(key.0, key.1)));
+            if log.durable > Offset(0) && !vanished.contains(&key) {
+                if startup.has_manifest && !mutants.has(Mutant::MissDeletedLogInJournal) {
+                    missing.push(Missing::Unlisted(key.0, key.1));
+                } else {
+                    missing.push(Missing::OfTopic(key.0, key.1));
+                }
+            }
         }
         // Checkpoints have no topic ids. After a crash they may still name a deleted topic, whose
         // successor would count as lost on all of its brokers. The manifest has the ids.

@@ -21,6 +21,8 @@ pub struct EpochCache {
     is_deferred: bool,
     /// See [`LogView::lost_start`](crate::LogView::lost_start).
     lost_start: Option<Offset>,
+    /// The last epoch that this process has begun as the leader.
+    led: Option<LeaderEpoch>,
 }
 
 impl Deref for EpochCache {
@@ -49,6 +51,22 @@ impl EpochCache {
     /// Starts `epoch` at `start`. Like the other updates, returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         self.update(start, |epochs| epochs.assign(epoch, start))
+    }
+
+    /// Starts an epoch in which this replica leads.
+    pub fn begin(&mut self, epoch: LeaderEpoch, log_end: Offset) -> bool {
+        self.led = Some(epoch);
+        self.assign(epoch, log_end)
+    }
+
+    /// Undoes the appends from `end` on. A leader keeps its epoch even without a record: it could
+    /// otherwise not report the end of an earlier epoch that its log lacks.
+    pub fn roll_back(&mut self, end: Offset) {
+        let current = self.led.filter(|led| self.latest() == Some(*led));
+        self.truncate_end(end);
+        if let Some(epoch) = current {
+            self.assign(epoch, end);
+        }
     }
 
     pub fn truncate_end(&mut self, end: Offset) -> bool {

@@ -483,7 +483,15 @@ impl Writer {
             data.offsets.on_recovered(end, data.offsets.synced);
         }
         data.aborted.truncate_end(end);
-        data.epochs.truncate_end(end);
+        data.epochs.roll_back(end);
+        let has_empty_epoch = data
+            .epochs
+            .entries()
+            .last()
+            .is_some_and(|last| last.1 == end);
+        if has_empty_epoch && cx.mutants.has(Mutant::RollBackLeaderEpoch) {
+            data.epochs.truncate_end(end);
+        }
         let stages = roll_back_segments(cx, io, data);
         data.run(cx, io, stages, LogPlan::RolledBack);
     }

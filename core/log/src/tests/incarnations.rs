@@ -159,7 +159,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
         world.crash(true);
         world.disk.remove("", "t-0");
         let of_t = |log: &Missing| match log {
-            Missing::OfTopic(id, _) => *id == topic_id("t"),
+            Missing::OfTopic(id, _) | Missing::Unlisted(id, _) => *id == topic_id("t"),
             Missing::Named(topic, _) => topic == "t",
         };
         for _ in 0..3 {

@@ -70,6 +70,8 @@ exemptions! {
     ChangedRacks = "changed-racks",
     /// A leader is elected from outside the ISR.
     ElectionOutsideIsr = "election-outside-isr",
+    /// A broker restarts without the log of a replica that was removed and assigned again.
+    ReturnedReplica = "returned-replica",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
 }
