@@ -35,7 +35,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::delete_state, 2, 4),
     (World::forget_vote, 1, 4),
     (World::replace_disk, 2, 4),
-    (World::miss_removals, 2, 6),
+    (World::miss_removals, 2, 3),
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
 ];
@@ -313,40 +313,61 @@ impl World {
             return Ok(());
         };
         let quorum = self.quorum(leader).expect("a leader runs");
-        let mut removed = Vec::from_iter(quorum.voters().keys());
+        let mut others = Vec::from_iter(quorum.voters().keys());
         let is_voter = quorum.voters().contains_id(node_id(node));
         if self.has_lost_files || quorum.kraft_version() == 0 || !is_voter {
             return Ok(());
         }
-        let is_pair = removed.len() == 2;
-        removed.retain(|key| key.id != node_id(node) && (is_pair || key.id != node_id(leader)));
+        others.retain(|key| key.id != node_id(node) && key.id != node_id(leader));
+        let becomes_only_voter = others.is_empty() || self.runtime.draws.one_in(2);
+        if becomes_only_voter {
+            self.remove_voters(leader, others)?;
+            self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
+            others = vec![self.disks[leader].key()];
+        }
         self.runtime.note(format_args!(
             "node {} misses the removal of other voters",
             node_id(node)
         ));
-        // The leader resigns during the longer isolation.
-        let is_brief = is_pair && self.runtime.draws.one_in(2);
-        let isolation = if is_brief {
-            FETCH_TIMEOUT / 3
-        } else {
-            2 * FETCH_TIMEOUT
-        };
-        let until = self.runtime.now() + isolation;
-        self.block(node, 0..self.nodes.len(), until);
+        // The leader resigns within this time.
+        let isolation = 2 * FETCH_TIMEOUT;
+        self.block(node, 0..self.nodes.len(), self.runtime.now() + isolation);
         self.append()?;
-        for key in removed {
+        self.remove_voters(leader, others)?;
+        if becomes_only_voter {
+            self.forget_vote_for_removed(node, leader)
+        } else {
+            self.forget_vote(node)
+        }
+    }
+
+    /// `node` elects the removed `leader` again, and forgets that vote before or after it has
+    /// fetched the removal.
+    fn forget_vote_for_removed(&mut self, node: usize, leader: usize) -> Checked {
+        let has_leader = |world: &World| world.leaders().next().is_some();
+        self.run_until(FAULT_MAX, |world| !has_leader(world))?;
+        if self.runtime.draws.one_in(3) {
+            self.run_until(2 * FAULT_MAX, has_leader)?;
+            self.forget_vote(node)?;
+            // The response that reports the commit of the removal is lost.
+            self.run_until(FAULT_MAX, |world| !has_leader(world))?;
+            return self.reset_connections(leader);
+        }
+        self.run_until(2 * FAULT_MAX, |world| {
+            let log = &world.disks[node];
+            world.quorum(node).is_some_and(Quorum::is_alone) && log.synced() == log.end()
+        })?;
+        self.forget_vote(node)
+    }
+
+    fn remove_voters(&mut self, leader: usize, voters: Vec<ReplicaKey>) -> Checked {
+        for key in voters {
             self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
             self.call(leader, |process, cx, log| {
                 drop(process.quorum.remove_voter(cx, log, key))
             })?;
         }
-        if is_pair && !is_brief {
-            self.run_until(2 * FAULT_MAX, |world| {
-                let log = &world.disks[node];
-                world.quorum(node).is_some_and(Quorum::is_alone) && log.synced() == log.end()
-            })?;
-        }
-        self.forget_vote(node)
+        Ok(())
     }
 
     /// Once in a run, one of three or more voters gets an empty disk.
