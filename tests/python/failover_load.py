@@ -1,4 +1,4 @@
-"""failover_load.py BOOTSTRAP PARTITIONS: librdkafka's load for tests/chores/bench-failover, which describes the output."""
+"""failover_load.py BOOTSTRAP PARTITIONS RATE: librdkafka's load for tests/chores/bench-failover, which describes the output."""
 
 import itertools
 import os
@@ -10,7 +10,7 @@ import time
 from confluent_kafka import Consumer, Producer
 
 NAME = b"librdkafka"
-bootstrap, partitions = sys.argv[1], int(sys.argv[2])
+bootstrap, partitions, rate = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 
 
 def now_ms():
@@ -40,9 +40,9 @@ def send(topic, partition, number):
 
 threading.Thread(target=consume).start()
 producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-# Each record is a request, of which an idempotent producer has five in flight. A higher rate would measure its backlog.
+# Each record is a request, of which an idempotent producer has five in flight. A high rate measures its backlog.
 for number in itertools.count(1):
-    if select.select([sys.stdin], [], [], 0.04)[0]:
+    if select.select([sys.stdin], [], [], 1 / rate)[0]:
         break
     send("wide", number % partitions, number)
     if number % 10 == 0:
