@@ -39,6 +39,8 @@ struct Expired {
     cleaning: Backlog,
     /// It is below the start of a tiered log, and goes once that start is checkpointed.
     awaits_checkpoint: bool,
+    /// The node's metadata has been outdated, so it could not know or repair the segment's copies.
+    awaits_metadata: bool,
 }
 
 impl Check for Retention {
@@ -87,6 +89,10 @@ impl Expired {
                 model.tiers.metadata_backlog_at,
                 "a falling backlog of remote metadata",
             );
+            // Kafka exits if it cannot write its metadata log.
+            if self.awaits_metadata {
+                deletion = deletion.needing_space_on(machine);
+            }
         }
         deletion
     }
@@ -127,6 +133,7 @@ impl Retention {
             if let Some(known) = before.get(dir).filter(|known| known.base == expired.base) {
                 expired.since = known.since;
                 expired.cleaning = known.cleaning;
+                expired.awaits_metadata |= known.awaits_metadata;
             }
             due.insert(dir.clone(), expired);
             let deletion = expired.deletion(node_view.machine, dir, checks, model);
@@ -220,6 +227,7 @@ impl Retention {
             since: model.now,
             cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),
             awaits_checkpoint,
+            awaits_metadata: node_view.image.offset < node_view.newest.offset,
         })
     }
 }

@@ -85,7 +85,11 @@ impl Binding {
         }
         self.ownership.poll(ctx, consumer, &names);
         let obstacle = self.identity.obstacle();
-        let obstacle = obstacle.or(self.ownership.obstacle(consumer));
+        // With outdated metadata, this broker may replay a deposed leader's log, which lacks stamps.
+        let obstacle = obstacle.or(self
+            .ownership
+            .obstacle(consumer)
+            .filter(|_| ctx.is_connected));
         if obstacle != self.obstacle.map(|(obstacle, _)| obstacle) {
             let report_at = ctx.now() + check_interval(ctx).min(REPORT_DELAY_MAX);
             self.obstacle = obstacle.map(|obstacle| (obstacle, report_at));
