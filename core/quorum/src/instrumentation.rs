@@ -43,6 +43,7 @@ trialog_base::mutants! {
     HideLogOfRemovedVoter = 584,
     TrustSnapshotBelowStart = 585,
     SurveyAsOnlyVoter = 587,
+    KeepOutdatedVoteCopy = 590,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

@@ -43,6 +43,8 @@ pub(super) struct StateWriter {
     is_missing: bool,
     /// The last write of `quorum-state` included the copy.
     has_copy: bool,
+    /// Even as the only voter, this node writes the copy: it has one, or has had to skip epochs.
+    needs_copy: bool,
     /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps
     /// it across restarts.
     min_log_end: Option<LogEnd>,
@@ -66,6 +68,7 @@ impl StateWriter {
             lacks_state: true,
             is_missing: false,
             has_copy: false,
+            needs_copy: false,
             min_log_end: None,
             saving: Vec::new(),
             unsaved: false,

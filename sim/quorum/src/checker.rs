@@ -183,6 +183,15 @@ impl Checker {
             );
             return Ok(());
         }
+        // The copy's first line has the format of `quorum-state`.
+        let copy = log.files.get(state_file::COPY_NAME).and_then(|file| {
+            QuorumState::parse(String::from_utf8_lossy(file).lines().next()?).ok()
+        });
+        require!(
+            copy.is_none_or(|copy| copy.epoch == epoch),
+            Unsynced,
+            "node {node} leads epoch {epoch}, but its trialog-vote has another epoch"
+        );
         self.count_vote(log.key(), epoch, node)?;
         let votes = self.votes.iter().filter(|((voted_in, voter), candidate)| {
             (*voted_in, **candidate) == (epoch, node) && quorum.voters().contains(*voter)

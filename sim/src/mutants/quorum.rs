@@ -155,6 +155,9 @@ bank! {
     /// A voter that has lost its votes and then becomes the only one waits forever for reports.
     SurveyAsOnlyVoter: on quorum [Progress],
 
+    /// A node stops updating `trialog-vote` when it becomes the only voter, so it can repeat an epoch.
+    KeepOutdatedVoteCopy: on quorum [Unsynced],
+
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
 

@@ -63,6 +63,7 @@ impl StateWriter {
             return;
         };
         self.min_log_end = copy.min_log_end;
+        self.needs_copy = true;
         if !self.is_missing
             || cx.mutants.has(Mutant::AwaitLeaderWithoutState)
             || cx.mutants.has(Mutant::VoteWithoutState)
@@ -98,6 +99,7 @@ impl StateWriter {
         }
         self.lacks_state |= log.last_epoch(store) > self.state.epoch;
         self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
+        self.needs_copy |= is_dynamic;
         let (level, result) = match (membership.is_alone(), self.lacks_state) {
             (true, _) => (
                 Level::Info,
@@ -116,7 +118,8 @@ impl StateWriter {
         cx.out.event(Event::Note { level, message });
     }
 
-    /// Starts to write the copy. A broker never votes, and the only voter continues from its log, so they write none.
+    /// Starts to write the copy. A broker never votes, and a node that has always been the only voter
+    /// continues from its log, so they write none. An outdated copy would let a node repeat an epoch.
     pub(super) fn save_vote_copy<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -124,7 +127,10 @@ impl StateWriter {
         log: LogId,
         membership: &Membership,
     ) -> Option<ReadId> {
-        self.has_copy = membership.is_controller() && !membership.is_alone();
+        self.has_copy = membership.is_controller()
+            && (!membership.is_alone()
+                || (self.needs_copy && !cx.mutants.has(Mutant::KeepOutdatedVoteCopy)));
+        self.needs_copy |= self.has_copy;
         self.has_copy.then(|| {
             let copy = VoteCopy {
                 state: self.state,
