@@ -197,9 +197,12 @@ fn configs(target: &mut Target<'_>) -> Option<Probe> {
             configuration_keys: Some(vec![name.clone().into()]),
         }
     )];
+    // Kafka prints the parsed value (`ConfigHelper.createTopicConfigEntry`).
+    let is_integral_double = name.ends_with(".ratio") && value.parse::<u8>().is_ok();
+    let fraction = if is_integral_double { ".0" } else { "" };
     Some(Probe::returning(
         &message!(DescribeConfigsRequest { resources }),
-        Some(value.clone()),
+        Some(format!("{value}{fraction}")),
         |mut response| Some(response.results.pop()?.configs.pop()?.value?.to_string()),
     ))
 }
