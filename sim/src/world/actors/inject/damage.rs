@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use trialog_core::collect::set_of;
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::node::Node;
+use trialog_sim_base::Invariant;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
@@ -32,6 +33,8 @@ use crate::world::host::{Env, Simulation};
 const INTERVAL: u64 = 250 * MILLISECOND;
 /// An intact node stays down for at most so many nanoseconds, which is less than a restarted leader waits for it.
 const DOWNTIME_MAX: u64 = 4 * SECOND;
+/// No deadline of a phase runs while a node is down, so this one ends a wait for new disks.
+const REPLACEMENT_TIMEOUT: u64 = 600 * SECOND;
 /// How many cells are drawn for one damage, until one has a target and keeps within the guarantee.
 const ATTEMPTS: usize = 40;
 
@@ -44,6 +47,8 @@ pub struct FileDamage {
     /// The node may reject its disk, now or when it reads the damaged file.
     may_reject_disk: bool,
     needs_new_disks: bool,
+    /// How long the victim has waited for new disks since the faults ended.
+    waited: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -114,7 +119,11 @@ impl Actor<Simulation> for FileDamage {
                 self.damage_files(env, machine, &older);
                 self.await_repair(env);
             }
-            Signal::Exiting { is_expected, .. } if self.may_reject_disk => {
+            // Another fault's disk failure has its own repair, which needs no other node.
+            Signal::Exiting { is_expected, .. }
+                if self.may_reject_disk
+                    && (self.needs_new_disks || !env.machines[machine].has_disk_failure) =>
+            {
                 **is_expected = true;
                 self.on_disk_rejected(env, machine);
             }
@@ -219,6 +228,16 @@ impl FileDamage {
         let Some(victim) = self.victim() else { return };
         if self.needs_new_disks && env.machines[victim].runs() {
             env.end_process(victim, Fault::ProcessCrash, SECOND);
+        }
+        if self.needs_new_disks && env.stage != Stage::Safety {
+            self.waited += INTERVAL;
+            if self.waited > REPLACEMENT_TIMEOUT {
+                let message = format!(
+                    "node {} needs new disks, but the other nodes have not taken over",
+                    node_id(victim)
+                );
+                env.host.checker.violate(Invariant::Progress, message);
+            }
         }
         let has_caught_up = env.host.checker.audit_damaged(&env.machines);
         if !has_caught_up || self.needs_new_disks || !env.machines[victim].serves() {
