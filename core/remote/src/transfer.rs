@@ -38,6 +38,9 @@ const PART_FAILURES_MAX: u32 = 16;
 /// From so many failures on, a denied transfer is parked.
 const DENIALS_MAX: u32 = 3;
 
+/// The operation that fails if the store has acknowledged an object and does not have it.
+const CONFIRMATION: &str = "confirm-upload";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     FirstCopy,
@@ -356,7 +359,17 @@ impl Transfer {
             Stage::ConfirmingLog
                 if has_log || ctx.cx.mutants.has(Mutant::FinishCopyInWrongStore) =>
             {
+                ctx.io.health.set(CONFIRMATION, ctx.now(), false);
                 self.stage = Stage::Finishing
+            }
+            Stage::ConfirmingLog => {
+                ctx.io.health.set(CONFIRMATION, ctx.now(), true);
+                let key = self.names().log();
+                ctx.io.warn(
+                    ctx.cx,
+                    format_args!("{key} is missing or incomplete just after its upload"),
+                );
+                return None;
             }
             Stage::FindingLog => {
                 self.back_off(ctx);

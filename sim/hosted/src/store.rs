@@ -10,7 +10,7 @@ use crate::host::{Env, External};
 
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    objects: ObjectStore,
+    pub objects: ObjectStore,
     pub requests: Requests,
 }
 

@@ -207,3 +207,24 @@ fn a_metadata_topic_that_cannot_be_created_is_reported() {
     tiered.until(|tiered| tiered.gauges().is_failing);
     assert_eq!(tiered.gauges().requests, 0);
 }
+
+#[test]
+fn a_store_that_drops_acknowledged_objects_is_reported() {
+    let mut tiered = Tiered::start("");
+    tiered.await_uploads();
+    let kept = (tiered.hosted.env).with(|store: &mut Store, _| store.objects.objects.clone());
+    tiered.produce();
+    for _ in 0..10_000 {
+        tiered.hosted.env.with(|store: &mut Store, _| {
+            let objects = &mut store.objects.objects;
+            objects.retain(|key, _| !key.ends_with(".log") || kept.contains_key(key));
+        });
+        tiered
+            .hosted
+            .run_until(tiered.hosted.now() + MILLISECOND / 10);
+    }
+    assert!(tiered.gauges().is_failing);
+    assert_eq!(tiered.fetch(RECORDS - 1), Ok(true));
+    tiered.await_uploads();
+    tiered.until(|tiered| !tiered.gauges().is_failing);
+}
