@@ -43,6 +43,9 @@ const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
 /// Their removal may take this long. After that, a throttle no longer extends a deadline.
 const THROTTLE_REMOVAL: u64 = 90 * SECOND;
 
+/// A machine that is off, paused or stopping for so long never returns. A plan's pause is at most 10 minutes.
+const HELD_TIME_MAX: u64 = 15 * 60 * SECOND;
+
 /// The state that the cluster must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Goal {
@@ -73,6 +76,8 @@ pub struct PhaseState {
     next_goals: VecDeque<Goal>,
     /// When the goal's time began to count.
     since: u64,
+    /// How long this phase has waited for machines to run.
+    held_time: u64,
     /// When the producers paused in this phase.
     paused_at: Option<u64>,
     /// How long a replication throttle may have delayed this phase.
@@ -149,6 +154,7 @@ impl Liveness {
                 goal,
                 next_goals: VecDeque::from([next_goal, Goal::Administer]),
                 since: env.now,
+                held_time: 0,
                 paused_at: None,
                 goal_throttled_time: 0,
                 throttled_time: 0,
@@ -188,12 +194,8 @@ impl Liveness {
         let Some(mut state) = self.current.take() else {
             return;
         };
-        // The last faults take their time: a machine is still off, paused or stopping.
-        let is_held = |machine: &Machine| {
-            !machine.runs() || machine.stopping || machine.paused_until > env.now
-        };
         if state.outage.is_none()
-            && (env.machines.iter().any(is_held)
+            && (waits_for_machine(env, &mut state)
                 || env.with(|operator: &mut Operator, env| operator.awaits_voter_changes(env)))
         {
             state.since = env.now;
@@ -261,6 +263,22 @@ impl Liveness {
             None => env.with(|ending: &mut Ending, env| ending.end_liveness(env)),
         }
     }
+}
+
+/// The last faults take their time: a machine may still be off, paused or stopping.
+fn waits_for_machine(env: &mut Env, state: &mut PhaseState) -> bool {
+    let is_held =
+        |machine: &Machine| !machine.runs() || machine.stopping || machine.paused_until > env.now;
+    let Some(machine) = env.machines.iter().position(is_held) else {
+        return false;
+    };
+    state.held_time += CHECK_INTERVAL;
+    if state.held_time > HELD_TIME_MAX {
+        let (node, seconds) = (machine + 1, HELD_TIME_MAX / SECOND);
+        let message = format!("node {node} is not running after {seconds} s without faults");
+        env.host.checker.violate(Invariant::Progress, message);
+    }
+    true
 }
 
 /// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
