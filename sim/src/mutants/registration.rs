@@ -7,7 +7,8 @@ bank! {
 
     /// A broker registers with its previous broker epoch although a log is corrupt or has lost unflushed records. (KIP-966.) It stays eligible,
     /// and is elected without acknowledged records.
-    ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+    ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
+        missed "the elected broker then fetches the records from another eligible replica; the scenario cluster_elr_lost_log covers it",
 
     /// A broker with intact logs claims to have lost nothing, without checking its list of incarnations. An earlier incarnation may have lost
     /// records and died before it registered. (KIP-966.)
