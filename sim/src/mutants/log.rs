@@ -111,7 +111,8 @@ bank! {
     ForgetProducersBelowStart: on storage [Duplicate, Order, Derived],
 
     /// A clean start forgets the producers whose snapshot is damaged.
-    ForgetProducersOfLostSnapshot: on storage [Duplicate, Order, Derived],
+    ForgetProducersOfLostSnapshot: on storage [Duplicate, Order, Derived]
+        missed "every snapshot must be lost after a clean stop, which one seed in a hundred does, and without a violation; a unit test covers it",
 
     /// A start after a clean shutdown treats a log as intact although it ends below its recovery point.
     TrustMarkerOfShorterLog: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
