@@ -112,7 +112,7 @@ bank! {
 
     /// A clean start forgets the producers whose snapshot is damaged.
     ForgetProducersOfLostSnapshot: on storage [Duplicate, Order, Derived]
-        missed "every snapshot must be lost after a clean stop, which one seed in a hundred does, and without a violation; a unit test covers it",
+        missed "one seed in a hundred loses every snapshot after a clean stop, and no invariant fails there; a unit test covers it",
 
     /// A start after a clean shutdown treats a log as intact although it ends below its recovery point.
     TrustMarkerOfShorterLog: on storage [Lost, InconsistentOffset, HighWatermarkRegressed],
