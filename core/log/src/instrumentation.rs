@@ -79,6 +79,7 @@ trialog_base::mutants! {
     RenewDeleteHorizon = 220,
     IgnoreMinCompactionLag = 221,
     CleanBeyondFullMap = 222,
+    TrustCleanerCheckpoint = 631,
     DropLastBatchOfProducer = 223,
     DropFirstBatchOfEpoch = 224,
     MapAbortedRecords = 225,

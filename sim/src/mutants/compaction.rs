@@ -23,6 +23,10 @@ bank! {
     /// The records that did not fit into the key map count as clean, so their older values stay for ever.
     CleanBeyondFullMap: on 1 [Compaction],
 
+    /// An older copy of a partition's directory counts as compacted, so deleted keys return.
+    TrustCleanerCheckpoint: on 3 [Compaction, Undeleted]
+        missed "the copy must have all synced records, but lack a pass; a unit test covers it",
+
     /// The last batch of an active producer is removed with its header. A new replica then rejects the producer's next sequence.
     DropLastBatchOfProducer: on 1 [Derived, Order, Duplicate, Protocol],
 

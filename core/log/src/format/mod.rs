@@ -2,6 +2,7 @@
 
 pub mod checkpoint;
 pub mod checksum_marker;
+pub mod compacted;
 pub mod frontier;
 pub mod gaps;
 pub mod incarnations;

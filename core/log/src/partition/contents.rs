@@ -97,6 +97,8 @@ pub struct Contents {
     pub index_flush: Option<Box<IndexFlush>>,
     pub checkpointed: Checkpointed,
     pub gaps: Gaps,
+    /// See [`crate::format::compacted`].
+    pub compacted_end: Offset,
     /// Set if the log is tiered, and from startup until its configuration shows that it is not.
     pub tier: Option<Tier>,
     /// The state with which the pending full truncation ends.
@@ -144,6 +146,7 @@ impl Contents {
             index_flush: None,
             checkpointed: Checkpointed::default(),
             gaps: Gaps::default(),
+            compacted_end: Offset(0),
         }
     }
 

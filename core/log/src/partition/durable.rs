@@ -97,9 +97,11 @@ impl<'a> DurableLog<'a> {
     }
 
     /// Earlier cleaning passes have mapped the records below this offset.
-    pub fn cleaned_end(self) -> Offset {
+    pub fn cleaned_end(self, mutants: &mut Mutants) -> Offset {
         let checkpoint = self.0.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
-        checkpoint.max(self.0.oldest_base())
+        let end = checkpoint.min(self.0.compacted_end);
+        let end = mutants.instead(Mutant::TrustCleanerCheckpoint, end, || checkpoint);
+        end.max(self.0.oldest_base())
     }
 
     /// The oldest segments that no longer change, each with its end offset. Their batches and

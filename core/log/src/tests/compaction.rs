@@ -303,6 +303,40 @@ fn only_the_latest_committed_value_of_each_key_stays() {
     }
 }
 
+#[test]
+fn a_deleted_key_does_not_return_with_an_older_copy_of_the_directory() {
+    let scenario = |mutants| {
+        let mut log = Fixture::new(0, mutants);
+        log.put(None, &[("key".to_owned(), false)]);
+        log.put(None, &[("key".to_owned(), true)]);
+        log.roll();
+        let mut copy = log.world.disk.tree();
+        copy.retain(|path, _| path.starts_with("t-0/"));
+        log.clean();
+        for path in log.world.disk.tree().keys() {
+            if let Some(name) = path.strip_prefix("t-0/") {
+                log.world.disk.remove("t-0", name);
+            }
+        }
+        for (path, content) in &copy {
+            log.world.disk.put(path, content);
+        }
+        log.restart(false);
+        for _ in 0..2 {
+            log.roll();
+            log.clean();
+            log.world.sleep(DELETE_RETENTION_MS);
+        }
+        assert_eq!(count_keyed(&log.check()), 0);
+
+        log.restart(true);
+        log.world.sleep(BACKOFF_MS);
+        assert!(!log.world.reported.contains(&LogEvent::Cleanable(log.id)));
+    };
+    scenario(Mutants::NONE);
+    assert!(fails_with(Mutant::TrustCleanerCheckpoint, scenario));
+}
+
 fn cleans_transactions(mutants: Mutants) {
     for seed in 0..8 {
         let mut log = Fixture::new(seed, mutants);

@@ -111,6 +111,8 @@ table! {
     ChecksumMarker "checksum-marker" in Partition []: Unaffected;
     /// The offset below which compaction may have left gaps.
     Gaps "gaps" in Partition ["trialog-gaps"]: Reported;
+    /// The end of the last cleaning pass.
+    Compacted "compacted" in Partition ["trialog-compacted"]: Unaffected;
     /// A pending truncation, and the count that voids older journal entries.
     Truncation "truncation" in Partition ["trialog-truncation"]: Reported, Missing | Older => OlderLog;
     /// The state of a synced prefix of the active segment.

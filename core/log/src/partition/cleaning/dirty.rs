@@ -28,7 +28,7 @@ pub fn dirty_section(
     if !config.compact {
         return None;
     }
-    let (start, stable) = (log.cleaned_end(), log.stable_end(mutants));
+    let (start, stable) = (log.cleaned_end(mutants), log.stable_end(mutants));
     let (mut end, mut clean_bytes, mut dirty_bytes, mut is_overdue) = (start, 0, 0, false);
     for (segment, next_base) in log.sealed_segments() {
         if next_base <= start {

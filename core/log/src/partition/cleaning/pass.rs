@@ -18,8 +18,9 @@ use super::mapper::Mapper;
 use super::output::Output;
 use super::rules::Rules;
 use super::swap;
-use crate::disk::{DiskResult, Io, LogOp, Signal};
+use crate::disk::{DiskResult, Io, LogOp, LogPlan, Signal, files};
 use crate::format::checkpoint::CheckpointKind;
+use crate::format::compacted;
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::durable::DurableLog;
@@ -62,6 +63,8 @@ enum Waiting {
     /// The swap must wait for the log's current change, and for the reads in progress.
     Readers,
     Swap,
+    /// `trialog-compacted` gets the end of the pass.
+    Record,
 }
 
 /// An input that advances a pass.
@@ -158,7 +161,7 @@ impl Pass {
         self.is_cancelled |= matches!(input, CleaningInput::Cancel | CleaningInput::DiskFull)
             || io.stopping
             || io.has_failed(data.folder().dir);
-        if self.is_cancelled && self.waiting != Waiting::Swap {
+        if self.is_cancelled && !matches!(self.waiting, Waiting::Swap | Waiting::Record) {
             self.outcome.get_or_insert(Outcome::Skipped);
         }
         match self.outcome {
@@ -357,6 +360,10 @@ impl Pass {
         data: &mut Contents,
         result: Result<(), String>,
     ) -> Step {
+        if self.waiting == Waiting::Record {
+            // If the write has failed, the next start only repeats the pass.
+            return Err(Outcome::Cleaned(self.mapper.end));
+        }
         if self.waiting == Waiting::Swap {
             result.map_err(Outcome::SwapFailed)?;
             return self.start_group(cx, io, data);
@@ -479,7 +486,20 @@ impl Pass {
                 bytes_after: self.bytes.1,
                 duration: cx.now.mono.since(self.started),
             }));
-            return Err(Outcome::Cleaned(end));
+            data.compacted_end = end;
+            if self.is_cancelled {
+                return Err(Outcome::Cleaned(end));
+            }
+            let stages = files::replace(
+                cx,
+                io,
+                data.folder(),
+                compacted::FILE,
+                compacted::encode(end),
+            );
+            data.run(cx, io, stages, LogPlan::Cleaned);
+            self.waiting = Waiting::Record;
+            return Ok(());
         }
         if self.is_cancelled {
             return Err(Outcome::Skipped);

@@ -14,7 +14,7 @@ use crate::format::names::{
     LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
     file_name, name, parse_file_name, parse_topic_marker,
 };
-use crate::format::{gaps, recovery_snapshot, truncation};
+use crate::format::{compacted, gaps, recovery_snapshot, truncation};
 use crate::partition::segment::Segment;
 
 #[derive(Debug, Default)]
@@ -30,8 +30,8 @@ pub(super) struct Listing {
     pub(super) recovery_snapshot_len: Option<u64>,
     /// The entries in the index files of the last segment.
     pub(super) active_entries: EntryCounts,
-    pub(super) has_truncation_file: bool,
-    pub(super) has_gaps_file: bool,
+    /// The small files that a log need not have, if it has them.
+    pub(super) optional_files: Vec<&'static str>,
     pub(super) unlink: Vec<Name>,
 }
 
@@ -40,8 +40,10 @@ impl Listing {
         let mut listing = Listing::default();
         let files = listing.remove_leftovers(entries);
         listing.recovery_snapshot_len = files.get(recovery_snapshot::FILE).map(|file| file.len);
-        listing.has_gaps_file = files.contains_key(gaps::FILE);
-        listing.has_truncation_file = files.contains_key(truncation::FILE);
+        listing.optional_files = vec![truncation::FILE, gaps::FILE, compacted::FILE];
+        listing
+            .optional_files
+            .retain(|file| files.contains_key(file));
         for (text, entry) in &files {
             let Some((offset, suffix)) = parse_file_name(text) else {
                 continue;

@@ -21,7 +21,7 @@ use crate::format::index::EntryCounts;
 use crate::format::journal_check::REMEDY;
 use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
 use crate::format::truncation::{self, Target, TruncationFile};
-use crate::format::{gaps, recovery_snapshot};
+use crate::format::{compacted, gaps, recovery_snapshot};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
@@ -115,10 +115,7 @@ impl Loader {
             .map(|segment| segment.base)
             .collect();
         self.small_files = vec![PARTITION_METADATA, LEADER_EPOCHS];
-        self.small_files
-            .extend(listing.has_truncation_file.then_some(truncation::FILE));
-        self.small_files
-            .extend(listing.has_gaps_file.then_some(gaps::FILE));
+        self.small_files.extend(listing.optional_files);
         let unlink = data.folder().unlink_all(listing.unlink);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
         let sync = match unlink.is_empty() || evidence.clean {
@@ -159,6 +156,9 @@ impl Loader {
             // Without the limit, any gap may come from compaction. That loses no record.
             (gaps::FILE, Some(content)) => {
                 data.gaps.limit = gaps::decode(content).unwrap_or(Offset(i64::MAX))
+            }
+            (compacted::FILE, Some(content)) => {
+                data.compacted_end = compacted::decode(content).unwrap_or_default()
             }
             (truncation::FILE, Some(content)) => {
                 let recorded = TruncationFile::decode(content).ok_or_else(|| format!(
