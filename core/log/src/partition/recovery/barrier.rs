@@ -175,8 +175,12 @@ fn needs_round(cx: &mut Cx<'_>, data: &Contents, evidence: &Evidence, found: &Fi
     let has_unsynced_records = data.offsets.synced < data.offsets.end;
     // Recovery, or the killed process, may have shortened a file that has no such record.
     let follows_crash = !evidence.clean && evidence.truncation.is_none();
-    has_unsynced_records
-        || (follows_crash && !(found.removed_bytes > 0 && cx.mutants.has(Mutant::RollPastTornTail)))
+    if has_unsynced_records || !follows_crash {
+        return has_unsynced_records;
+    }
+    let has_journal_entries = evidence.durable > Offset(0);
+    !(found.removed_bytes > 0 && cx.mutants.has(Mutant::RollPastTornTail)
+        || has_journal_entries && cx.mutants.has(Mutant::TrustReplayedPageCache))
 }
 
 fn seal_rebuilt_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, found: &mut Findings) {
