@@ -9,6 +9,7 @@ pub mod config;
 pub mod decision;
 pub mod escape;
 pub mod event;
+pub mod indexed_map;
 mod instrumentation;
 pub mod io;
 pub mod keyring;

@@ -73,6 +73,9 @@ impl Rng {
     /// A number below `bound`; 0 if `bound` is 0.
     #[must_use]
     pub fn below(&self, bound: u64, purpose: Purpose, subject: u64, nth: u64) -> u64 {
+        if bound <= 1 {
+            return 0;
+        }
         let word = keyed(self.key[0], self.key[1], [purpose as u64, subject, nth]);
         scale(word, bound)
     }

@@ -22,9 +22,9 @@ use trialog_base::config::Config;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Flow, Level};
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::{Component, Cx, Effect, Token, Wake};
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
-use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_base::work::{Job, JobResult};
@@ -35,7 +35,7 @@ use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest};
 
-use append::{Check, append, awaits_gap, begins_within};
+use append::{Check, Checks, append, awaits_gap, begins_within};
 use fetcher::{Fetcher, SessionPartition};
 use fetcher_id::FetcherId;
 use tail_copy::TailCopies;
@@ -87,9 +87,9 @@ pub struct Followers {
     /// The [`registration`] of each leader when it was last fetched from.
     registrations: BTreeMap<FetcherId, Option<(i64, bool)>>,
     fetchers: BTreeMap<FetcherId, Fetcher>,
-    replicas: BTreeMap<LogId, Replica>,
+    replicas: IndexedMap<LogId, Replica>,
     /// Fetched batches whose checksums are being verified.
-    checks: Pending<Check>,
+    checks: Checks,
     backoffs: BTreeSet<(Instant, LogId)>,
     /// The leader's log start offset, for empty replicas where it falls inside a batch. Such a replica restarts at the batch's base offset, but
     /// must fetch from the log start offset, because the leader serves nothing below it.
@@ -166,8 +166,8 @@ impl Followers {
             .with_login(config.channel_mechanism(Component::Follow.channel())),
             registrations: BTreeMap::new(),
             fetchers: BTreeMap::new(),
-            replicas: BTreeMap::new(),
-            checks: Pending::new(Component::Follow),
+            replicas: IndexedMap::default(),
+            checks: Checks::new(),
             backoffs: BTreeSet::new(),
             mid_batch_starts: BTreeMap::new(),
             throttling: FollowerThrottle::new(config),
@@ -275,7 +275,7 @@ impl Followers {
     /// A log has finished a sync. If it is synced to its end, the replica can fetch again.
     pub fn on_acknowledged(&mut self, cx: &mut Cx, store: &LogStore, log: LogId) {
         let is_writing = |replica: &Replica| replica.phase == Phase::Writing;
-        if !self.replicas.get(&log).is_some_and(is_writing) || self.is_checking(log) {
+        if !self.replicas.get(&log).is_some_and(is_writing) || self.checks.contains(log) {
             return;
         }
         if store
@@ -297,13 +297,9 @@ impl Followers {
 
     /// A log has lost appends. The replica backs off, because the disk may be full.
     pub fn on_lost(&mut self, cx: &mut Cx, log: LogId) {
-        if self.replicas.contains_key(&log) && !self.is_checking(log) {
+        if self.replicas.contains_key(&log) && !self.checks.contains(log) {
             self.back_off(cx, log, self.backoff);
         }
-    }
-
-    fn is_checking(&self, log: LogId) -> bool {
-        self.checks.iter().any(|(_, check)| check.log == log)
     }
 
     /// A log's truncation has finished.
@@ -452,7 +448,10 @@ impl Followers {
             // The next request closes this session and opens another. Abandoned sessions would fill the leader's cache.
             fetcher.session.1 = 0;
             if fetcher.busy.is_empty()
-                && !self.replicas.values().any(|replica| replica.fetcher == id)
+                && !self
+                    .replicas
+                    .iter()
+                    .any(|(_, replica)| replica.fetcher == id)
             {
                 self.fetchers.remove(&id);
             }

@@ -22,6 +22,7 @@ mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::Wake;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
@@ -42,7 +43,7 @@ pub struct Partitions {
     by_log: Vec<Option<Box<Partition>>>,
     /// The number of partitions in `by_log`.
     len: usize,
-    by_topic: BTreeMap<(u128, PartitionIndex), LogId>,
+    by_topic: IndexedMap<(Uuid, PartitionIndex), LogId>,
     /// Partitions whose leader, epoch, ISR or log has changed since the last [`Partitions::take_reassigned`].
     reassigned: BTreeSet<LogId>,
     /// Led here, with replicas that are not in sync.
@@ -56,18 +57,13 @@ pub struct Partitions {
     /// Elected here, and not leading yet.
     examinations: Examinations,
     /// The replicas that get no log, each with the message for the operator.
-    without_log: BTreeMap<(u128, PartitionIndex), String>,
-}
-
-/// An integer compares without a call of `memcmp`.
-fn key(topic_id: Uuid, index: PartitionIndex) -> (u128, PartitionIndex) {
-    (u128::from_be_bytes(topic_id.0), index)
+    without_log: BTreeMap<(Uuid, PartitionIndex), String>,
 }
 
 impl Partitions {
     /// Adds a partition, or replaces the one with the same log.
     pub fn insert(&mut self, partition: Partition) {
-        let key = key(partition.topic_id, partition.index);
+        let key = (partition.topic_id, partition.index);
         let log = partition.log;
         self.by_topic.insert(key, log);
         self.without_log.remove(&key);
@@ -81,8 +77,8 @@ impl Partitions {
 
     /// Removes a partition. The returned value still holds its waiters.
     pub fn remove(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<Partition> {
-        self.without_log.remove(&key(topic_id, index));
-        let log = self.by_topic.remove(&key(topic_id, index))?;
+        self.without_log.remove(&(topic_id, index));
+        let log = self.by_topic.remove(&(topic_id, index))?;
         let partition = self.by_log[log.0 as usize].take();
         self.len -= usize::from(partition.is_some());
         self.review(log);
@@ -197,12 +193,12 @@ impl Partitions {
     /// Looks up a partition by topic id and index.
     #[must_use]
     pub fn find(&self, topic_id: Uuid, index: PartitionIndex) -> Option<&Partition> {
-        self.of(*self.by_topic.get(&key(topic_id, index))?)
+        self.of(*self.by_topic.get(&(topic_id, index))?)
     }
 
     /// Looks up a partition by topic id and index.
     pub fn find_mut(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<&mut Partition> {
-        self.of_mut(*self.by_topic.get(&key(topic_id, index))?)
+        self.of_mut(*self.by_topic.get(&(topic_id, index))?)
     }
 
     /// All partitions, ordered by log id.

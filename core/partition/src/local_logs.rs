@@ -28,6 +28,7 @@ pub struct LocalLogs<'a> {
 
 impl LocalLogs<'_> {
     /// The state of a log, or KAFKA_STORAGE_ERROR if it is gone.
+    #[inline]
     pub fn view(&self, log: LogId) -> Result<LogView<'_>, ErrorCode> {
         self.store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
     }

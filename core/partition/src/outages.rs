@@ -4,7 +4,7 @@
 use trialog_log::LogStore;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 
-use crate::{Partitions, key};
+use crate::Partitions;
 
 const AWAITS_DISK: &str = "its log cannot be created, because the disk is full or has stalled. Free space on that disk, or repair it";
 
@@ -19,7 +19,7 @@ impl Partitions {
         index: PartitionIndex,
     ) -> Option<&'a str> {
         let Some(partition) = self.find(topic_id, index) else {
-            let message = self.without_log.get(&key(topic_id, index));
+            let message = self.without_log.get(&(topic_id, index));
             return message.map(String::as_str);
         };
         let log = store.view(partition.log)?;
@@ -30,6 +30,6 @@ impl Partitions {
 
     /// Records why a replica in the metadata gets no log, and so no [`Partition`](crate::Partition).
     pub(crate) fn note_without_log(&mut self, topic_id: Uuid, index: PartitionIndex, why: String) {
-        self.without_log.insert(key(topic_id, index), why);
+        self.without_log.insert((topic_id, index), why);
     }
 }

@@ -1,7 +1,6 @@
 //! The delayed operations, coordinators and fetch sessions that wait for one partition.
 
 use std::collections::BTreeSet;
-use std::collections::btree_set::Range;
 
 use trialog_base::io::Component;
 use trialog_wire::Str;
@@ -50,7 +49,14 @@ pub struct Wakeups {
 
 /// The watches of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Watchers(BTreeSet<(Watch, Waiter)>);
+pub struct Watchers {
+    /// The watches that have an offset.
+    writers: BTreeSet<(Watch, Waiter)>,
+    /// The other watches, except those of sessions.
+    readers: BTreeSet<(Watch, Waiter)>,
+    /// Sorted. Each batch reads them several times, and they seldom change.
+    sessions: Vec<(Watch, i32)>,
+}
 
 const FIRST: Waiter = Waiter::Request(RequestId(0));
 const LAST: Waiter = Waiter::Session(i32::MAX);
@@ -71,43 +77,61 @@ impl Watch {
 impl Watchers {
     /// Adds a watch.
     pub fn insert(&mut self, watch: Watch, waiter: Waiter) {
-        self.0.insert((watch, waiter));
+        let Waiter::Session(id) = waiter else {
+            self.set_of(watch).insert((watch, waiter));
+            return;
+        };
+        if let Err(index) = self.sessions.binary_search(&(watch, id)) {
+            self.sessions.insert(index, (watch, id));
+        }
     }
 
     /// Removes a watch, if it is there.
     pub fn remove(&mut self, watch: Watch, waiter: Waiter) {
-        self.0.remove(&(watch, waiter));
+        if let Waiter::Session(id) = waiter {
+            self.sessions.retain(|session| *session != (watch, id));
+        } else {
+            self.set_of(watch).remove(&(watch, waiter));
+        }
     }
 
     /// Removes the watch of a fetch session.
     pub fn remove_session(&mut self, id: i32) {
-        self.remove(Watch::Writes, Waiter::Session(id));
-        self.remove(Watch::Commits, Waiter::Session(id));
+        self.sessions.retain(|(_, session)| *session != id);
     }
 
-    /// The requests that have this watch.
-    pub fn requests(&self, watch: Watch) -> impl Iterator<Item = RequestId> {
-        self.of(watch).map_while(|waiter| match waiter {
-            Waiter::Request(id) => Some(id),
+    /// The requests that have this watch of a reader.
+    #[must_use]
+    #[inline]
+    pub fn requests(&self, watch: Watch) -> Vec<RequestId> {
+        if self.readers.is_empty() {
+            return Vec::new();
+        }
+        let readers = self.readers.range((watch, FIRST)..=(watch, LAST));
+        Vec::from_iter(readers.map_while(|(_, waiter)| match waiter {
+            Waiter::Request(id) => Some(*id),
             Waiter::Coordinator(_) | Waiter::Markers | Waiter::Producer | Waiter::Session(_) => {
                 None
             }
-        })
+        }))
     }
 
     /// The fetch sessions that have this watch.
     pub fn sessions(&self, watch: Watch) -> impl Iterator<Item = i32> {
-        self.of(watch).filter_map(|waiter| match waiter {
-            Waiter::Session(id) => Some(id),
-            Waiter::Request(_) | Waiter::Coordinator(_) | Waiter::Markers | Waiter::Producer => {
-                None
-            }
-        })
+        let sessions = self.sessions.iter();
+        sessions.filter_map(move |(watched, id)| (*watched == watch).then_some(*id))
+    }
+
+    /// Visits the fetch sessions that have this watch, and removes those that `keep` rejects.
+    pub fn retain_sessions(&mut self, watch: Watch, mut keep: impl FnMut(i32) -> bool) {
+        self.sessions
+            .retain(|(watched, id)| *watched != watch || keep(*id));
     }
 
     pub(super) fn has_deletions(&self) -> bool {
         let deletions = (Watch::Deleted(MIN), FIRST)..=(Watch::Deleted(MAX), LAST);
-        self.0.range(deletions).next().is_some()
+        self.writers.last() >= Some(deletions.start())
+            && self.writers.range(deletions).next().is_some()
     }
 
     /// Removes the watches of one kind up to the offset `reached`, and returns them in order of offset.
@@ -133,26 +157,36 @@ impl Watchers {
 
     /// The watches of fetches and fetch sessions.
     pub(super) fn readers(&self) -> Vec<(Watch, Waiter)> {
-        self.0.range((Watch::Writes, FIRST)..).copied().collect()
+        let sessions = self
+            .sessions
+            .iter()
+            .map(|(watch, id)| (*watch, Waiter::Session(*id)));
+        let mut readers = Vec::from_iter(self.readers.iter().copied().chain(sessions));
+        readers.sort_unstable();
+        readers
     }
 
-    fn of(&self, watch: Watch) -> impl Iterator<Item = Waiter> {
-        // Every sync asks several times, mostly in vain, and finding both ends of a range costs more than this.
-        let may_have = self.0.last().is_some_and(|(last, _)| *last >= watch)
-            && self.0.first().is_some_and(|(first, _)| *first <= watch);
-        let watches = match may_have {
-            true => self.0.range((watch, FIRST)..=(watch, LAST)),
-            false => Range::default(),
-        };
-        watches.map(|(_, waiter)| *waiter)
+    fn set_of(&mut self, watch: Watch) -> &mut BTreeSet<(Watch, Waiter)> {
+        if watch < Watch::Writes {
+            &mut self.writers
+        } else {
+            &mut self.readers
+        }
     }
 
     fn take(&mut self, first: Watch, last: Watch) -> Vec<(Watch, Waiter)> {
-        if self.0.first().is_none_or(|(lowest, _)| *lowest > last) {
-            return Vec::new();
+        let mut taken = Vec::new();
+        // The watches are usually at the front, and finding both ends of a range costs more.
+        while let Some((lowest, _)) = self.writers.first()
+            && *lowest <= last
+        {
+            if *lowest < first {
+                let watches = (first, FIRST)..=(last, LAST);
+                return self.writers.extract_if(watches, |_| true).collect();
+            }
+            taken.extend(self.writers.pop_first());
         }
-        let watches = (first, FIRST)..=(last, LAST);
-        self.0.extract_if(watches, |_| true).collect()
+        taken
     }
 }
 
@@ -190,7 +224,11 @@ mod tests {
         assert!(watchers.take_lost(Offset(0)).is_empty());
         assert_eq!(watchers.take_writers().len(), 1);
         assert!(!watchers.has_deletions());
-        assert!(watchers.requests(Watch::Commits).eq([RequestId(2)]));
-        assert!(watchers.sessions(Watch::Writes).eq([7]));
+        assert_eq!(watchers.requests(Watch::Commits), [RequestId(2)]);
+        let expected = [
+            (Watch::Writes, Waiter::Session(7)),
+            (Watch::Commits, request(2)),
+        ];
+        assert_eq!(watchers.readers(), expected);
     }
 }

@@ -5,7 +5,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_partition::{Waiter, Wakeups, Watch};
 use trialog_wire::FetchRequest;
-use trialog_wire::ids::{ConnId, LogId, Offset, RequestId};
+use trialog_wire::ids::{ConnId, LogId, Offset};
 
 use super::Node;
 use super::scheduler::Timer;
@@ -67,7 +67,7 @@ impl Node {
             return;
         };
         let written = partition.on_written(end);
-        let fetches: Vec<RequestId> = partition.watchers.requests(Watch::Writes).collect();
+        let fetches = partition.watchers.requests(Watch::Writes);
         let has_sessions = partition.watchers.sessions(Watch::Writes).next().is_some();
         self.wake_all(cx, log, written);
         for id in fetches {
@@ -108,7 +108,7 @@ impl Node {
             remote.on_commit(cx, partition.topic_id);
         }
         let committed = partition.take_committed();
-        let fetches: Vec<RequestId> = partition.watchers.requests(Watch::Commits).collect();
+        let fetches = partition.watchers.requests(Watch::Commits);
         self.wake_all(cx, log, committed);
         for id in fetches {
             self.wake(cx, log, Watch::Commits, Waiter::Request(id));

@@ -6,7 +6,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Buf, Bytes};
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use trialog_wire::batch::Compression;
 
@@ -35,7 +35,7 @@ pub fn decoder(compression: Compression, data: &Bytes) -> io::Result<Box<dyn Rea
             Box::new(lz4_flex::frame::FrameDecoder::new(input))
         }
         Compression::Zstd => {
-            let mut decoder = zstd::stream::read::Decoder::new(input)?;
+            let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
             Box::new(decoder)
         }

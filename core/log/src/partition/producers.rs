@@ -226,6 +226,9 @@ impl Producers {
     /// The lowest first offset of a transaction that is open, or whose marker is not yet below `high_watermark`.
     pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let open = self.open.first().map(|(first, _)| *first);
+        if self.ended.is_empty() {
+            return open;
+        }
         let ended = self.ended.range(high_watermark..).map(|(_, first)| *first);
         open.into_iter().chain(ended).min()
     }

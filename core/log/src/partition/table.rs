@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
 
@@ -19,7 +20,7 @@ const FILE_CLOSES_MAX: usize = 16;
 pub struct Logs {
     /// Ids are never reused.
     by_id: Vec<Option<Box<Log>>>,
-    by_partition: BTreeMap<LogKey, LogId>,
+    by_partition: IndexedMap<LogKey, LogId>,
     by_directory: Vec<BTreeSet<LogId>>,
     /// The truncation counts of deleted logs whose partitions may come back to this node.
     departed: BTreeMap<LogKey, u32>,
@@ -32,7 +33,7 @@ impl Logs {
     pub fn new(directories: usize) -> Logs {
         Logs {
             by_id: Vec::new(),
-            by_partition: BTreeMap::new(),
+            by_partition: IndexedMap::default(),
             by_directory: vec![BTreeSet::new(); directories],
             departed: BTreeMap::new(),
         }
@@ -106,7 +107,9 @@ impl Logs {
         let log = self.get_mut(id)?;
         log.set_topic_id(topic_id);
         let key = log.identity().key();
-        self.by_partition.entry(key).or_insert(id);
+        if !self.by_partition.contains_key(&key) {
+            self.by_partition.insert(key, id);
+        }
         Some(key)
     }
 

@@ -42,8 +42,13 @@ impl Tail {
 
     /// The batches that end at or after `offset`.
     pub fn iter_from(&self, offset: Offset) -> impl Iterator<Item = &CachedBatch> {
-        self.0
-            .range(self.0.partition_point(|batch| batch.last < offset)..)
+        // The journal, followers and most consumers need only the newest batches.
+        let is_below = |batch: &CachedBatch| batch.last < offset;
+        let first = match self.0.iter().rev().take(3).position(is_below) {
+            Some(newer) => self.0.len() - newer,
+            None => self.0.partition_point(is_below),
+        };
+        self.0.range(first..)
     }
 
     pub fn covers(&self, offset: Offset) -> bool {

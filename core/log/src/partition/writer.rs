@@ -274,12 +274,7 @@ impl Writer {
         }
         self.rejected.forget(header.producer_id);
 
-        let mut parts = Parts::from(Bytes::copy_from_slice(&prefix(base, header.length, epoch)));
-        parts.push(if batch.body.len() < COPY_BELOW {
-            Bytes::copy_from_slice(&batch.body)
-        } else {
-            batch.body
-        });
+        let parts = join(&prefix(base, header.length, epoch), batch.body);
         let len = parts.len() as u32;
         self.buffered = (self.buffered.0 + 1, self.buffered.1 + u64::from(len));
         data.tail.push(&mut io.tails, end, &header, parts);
@@ -502,6 +497,17 @@ impl Writer {
             && data.pending_rolls.is_empty()
             && self.disk_full.take().is_some()
     }
+}
+
+/// A small batch becomes one slice, because each read and write of it costs by the slice.
+fn join(prefix: &[u8], body: Bytes) -> Parts {
+    if body.len() < COPY_BELOW {
+        return Parts::from([prefix, &body].concat());
+    }
+    let mut parts = Parts::new();
+    parts.push(Bytes::copy_from_slice(prefix));
+    parts.push(body);
+    parts
 }
 
 /// The offset that a batch gets. A replicated batch keeps its own, which may leave a gap.

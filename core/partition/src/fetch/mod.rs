@@ -6,6 +6,7 @@ pub mod session;
 
 use std::collections::BTreeMap;
 
+use trialog_base::indexed_map::Bucket;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
@@ -25,6 +26,22 @@ pub struct FetchKey {
     pub partition: PartitionIndex,
     /// The topic.
     pub topic: TopicRef,
+}
+
+impl Bucket for FetchKey {
+    fn bucket(&self) -> usize {
+        match &self.topic {
+            TopicRef::Id(id) => (*id, self.partition).bucket(),
+            TopicRef::Name(name) => {
+                // The names of related topics usually differ in their length or at their end.
+                let name = name.as_bytes();
+                let mix =
+                    |sum: usize, byte: &u8| (sum ^ usize::from(*byte)).wrapping_mul(0x9e37_79b1);
+                let topic = name.iter().rev().take(4).fold(name.len(), mix);
+                topic.wrapping_add(self.partition.0 as usize)
+            }
+        }
+    }
 }
 
 /// Copies keys that outlive their request, so that they do not keep its frame alive. The partitions of a topic share one copy of its name: a

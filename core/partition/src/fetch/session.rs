@@ -8,16 +8,18 @@
 //! [`PARTITIONS_PER_FETCH`] due partitions, and leaves the others to the next.
 
 mod capacity;
+mod partitions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::Instant;
 use trialog_metadata::Topics;
-use trialog_wire::ids::{Offset, PartitionIndex, Uuid};
+use trialog_wire::ids::{PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
 use capacity::{BYTES_MAX, bytes_of, bytes_of_all};
+use partitions::SessionPartitions;
 
 use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
 
@@ -86,142 +88,12 @@ struct Session {
     epoch: i32,
     created: Instant,
     used: Instant,
-    /// The sum of [`bytes_of`] its partitions.
-    bytes: usize,
     /// The number of partitions and the bytes under which the cache counts the session.
     size: usize,
     counted_bytes: usize,
-    /// The partitions by rank, which is the order in which they are served. A partition that returns records moves to the end.
-    order: BTreeMap<u64, FetchKey>,
-    partitions: BTreeMap<FetchKey, Cached>,
-    next_rank: u64,
-    /// The ranks of the partitions to read next. A partition that a request in progress has taken is absent, unless it has changed since.
-    due: BTreeSet<u64>,
+    partitions: SessionPartitions,
     /// [`Sessions::generation`] at its last request.
     generation: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Cached {
-    /// In a session that uses topic ids: the topic's name, once it is known.
-    name: Option<Str>,
-    rank: u64,
-    position: FetchPosition,
-    high_watermark: Offset,
-    log_start: Offset,
-}
-
-/// The high watermark that the fetcher takes from `result`. It takes none with an error or a diverging epoch, so the next response repeats it.
-fn learnt_high_watermark(result: &FetchResult) -> Offset {
-    match result.error == ErrorCode::NONE && result.diverging.is_none() {
-        true => result.high_watermark,
-        false => Offset(-1),
-    }
-}
-
-impl Cached {
-    fn learn_name(&mut self, key: &FetchKey, topics: &Topics) {
-        if let (TopicRef::Id(id), None) = (&key.topic, &self.name) {
-            self.name = topics.by_id(*id).map(|topic| topic.name.clone());
-        }
-    }
-}
-
-impl Session {
-    fn put(
-        &mut self,
-        key: FetchKey,
-        position: FetchPosition,
-        high_watermark: Offset,
-        log_start: Offset,
-    ) {
-        if let Some(cached) = self.partitions.get_mut(&key) {
-            // A follower drops a response to a fetch of its previous leader epoch, so the high watermark is reported again.
-            if cached.position.current_leader_epoch != position.current_leader_epoch {
-                cached.high_watermark = Offset(-1);
-            }
-            cached.position = position;
-            self.due.insert(cached.rank);
-            return;
-        }
-        let rank = self.next_rank;
-        self.next_rank += 1;
-        self.bytes += bytes_of(&key);
-        self.due.insert(rank);
-        self.order.insert(rank, key.clone());
-        let cached = Cached {
-            name: None,
-            rank,
-            position,
-            high_watermark,
-            log_start,
-        };
-        self.partitions.insert(key, cached);
-    }
-
-    /// Drops a partition; returns its key if there was one.
-    fn forget(&mut self, key: &FetchKey) -> Option<FetchKey> {
-        let cached = self.partitions.remove(key)?;
-        self.bytes -= bytes_of(key);
-        self.due.remove(&cached.rank);
-        self.order.remove(&cached.rank)
-    }
-
-    /// Takes the first due partitions, at most [`PARTITIONS_PER_FETCH`].
-    fn take_due(&mut self) -> Vec<(FetchKey, FetchPosition)> {
-        let mut positions = Vec::new();
-        while positions.len() < PARTITIONS_PER_FETCH
-            && let Some(rank) = self.due.pop_first()
-        {
-            if let Some(key) = self.order.get(&rank)
-                && let Some(cached) = self.partitions.get(key)
-            {
-                positions.push((key.clone(), cached.position));
-            }
-        }
-        positions
-    }
-
-    /// Caches the topic's name, if it was not known before.
-    fn learn_name(&mut self, key: &FetchKey, topics: &Topics) {
-        if let Some(cached) = self.partitions.get_mut(key) {
-            cached.learn_name(key, topics);
-        }
-    }
-
-    /// Records the result that the fetcher is about to receive. Returns false if it has nothing new, and can be left out of the response.
-    fn record_result(&mut self, result: &FetchResult, topics: &Topics) -> bool {
-        let Some(cached) = self.partitions.get_mut(&result.key) else {
-            return false;
-        };
-        cached.learn_name(&result.key, topics);
-        let failed = result.error != ErrorCode::NONE;
-        let has_changed = failed
-            || !result.records.is_empty()
-            || cached.high_watermark != result.high_watermark
-            || cached.log_start != result.log_start
-            || result.preferred_replica.is_some()
-            || result.diverging.is_some();
-        cached.high_watermark = learnt_high_watermark(result);
-        cached.log_start = result.log_start;
-        // A failing partition moves to the end too, so that it cannot starve the others.
-        let yields = failed && !self.due.is_empty();
-        if !result.records.is_empty() || yields {
-            let rank = std::mem::replace(&mut cached.rank, self.next_rank);
-            self.next_rank += 1;
-            let to = cached.rank;
-            if let Some(key) = self.order.remove(&rank) {
-                self.order.insert(to, key);
-            }
-            if self.due.remove(&rank) {
-                self.due.insert(to);
-            }
-        }
-        if !result.is_quiet() {
-            self.due.insert(cached.rank);
-        }
-        has_changed
-    }
 }
 
 /// All sessions of a broker, at most `max.incremental.fetch.session.cache.slots`.
@@ -309,17 +181,17 @@ impl Sessions {
         let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let mut detached = DetachedKeys::default();
         for (key, position) in &request.positions {
-            session.put(detached.key(key), *position, Offset(-1), Offset(-1));
+            session.partitions.put(key, *position, &mut detached);
         }
         for key in request
             .forgotten
             .iter()
-            .filter_map(|key| session.forget(key))
+            .filter_map(|key| session.partitions.forget(key))
         {
             self.leaving_bytes += bytes_of(&key);
             self.dropped.push((request.id, key));
         }
-        if session.partitions.is_empty() {
+        if session.partitions.len() == 0 {
             self.remove(request.id);
             return Ok((FetchContext::Sessionless, deduplicate(request.positions)));
         }
@@ -329,9 +201,9 @@ impl Sessions {
             epoch: session.epoch,
         };
         if std::mem::replace(&mut session.generation, self.generation) != self.generation {
-            session.due = session.order.keys().copied().collect();
+            session.partitions.mark_all_due();
         }
-        let positions = session.take_due();
+        let positions = session.partitions.take_due();
         self.touch(now, request.id);
         Ok((context, positions))
     }
@@ -347,7 +219,7 @@ impl Sessions {
         self.touch(now, request.id);
         let session = &self.sessions[&request.id];
         let is_follower = session.is_follower && request.is_follower;
-        let added = bytes_of_all(keys().filter(|key| !session.partitions.contains_key(key)));
+        let added = bytes_of_all(keys().filter(|key| session.partitions.get(key).is_none()));
         added.is_some_and(|bytes| bytes == 0 || self.free_bytes(now, bytes, is_follower))
     }
 
@@ -384,7 +256,7 @@ impl Sessions {
                     .get_mut(&id)
                     .filter(|session| session.epoch == epoch)
                     .ok_or(ErrorCode::INVALID_FETCH_SESSION_EPOCH)?;
-                results.retain(|result| session.record_result(result, topics));
+                results.retain(|result| session.partitions.record_result(result, topics));
                 Ok(id)
             }
         }
@@ -405,9 +277,7 @@ impl Sessions {
             TopicRef::Name(topic.clone())
         };
         let key = FetchKey { topic, partition };
-        let rank = session.partitions.get(&key)?.rank;
-        session.due.insert(rank);
-        Some(key)
+        session.partitions.mark_due(&key).then_some(key)
     }
 
     /// True if session `id` has not reported the high watermark of `result` yet.
@@ -425,10 +295,7 @@ impl Sessions {
 
     /// Takes one partition of a session, as [`Sessions::open`] does with those that are due.
     pub fn take(&mut self, id: i32, key: &FetchKey) -> Option<FetchPosition> {
-        let session = self.sessions.get_mut(&id)?;
-        let cached = session.partitions.get(key)?;
-        session.due.remove(&cached.rank);
-        Some(cached.position)
+        self.sessions.get_mut(&id)?.partitions.take(key)
     }
 
     /// Makes partitions due again that were taken for a request, but will not be in its response.
@@ -442,9 +309,7 @@ impl Sessions {
             return;
         };
         for key in keys {
-            if let Some(cached) = session.partitions.get(key) {
-                session.due.insert(cached.rank);
-            }
+            session.partitions.mark_due(key);
         }
     }
 
@@ -453,7 +318,7 @@ impl Sessions {
     pub fn partitions_of(&self, id: i32) -> (usize, usize) {
         let session = self.sessions.get(&id);
         session.map_or((0, 0), |session| {
-            (session.partitions.len(), session.due.len())
+            (session.partitions.len(), session.partitions.due_len())
         })
     }
 
@@ -463,16 +328,14 @@ impl Sessions {
             if let Some((id, key)) = self.dropped.pop() {
                 self.leaving_bytes -= bytes_of(&key);
                 let session = self.sessions.get(&id);
-                if session.is_some_and(|session| session.partitions.contains_key(&key)) {
+                if session.is_some_and(|session| session.partitions.get(&key).is_some()) {
                     continue;
                 }
                 return Some((id, key));
             }
             let (id, session) = self.retired.last_mut()?;
             let id = *id;
-            if let Some((rank, key)) = session.order.pop_first() {
-                session.partitions.remove(&key);
-                session.due.remove(&rank);
+            if let Some(key) = session.partitions.pop() {
                 self.dropped.push((id, key));
             } else {
                 self.retired.pop();
@@ -501,31 +364,17 @@ impl Sessions {
         results: &[FetchResult],
     ) -> i32 {
         let id = self.draw_id(rng);
-        let mut session = Session {
+        let session = Session {
             uses_topic_ids,
             is_follower,
             epoch: next_epoch(INITIAL_EPOCH),
             created: now,
             used: now,
-            bytes: 0,
             size: 0,
             counted_bytes: 0,
-            order: BTreeMap::new(),
-            partitions: BTreeMap::new(),
-            next_rank: 0,
-            due: BTreeSet::new(),
+            partitions: SessionPartitions::of_response(results, topics),
             generation: self.generation,
         };
-        let mut detached = DetachedKeys::default();
-        for result in results {
-            session.put(
-                detached.key(&result.key),
-                result.position,
-                learnt_high_watermark(result),
-                result.log_start,
-            );
-            session.learn_name(&result.key, topics);
-        }
         self.sessions.insert(id, session);
         self.touch(now, id);
         id
@@ -552,13 +401,7 @@ impl Sessions {
     pub fn check(&self) {
         self.check_capacity();
         for session in self.sessions.values() {
-            assert_eq!(session.order.len(), session.partitions.len());
-            assert!(
-                session
-                    .due
-                    .iter()
-                    .all(|rank| session.order.contains_key(rank))
-            );
+            session.partitions.check();
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use trialog_base::invariant;
-use trialog_base::io::Cx;
+use trialog_base::io::{Component, Cx, Token};
+use trialog_base::mutant::Mutants;
+use trialog_base::pending::Pending;
 use trialog_base::work::{Scanned, ScannedBatch, ValidBatch};
 use trialog_log::{Append, LogStore, Origin};
 use trialog_wire::batch::PREFIX_LEN;
@@ -18,6 +20,40 @@ pub(super) struct Check {
     pub(super) block: Bytes,
     /// The leader's high watermark. Compaction has left no gap above it.
     pub(super) high_watermark: Offset,
+}
+
+/// The checks in flight. A check outlives its replica if the broker stops following meanwhile.
+#[derive(Clone, Debug)]
+pub(super) struct Checks {
+    pending: Pending<Check>,
+    /// Their number, indexed by [`LogId`].
+    counts: Vec<u32>,
+}
+
+impl Checks {
+    pub(super) fn new() -> Checks {
+        Checks {
+            pending: Pending::new(Component::Follow),
+            counts: Vec::new(),
+        }
+    }
+
+    pub(super) fn wait(&mut self, check: Check) -> Token {
+        let index = check.log.0 as usize;
+        self.counts.resize(self.counts.len().max(index + 1), 0);
+        self.counts[index] += 1;
+        self.pending.wait(check)
+    }
+
+    pub(super) fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Option<Check> {
+        let check = self.pending.complete(token, mutants)?;
+        self.counts[check.log.0 as usize] -= 1;
+        Some(check)
+    }
+
+    pub(super) fn contains(&self, log: LogId) -> bool {
+        self.counts.get(log.0 as usize) > Some(&0)
+    }
 }
 
 /// The base offset of the first batch, if the replica is empty and starts inside it, as after DeleteRecords.

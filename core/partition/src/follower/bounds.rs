@@ -80,9 +80,9 @@ impl Followers {
                 }
                 // An incremental fetch does not repeat the log start of an idle partition.
                 if !cx.mutants.has(Mutant::AwaitRepeatedLeaderStart) {
-                    self.replicas
-                        .entry(log)
-                        .and_modify(|replica| replica.leader_start = offset);
+                    if let Some(replica) = self.replicas.get_mut(&log) {
+                        replica.leader_start = offset;
+                    }
                     follow_start(cx, store, partition, offset);
                 }
                 return self.set_phase(cx, log, Phase::Ready);

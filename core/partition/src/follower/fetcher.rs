@@ -1,8 +1,9 @@
 //! One fetcher's session with its leader, and the time of its next fetch. KIP-227.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 
@@ -19,7 +20,7 @@ pub struct Fetcher {
     /// This broker's epoch in the last Fetch.
     pub broker_epoch: i64,
     /// The partitions in the fetch session.
-    pub partitions: BTreeMap<LogId, SessionPartition>,
+    pub partitions: IndexedMap<LogId, SessionPartition>,
     /// Replicas whose entry in the session is outdated.
     pub changed: BTreeSet<LogId>,
     /// Replicas that are being written, synced or truncated.
@@ -82,7 +83,7 @@ impl Fetcher {
     pub fn lose_session(&mut self) {
         self.session = (0, 0);
         self.changed
-            .extend(std::mem::take(&mut self.partitions).into_keys());
+            .extend(std::mem::take(&mut self.partitions).keys());
     }
 }
 

@@ -109,8 +109,8 @@ impl Sessions {
         };
         session.used = now;
         session.size = session.partitions.len();
-        session.counted_bytes = session.bytes;
-        self.held_bytes += session.bytes;
+        session.counted_bytes = session.partitions.bytes();
+        self.held_bytes += session.partitions.bytes();
         self.by_use.insert((now, id));
         if !session.is_follower {
             self.consumers.insert((session.size, id));
@@ -124,7 +124,7 @@ impl Sessions {
     pub(super) fn remove(&mut self, id: i32) {
         self.uncount(id);
         if let Some(session) = self.sessions.remove(&id) {
-            self.leaving_bytes += session.bytes;
+            self.leaving_bytes += session.partitions.bytes();
             self.retired.push((id, session));
         }
     }
@@ -152,12 +152,12 @@ impl Sessions {
         let held = self
             .sessions
             .values()
-            .flat_map(|session| session.order.values());
+            .flat_map(|session| session.partitions.keys());
         assert_eq!(self.held_bytes, held.map(bytes_of).sum::<usize>());
         let retired = self
             .retired
             .iter()
-            .flat_map(|(_, session)| session.order.values());
+            .flat_map(|(_, session)| session.partitions.keys());
         let leaving = retired.chain(self.dropped.iter().map(|(_, key)| key));
         assert_eq!(self.leaving_bytes, leaving.map(bytes_of).sum::<usize>());
         assert_eq!(self.by_use.len(), self.sessions.len());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trialog_wire::Parts;
+use trialog_wire::ids::Offset;
 
 use super::capacity::PARTITION_BYTES;
 use super::*;
@@ -371,10 +372,9 @@ fn partitions_share_the_name_of_their_topic() {
     // Partitions that join later share one name too.
     sessions.open(now, by_name(id, 1, 2000, 0)).unwrap();
     let session = &sessions.sessions[&id];
-    assert_eq!(session.order.len(), 2000);
-    let kept: BTreeSet<*const u8> = session.order.values().map(name).collect();
-    let found: BTreeSet<*const u8> = session.partitions.keys().map(name).collect();
-    assert_eq!((kept.len(), &kept), (2, &found));
+    assert_eq!(session.partitions.len(), 2000);
+    let kept: BTreeSet<*const u8> = session.partitions.keys().map(name).collect();
+    assert_eq!(kept.len(), 2);
     assert!(
         !kept.contains(&request_name),
         "it would hold the frame alive"

@@ -30,7 +30,7 @@ pub(super) fn build(
     ctx: &RequestContext,
     reader: Reader,
     session_id: i32,
-    results: Vec<FetchResult>,
+    mut results: Vec<FetchResult>,
 ) -> FetchResponse {
     let mut response = FetchResponse {
         session_id,
@@ -41,53 +41,48 @@ pub(super) fn build(
     } else {
         Flow::Consumed
     };
-    for mut result in results {
-        let records = std::mem::take(&mut result.records);
-        let topic = || match &result.key.topic {
-            TopicRef::Id(id) => logs.image.topics.by_id(*id),
-            TopicRef::Name(name) => logs.image.topics.by_name(name),
+    for results in results.chunk_by_mut(|a, b| a.key.topic == b.key.topic) {
+        let (topic, name, id) = match &results[0].key.topic {
+            TopicRef::Id(id) => (logs.image.topics.by_id(*id), Str::EMPTY, *id),
+            TopicRef::Name(name) => (logs.image.topics.by_name(name), name.clone(), Uuid::ZERO),
         };
-        let bytes = records.len() as u64;
-        if bytes > 0
-            && let Some(topic) = topic()
-        {
-            cx.out.event(Event::Traffic {
-                topic: topic.name.clone(),
-                flow,
-                bytes,
-                records: 0,
-            });
-        } else if result.error != ErrorCode::NONE
-            && let Some(topic) = topic()
-        {
-            let topic = topic.name.clone();
-            cx.out.event(Event::TrafficFailed { topic, flow });
-        }
-        let mut partition = partition_data(ctx.version, reader, &result, records);
-        if ctx.version >= LEADER_SINCE
-            && matches!(
-                result.error,
-                ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH
-            )
-            && let Some(topic) = topic()
-            && let Some(leader) = Leader::of(
-                logs.image,
-                topic.id,
-                result.key.partition,
-                ctx.listener_name(logs.config),
-            )
-        {
-            partition.current_leader = LeaderIdAndEpoch {
-                leader_id: leader.id.0,
-                leader_epoch: leader.epoch.0,
-                ..Default::default()
-            };
-            if !reader.is_follower() {
-                add_endpoint(&mut response, leader);
+        let mut partitions = Vec::with_capacity(results.len());
+        for result in results {
+            if let Some(topic) = topic {
+                report_traffic(cx, &topic.name, flow, result);
             }
+            let records = std::mem::take(&mut result.records);
+            let mut partition = partition_data(ctx.version, reader, result, records);
+            if ctx.version >= LEADER_SINCE
+                && matches!(
+                    result.error,
+                    ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH
+                )
+                && let Some(topic) = topic
+                && let Some(leader) = Leader::of(
+                    logs.image,
+                    topic.id,
+                    result.key.partition,
+                    ctx.listener_name(logs.config),
+                )
+            {
+                partition.current_leader = LeaderIdAndEpoch {
+                    leader_id: leader.id.0,
+                    leader_epoch: leader.epoch.0,
+                    ..Default::default()
+                };
+                if !reader.is_follower() {
+                    add_endpoint(&mut response, leader);
+                }
+            }
+            partitions.push(partition);
         }
-        let index = topic_index(&mut response, &result.key.topic);
-        response.responses[index].partitions.push(partition);
+        response.responses.push(FetchableTopicResponse {
+            topic: name,
+            topic_id: id,
+            partitions,
+            ..Default::default()
+        });
     }
     response
 }
@@ -136,24 +131,18 @@ pub(super) fn unknown_isolation_level(version: i16, request: &FetchRequest) -> F
     }
 }
 
-/// The index of the response's last topic, after adding `topic` unless it is the last already.
-fn topic_index(response: &mut FetchResponse, topic: &TopicRef) -> usize {
-    let same = |last: &FetchableTopicResponse| match topic {
-        TopicRef::Id(id) => last.topic_id == *id,
-        TopicRef::Name(name) => last.topic == *name,
-    };
-    if !response.responses.last().is_some_and(same) {
-        let (name, id) = match topic {
-            TopicRef::Id(id) => (Str::EMPTY, *id),
-            TopicRef::Name(name) => (name.clone(), Uuid::ZERO),
-        };
-        response.responses.push(FetchableTopicResponse {
-            topic: name,
-            topic_id: id,
-            ..Default::default()
+fn report_traffic(cx: &mut Cx, topic: &Str, flow: Flow, result: &FetchResult) {
+    if !result.records.is_empty() {
+        cx.out.event(Event::Traffic {
+            topic: topic.clone(),
+            flow,
+            bytes: result.records.len() as u64,
+            records: 0,
         });
+    } else if result.error != ErrorCode::NONE {
+        let topic = topic.clone();
+        cx.out.event(Event::TrafficFailed { topic, flow });
     }
-    response.responses.len() - 1
 }
 
 fn add_endpoint(response: &mut FetchResponse, leader: Leader) {

@@ -153,15 +153,12 @@ impl Fetches {
         let Some(partition) = logs.partitions.of_mut(log) else {
             return Vec::new();
         };
-        let sessions: Vec<i32> = partition.watchers.sessions(watch).collect();
-        let mut due = Vec::with_capacity(sessions.len());
-        for id in sessions {
-            let (topic_id, topic) = (partition.topic_id, &partition.topic);
-            match self.sessions.mark_due(id, topic_id, topic, partition.index) {
-                Some(key) => due.push((id, key)),
-                None => partition.watchers.remove_session(id),
-            }
-        }
+        let (topic_id, topic) = (partition.topic_id, &partition.topic);
+        let mut due = Vec::new();
+        partition.watchers.retain_sessions(watch, |id| {
+            let key = self.sessions.mark_due(id, topic_id, topic, partition.index);
+            key.map(|key| due.push((id, key))).is_some()
+        });
         due
     }
 
@@ -193,9 +190,9 @@ impl Fetches {
             self.mark_sessions(logs, log, Watch::Writes);
             return;
         }
-        let partition = logs.partitions.of(log).into_iter();
-        let fetches = partition.flat_map(|partition| partition.watchers.requests(Watch::Writes));
-        for id in fetches.collect::<Vec<RequestId>>() {
+        let partition = logs.partitions.of(log);
+        let fetches = partition.map(|partition| partition.watchers.requests(Watch::Writes));
+        for id in fetches.unwrap_or_default() {
             self.wake(cx, conns, logs, delayed, id, log);
         }
         self.wake_sessions(cx, conns, logs, delayed, log, Watch::Writes);

@@ -1,0 +1,229 @@
+//! The partitions of one fetch session: what the fetcher knows of each, and which are due.
+
+use std::collections::BTreeMap;
+
+use trialog_base::indexed_map::IndexedMap;
+use trialog_metadata::Topics;
+use trialog_wire::ids::Offset;
+use trialog_wire::{ErrorCode, Str};
+
+use super::PARTITIONS_PER_FETCH;
+use super::capacity::bytes_of;
+use crate::fetch::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SessionPartitions {
+    cached: IndexedMap<FetchKey, Cached>,
+    /// The partitions to read next: their indexes in `cached`, by rank. A partition that a request
+    /// in progress has taken is absent, unless it has changed since.
+    due: BTreeMap<u64, usize>,
+    next_rank: u64,
+    /// The sum of [`bytes_of`] the partitions.
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cached {
+    /// In a session that uses topic ids: the topic's name, once it is known.
+    pub name: Option<Str>,
+    /// Partitions are served in this order. One that returns records moves to the end.
+    rank: u64,
+    /// Whether [`SessionPartitions::due`] has it.
+    is_due: bool,
+    position: FetchPosition,
+    pub high_watermark: Offset,
+    log_start: Offset,
+}
+
+impl SessionPartitions {
+    /// The partitions of a full response. All are due.
+    pub fn of_response(results: &[FetchResult], topics: &Topics) -> SessionPartitions {
+        let (mut partitions, mut detached) = (Self::default(), DetachedKeys::default());
+        for result in results {
+            let index = partitions.put(&result.key, result.position, &mut detached);
+            partitions.cached.at_mut(index).1.learn(result, topics);
+        }
+        partitions
+    }
+
+    pub fn len(&self) -> usize {
+        self.cached.len()
+    }
+
+    pub fn due_len(&self) -> usize {
+        self.due.len()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &FetchKey> {
+        self.cached.keys()
+    }
+
+    pub fn get(&self, key: &FetchKey) -> Option<&Cached> {
+        self.cached.get(key)
+    }
+
+    /// Adds a partition or updates its position, makes it due, and returns its index.
+    pub fn put(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        detached: &mut DetachedKeys,
+    ) -> usize {
+        let index = self.cached.position(key);
+        let index = index.unwrap_or_else(|| self.add(detached.key(key), position));
+        let (_, cached) = self.cached.at_mut(index);
+        // A follower drops a response to a fetch of its previous leader epoch, so the high watermark
+        // is reported again.
+        if cached.position.current_leader_epoch != position.current_leader_epoch {
+            cached.high_watermark = Offset(-1);
+        }
+        cached.position = position;
+        self.enqueue(index);
+        index
+    }
+
+    /// Drops a partition, and returns the session's copy of its key.
+    pub fn forget(&mut self, key: &FetchKey) -> Option<FetchKey> {
+        Some(self.remove(self.cached.position(key)?))
+    }
+
+    /// Drops any one partition.
+    pub fn pop(&mut self) -> Option<FetchKey> {
+        Some(self.remove(self.len().checked_sub(1)?))
+    }
+
+    /// Returns whether the session has the partition.
+    pub fn mark_due(&mut self, key: &FetchKey) -> bool {
+        let index = self.cached.position(key);
+        index.inspect(|index| self.enqueue(*index)).is_some()
+    }
+
+    pub fn mark_all_due(&mut self) {
+        (0..self.len()).for_each(|index| self.enqueue(index));
+    }
+
+    /// Takes one partition for a request, whether it is due or not.
+    pub fn take(&mut self, key: &FetchKey) -> Option<FetchPosition> {
+        let index = self.cached.position(key)?;
+        self.dequeue(index);
+        Some(self.cached.entries()[index].1.position)
+    }
+
+    /// Takes the first due partitions, at most [`PARTITIONS_PER_FETCH`].
+    pub fn take_due(&mut self) -> Vec<(FetchKey, FetchPosition)> {
+        let take = |(_, index)| {
+            let (key, cached) = self.cached.at_mut(index);
+            cached.is_due = false;
+            (key.clone(), cached.position)
+        };
+        if self.due.len() <= PARTITIONS_PER_FETCH {
+            return Vec::from_iter(std::mem::take(&mut self.due).into_iter().map(take));
+        }
+        let due = std::iter::from_fn(|| self.due.pop_first());
+        due.take(PARTITIONS_PER_FETCH).map(take).collect()
+    }
+
+    /// Records the result that the fetcher is about to receive. Returns false if it has nothing new,
+    /// and can be left out of the response.
+    pub fn record_result(&mut self, result: &FetchResult, topics: &Topics) -> bool {
+        let Some(index) = self.cached.position(&result.key) else {
+            return false;
+        };
+        let (_, cached) = self.cached.at_mut(index);
+        let failed = result.error != ErrorCode::NONE;
+        let has_changed = failed
+            || !result.records.is_empty()
+            || cached.high_watermark != result.high_watermark
+            || cached.log_start != result.log_start
+            || result.preferred_replica.is_some()
+            || result.diverging.is_some();
+        cached.learn(result, topics);
+        if !result.is_quiet() {
+            // A failing partition moves to the end too, so that it cannot starve the others.
+            let yields = failed && !self.due.is_empty();
+            if !result.records.is_empty() || yields {
+                self.dequeue(index);
+                self.cached.at_mut(index).1.rank = self.new_rank();
+            }
+            self.enqueue(index);
+        }
+        has_changed
+    }
+
+    /// Asserts that `due` matches the partitions.
+    pub fn check(&self) {
+        let entries = self.cached.entries();
+        for (rank, index) in &self.due {
+            let (_, cached) = &entries[*index];
+            assert!(cached.is_due && cached.rank == *rank);
+        }
+        let due = entries.iter().filter(|(_, cached)| cached.is_due);
+        assert_eq!(due.count(), self.due.len());
+    }
+
+    fn add(&mut self, key: FetchKey, position: FetchPosition) -> usize {
+        self.bytes += bytes_of(&key);
+        let cached = Cached {
+            name: None,
+            rank: self.new_rank(),
+            is_due: false,
+            position,
+            high_watermark: Offset(-1),
+            log_start: Offset(-1),
+        };
+        self.cached.insert(key, cached)
+    }
+
+    fn remove(&mut self, index: usize) -> FetchKey {
+        let key = self.cached.entries()[index].0.clone();
+        self.dequeue(index);
+        self.cached.remove(&key);
+        self.bytes -= bytes_of(&key);
+        if let Some((_, moved)) = self.cached.entries().get(index)
+            && moved.is_due
+        {
+            self.due.insert(moved.rank, index);
+        }
+        key
+    }
+
+    fn new_rank(&mut self) -> u64 {
+        self.next_rank += 1;
+        self.next_rank
+    }
+
+    fn enqueue(&mut self, index: usize) {
+        let (_, cached) = self.cached.at_mut(index);
+        if !std::mem::replace(&mut cached.is_due, true) {
+            self.due.insert(cached.rank, index);
+        }
+    }
+
+    fn dequeue(&mut self, index: usize) {
+        let (_, cached) = self.cached.at_mut(index);
+        if std::mem::take(&mut cached.is_due) {
+            self.due.remove(&cached.rank);
+        }
+    }
+}
+
+impl Cached {
+    /// The fetcher takes no high watermark from a result with an error or a diverging epoch, so the
+    /// next response repeats it.
+    fn learn(&mut self, result: &FetchResult, topics: &Topics) {
+        if let (TopicRef::Id(id), None) = (&result.key.topic, &self.name) {
+            self.name = topics.by_id(*id).map(|topic| topic.name.clone());
+        }
+        let is_ok = result.error == ErrorCode::NONE && result.diverging.is_none();
+        self.high_watermark = if is_ok {
+            result.high_watermark
+        } else {
+            Offset(-1)
+        };
+        self.log_start = result.log_start;
+    }
+}
