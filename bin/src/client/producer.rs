@@ -228,19 +228,7 @@ impl Queue {
             base_sequence: self.next_sequence,
             ..identity
         };
-        let mut encoded = batch::encode_batch(options, &self.records[..count]);
-        if compression != Compression::None {
-            let mut header = BatchHeader::decode(&encoded).expect("the batch was just encoded");
-            header.attributes |= compression.id();
-            let body = codec::compress(
-                compression,
-                COMPRESSION_LEVEL,
-                &mut &encoded[HEADER_LEN..],
-                usize::MAX,
-            )
-            .map_err(Error::fatal)?;
-            encoded = batch::header_and_body(&mut header, &body);
-        }
+        let encoded = encode_batch(options, &self.records[..count], compression)?;
         self.in_flight = Some((encoded, count));
         Ok(())
     }
@@ -281,4 +269,28 @@ pub fn size_estimate(record: &RecordToWrite) -> usize {
         .map(|(name, value)| name.len() + length(value) + 4)
         .sum();
     length(&record.key) + length(&record.value) + headers + 16
+}
+
+/// Encodes a batch, and compresses its records.
+pub fn encode_batch(
+    options: BatchOptions,
+    records: &[RecordToWrite],
+    compression: Compression,
+) -> Result<Bytes> {
+    let encoded = batch::encode_batch(options, records);
+    if compression == Compression::None {
+        return Ok(encoded);
+    }
+    let mut header = BatchHeader::decode(&encoded).expect("the batch was just encoded");
+    header.attributes |= compression.id();
+    let body = codec::compress(
+        compression,
+        COMPRESSION_LEVEL,
+        &mut &encoded[HEADER_LEN..],
+        usize::MAX,
+    );
+    Ok(batch::header_and_body(
+        &mut header,
+        &body.map_err(Error::fatal)?,
+    ))
 }

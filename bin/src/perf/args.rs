@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::value_parser;
 use trialog_core::wire::Str;
+use trialog_core::wire::batch::Compression;
 
 use super::payload::STAMP_BYTES;
 use super::phase::Extent;
 use crate::exit::Failure;
 use crate::tools::options::{Options, name};
-use crate::tools::rate;
+use crate::tools::{produce, rate};
 
 /// A producer does not read while it writes, so the responses to all its batches must fit in the socket's buffers.
 const BATCHES_IN_FLIGHT_MAX: u32 = 1024;
@@ -29,7 +30,7 @@ pub struct Args {
     #[arg(long, value_name = "TOPIC", value_parser = name, conflicts_with_all = ["partitions", "replication_factor", "keep_topic"])]
     pub(super) existing_topic: Option<Str>,
     /// Write nothing: read the existing topic from its start, to its end or for --duration.
-    #[arg(long, conflicts_with_all = ["batch_size", "record_size", "producers", "in_flight", "batches_per_request", "warm_up", "size", "rate"])]
+    #[arg(long, conflicts_with_all = ["batch_size", "record_size", "compression", "producers", "in_flight", "batches_per_request", "warm_up", "size", "rate"])]
     pub(super) read_only: bool,
     /// The bytes of values in a batch, rounded down to entire records.
     #[arg(long, value_name = "BYTES", default_value = "16KiB", value_parser = payload_bytes)]
@@ -37,6 +38,9 @@ pub struct Args {
     /// The bytes of a record's value, up to the batch size.
     #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = payload_bytes)]
     pub(super) record_size: usize,
+    /// Send JSON events, compressed with gzip, snappy, lz4 or zstd. Such a run measures no latency.
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = produce::compression)]
+    pub(super) compression: Compression,
     /// Producers for each broker. Each has a connection, a producer id and a thread.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = value_parser!(u16).range(1..=256))]
     pub(super) producers: u16,

@@ -28,7 +28,11 @@ pub type Positions = BTreeMap<TopicPartition, Arc<AtomicI64>>;
 /// Which batches count.
 pub enum Expected {
     /// Those of the run's producers. Other clients may write to an existing topic, too.
-    Produced(BTreeSet<ProducerId>),
+    Produced {
+        producers: BTreeSet<ProducerId>,
+        /// Whether their batches have the scheduled time.
+        are_stamped: bool,
+    },
     /// All, up to these end offsets.
     Stored(Offsets),
 }
@@ -194,18 +198,23 @@ impl Cursor {
             };
             let header = &view.header;
             match expected {
-                Expected::Produced(producers) if producers.contains(&header.producer_id) => {
+                Expected::Produced {
+                    producers,
+                    are_stamped,
+                } if producers.contains(&header.producer_id) => {
                     let next = self.next_sequences.entry(header.producer_id).or_default();
                     if header.base_sequence != *next {
                         return Err("missing, repeated or reordered records");
                     }
                     *next = batch::increment_sequence(*next, header.count);
-                    let scheduled = payload::scheduled(&view).ok_or(CORRUPT)?;
-                    tally.latencies.record(now.saturating_sub(scheduled));
+                    if *are_stamped {
+                        let scheduled = payload::scheduled(&view).ok_or(CORRUPT)?;
+                        tally.latencies.record(now.saturating_sub(scheduled));
+                    }
                     tally.add(header, now);
                 }
                 Expected::Stored(_) if !header.is_control() => tally.add(header, now),
-                Expected::Produced(_) | Expected::Stored(_) => {}
+                Expected::Produced { .. } | Expected::Stored(_) => {}
             }
             self.position
                 .store(header.next_offset().0, Ordering::Relaxed);
@@ -227,13 +236,17 @@ mod tests {
             producer_id: ProducerId(producer),
             ..Default::default()
         };
-        Payload::new(identity, 16, 8)
+        Payload::new(identity, 16, 8, batch::Compression::None)
             .next_batch(&mut sequence, Duration::from_micros(50))
             .to_vec()
     }
 
     fn consume(batches: &[Vec<u8>]) -> Result<Tally, &'static str> {
-        let (expected, mut tally) = (Expected::Produced([ProducerId(1)].into()), Tally::default());
+        let expected = Expected::Produced {
+            producers: [ProducerId(1)].into(),
+            are_stamped: true,
+        };
+        let mut tally = Tally::default();
         Cursor::default().consume(
             &batches.concat().into(),
             &expected,

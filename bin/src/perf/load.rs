@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use trialog_core::wire::batch::Compression;
+
 use super::args::Args;
 use super::check_interrupt;
 use super::cpu::CpuTime;
@@ -88,7 +90,10 @@ impl Load {
         }
         let expected = match args.read_only {
             true => Expected::Stored(ends),
-            false => Expected::Produced(producers.iter().map(Producer::id).collect()),
+            false => Expected::Produced {
+                producers: producers.iter().map(Producer::id).collect(),
+                are_stamped: args.compression == Compression::None,
+            },
         };
         Ok(Load {
             producers,
@@ -130,7 +135,7 @@ impl Load {
                 }));
             let produced = match expected {
                 Expected::Stored(ends) => supervisor.await_offsets(ends).map(|()| None),
-                Expected::Produced(_) => supervisor.await_producers(producers),
+                Expected::Produced { .. } => supervisor.await_producers(producers),
             };
             let drained = match &produced {
                 Ok(Some(tally)) if !fetchers.is_empty() => {

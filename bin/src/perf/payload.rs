@@ -1,4 +1,6 @@
 //! The batches of the load. Their records are encoded once; each batch gets a new header, and its scheduled time in the last value.
+//!
+//! A compressed batch has no scheduled time: compressing each one would make this command the bottleneck.
 
 use std::io::Read;
 use std::time::{Duration, SystemTime};
@@ -10,6 +12,7 @@ use trialog_core::wire::batch::{
 use trialog_core::work::codec;
 
 use crate::client::offsets::epoch_ms;
+use crate::client::producer::encode_batch;
 
 /// The scheduled time is in nanoseconds since the start of the phase.
 pub const STAMP_BYTES: usize = 8;
@@ -25,17 +28,26 @@ pub struct Payload {
 }
 
 impl Payload {
-    pub fn new(identity: BatchOptions, batch_bytes: usize, record_bytes: usize) -> Payload {
+    pub fn new(
+        identity: BatchOptions,
+        batch_bytes: usize,
+        record_bytes: usize,
+        compression: Compression,
+    ) -> Payload {
         let record_bytes = record_bytes.min(batch_bytes);
         let records = Vec::from_iter((0..batch_bytes / record_bytes).map(|_| {
-            let mut value = vec![0_u8; record_bytes];
-            rand::fill(&mut value[..]);
+            let value = if compression == Compression::None {
+                random_bytes(record_bytes)
+            } else {
+                json_events(record_bytes)
+            };
             RecordToWrite {
                 value: Some(value.into()),
                 ..Default::default()
             }
         }));
-        let encoded = batch::encode_batch(identity, &records);
+        let encoded =
+            encode_batch(identity, &records, compression).expect("the output has no limit");
         Payload {
             header: BatchHeader::decode(&encoded).expect("the batch was just encoded"),
             records: encoded[HEADER_LEN..].to_vec(),
@@ -49,9 +61,11 @@ impl Payload {
 
     /// Encodes a batch, and advances `sequence` past it.
     pub fn next_batch(&mut self, sequence: &mut i32, scheduled: Duration) -> Bytes {
-        let at = self.records.len() - STAMP_FROM_END;
-        self.records[at..at + STAMP_BYTES]
-            .copy_from_slice(&(scheduled.as_nanos() as u64).to_be_bytes());
+        if self.header.compression() == Some(Compression::None) {
+            let at = self.records.len() - STAMP_FROM_END;
+            self.records[at..at + STAMP_BYTES]
+                .copy_from_slice(&(scheduled.as_nanos() as u64).to_be_bytes());
+        }
         self.header.base_timestamp = epoch_ms(SystemTime::now());
         self.header.max_timestamp = self.header.base_timestamp;
         self.header.base_sequence = *sequence;
@@ -76,4 +90,28 @@ pub fn scheduled(view: &BatchView) -> Option<Duration> {
             stamp(&records)
         }
     }
+}
+
+fn random_bytes(len: usize) -> Vec<u8> {
+    let mut value = vec![0; len];
+    rand::fill(&mut value[..]);
+    value
+}
+
+/// Lines of JSON with constant names and random values. The last one is truncated at `len`.
+fn json_events(len: usize) -> Vec<u8> {
+    let pick = |words: [&'static str; 4]| words[rand::random_range(..words.len())];
+    let events = std::iter::repeat_with(|| {
+        let event = serde_json::json!({
+            "event_id": format!("{:016x}", rand::random::<u64>()),
+            "type": pick(["page_view", "search", "add_to_cart", "checkout"]),
+            "timestamp": epoch_ms(SystemTime::now()) - rand::random_range(0..60_000),
+            "user_id": rand::random_range(0..1_000_000),
+            "path": format!("/products/{}", rand::random::<u16>()),
+            "platform": pick(["android", "ios", "web", "api"]),
+            "duration_ms": rand::random_range(0..2_000),
+        });
+        format!("{event}\n").into_bytes()
+    });
+    events.flatten().take(len).collect()
 }

@@ -55,7 +55,12 @@ impl Producer {
         broker: &str,
         partitions: &[TopicPartition],
     ) -> Result<Producer, Error> {
-        let payload = Payload::new(new_identity(client)?, args.batch_size, args.record_size);
+        let payload = Payload::new(
+            new_identity(client)?,
+            args.batch_size,
+            args.record_size,
+            args.compression,
+        );
         let request_batches_max = usize::from(args.batches_per_request)
             .min(REQUEST_BYTES_MAX / payload.header().size())
             .clamp(1, partitions.len());

@@ -259,7 +259,7 @@ fn header(text: &str) -> Result<(String, Option<Bytes>), &'static str> {
     Ok((name.to_owned(), Some(value.to_owned().into())))
 }
 
-fn compression(text: &str) -> Result<Compression, &'static str> {
+pub fn compression(text: &str) -> Result<Compression, &'static str> {
     match text {
         "none" => Ok(Compression::None),
         "gzip" => Ok(Compression::Gzip),

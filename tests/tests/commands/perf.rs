@@ -91,3 +91,18 @@ fn an_existing_topic_is_neither_created_nor_deleted() {
     cli.spawn("perf --existing-topic __consumer_offsets")
         .fails(1, "is internal");
 }
+
+#[test]
+fn compressed_events_are_counted_as_stored_and_have_no_latency() {
+    let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
+    let cli = Cli(broker.bootstrap());
+    cli.text("topic create t -p 1");
+    let report = cli.json("perf --existing-topic t -z zstd --producers 1 --size 1 --warm-up 0s");
+    assert_records(&report, 16);
+    assert!(
+        report["produced"]["bytes"].as_u64().unwrap() < 8_000,
+        "{report}"
+    );
+    assert_eq!(report["latency_ms"], Value::Null);
+    assert!(cli.text("consume t -e").contains("event_id"));
+}
