@@ -33,7 +33,7 @@ bank! {
     RollBackJournaledBatch: on storage [Lost, NodeInvariant],
 
     /// Recovery takes the replayed batches for synced, and frees the journal while they are in the page cache.
-    TrustReplayedPageCache: on storage [Lost, Damaged, Progress],
+    TrustReplayedPageCache: on storage [Boundary, Lost, Damaged, Progress],
 
     /// A corrupt batch in the middle of the journal passes for a torn tail, and the broker stays eligible to lead.
     StopAtJournalDamage: on storage [Lost],
