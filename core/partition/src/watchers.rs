@@ -89,7 +89,12 @@ impl Watchers {
     /// Removes a watch, if it is there.
     pub fn remove(&mut self, watch: Watch, waiter: Waiter) {
         if let Waiter::Session(id) = waiter {
-            self.sessions.retain(|session| *session != (watch, id));
+            if let Ok(index) = self.sessions.binary_search(&(watch, id)) {
+                self.sessions.remove(index);
+            }
+            if self.sessions.capacity() > 4 * self.sessions.len().max(1) {
+                self.sessions.shrink_to_fit();
+            }
         } else {
             self.set_of(watch).remove(&(watch, waiter));
         }
@@ -97,7 +102,8 @@ impl Watchers {
 
     /// Removes the watch of a fetch session.
     pub fn remove_session(&mut self, id: i32) {
-        self.sessions.retain(|(_, session)| *session != id);
+        self.remove(Watch::Writes, Waiter::Session(id));
+        self.remove(Watch::Commits, Waiter::Session(id));
     }
 
     /// The requests that have this watch of a reader.
