@@ -867,3 +867,17 @@ fn damage_to_a_closed_segment_is_no_torn_write_even_without_a_recovery_point() {
     scenario(Mutants::NONE);
     assert!(fails_with(Mutant::TruncateClosedSegmentAsTorn, scenario));
 }
+
+#[test]
+fn a_truncation_below_the_last_pass_removes_its_record() {
+    let mut log = Fixture::new(0, Mutants::NONE);
+    log.roll();
+    log.clean();
+    let is_recorded = |log: &Fixture| log.world.disk.tree().contains_key("t-0/trialog-compacted");
+    assert!(is_recorded(&log));
+    let id = log.id;
+    log.world
+        .call(|store, cx| store.truncate(cx, id, Offset(1)));
+    log.world.settle();
+    assert!(!is_recorded(&log));
+}

@@ -505,7 +505,9 @@ impl Pass {
             return Err(Outcome::Skipped);
         }
         if data.gaps.limit < end && !cx.mutants.has(Mutant::CleanBeforeGapsRecorded) {
-            data.permit_gaps(cx, io, end);
+            // Only the checkpoint explains the gaps that Kafka has left, and this pass may lower it.
+            let cleaned = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
+            data.permit_gaps(cx, io, end.max(cleaned));
             self.waiting = Waiting::Gaps;
         } else {
             self.output = Some(Output::create(cx, io, data, self.source, end));

@@ -22,7 +22,7 @@ use super::scanner::Findings;
 use crate::disk::{Io, Lane, LogPlan, Stage};
 use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
 use crate::format::truncation::Target;
-use crate::format::{frontier, recovery_snapshot};
+use crate::format::{compacted, frontier, recovery_snapshot};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::durable::DurableLog;
@@ -65,6 +65,11 @@ impl Barrier {
         };
         data.epochs.truncate_end(end);
         let mut unlink = lengths.reconcile(data);
+        // No pass has seen the records that will take the truncated offsets.
+        if data.compacted_end > end {
+            data.compacted_end = end;
+            unlink.push(folder.unlink(name(compacted::FILE)));
+        }
         let is_settled = evidence.clean
             && evidence.truncation.is_none()
             && data.snapshots.last() <= Some(&end)

@@ -26,9 +26,9 @@ use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, parse_file_name,
 };
-use crate::format::recovery_snapshot;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::Target;
+use crate::format::{compacted, recovery_snapshot};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
@@ -293,6 +293,7 @@ impl Recovery {
             // These files can be rebuilt.
             (Err(FileError::TooLarge(_)), Some((_, PRODUCER_SNAPSHOT | TRANSACTION_INDEX))) => None,
             (Err(_), Some((_, OFFSET_INDEX | TIME_INDEX))) if !self.evidence.clean => None,
+            (Err(_), None) if file == compacted::FILE => None,
             (Err(error), _) => {
                 let cause = if let FileError::Disk(cause) = error {
                     cause
