@@ -44,6 +44,8 @@ trialog_base::mutants! {
     TrustSnapshotBelowStart = 585,
     SurveyAsOnlyVoter = 587,
     KeepOutdatedVoteCopy = 590,
+    SendOutdatedVoteRequest = 591,
+    EndSurveyAtTruncation = 592,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

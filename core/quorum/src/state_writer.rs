@@ -39,6 +39,8 @@ pub(super) struct StateWriter {
     /// This node has no record of its votes: it has never been in the quorum, or it has lost
     /// `quorum-state` and not recovered from that yet.
     lacks_state: bool,
+    /// The log had records at startup, so the disk is not new, even if a truncation empties it.
+    had_records: bool,
     /// Startup found no `quorum-state`, and has not logged that yet.
     is_missing: bool,
     /// The last write of `quorum-state` included the copy.
@@ -66,6 +68,7 @@ impl StateWriter {
         StateWriter {
             state,
             lacks_state: true,
+            had_records: false,
             is_missing: false,
             has_copy: false,
             needs_copy: false,

@@ -208,6 +208,8 @@ struct Fake {
     start: i64,
     file_reads: Vec<(ReadId, String)>,
     replacing: Option<(ReadId, String, Bytes)>,
+    /// Every write of a file so far.
+    replaced: Vec<ReadId>,
     reads: Vec<(ReadId, Read)>,
     high_watermark: Offset,
     full: bool,
@@ -264,6 +266,7 @@ impl MetadataLog for Fake {
     }
     fn replace_file(&mut self, _: &mut Cx, _: LogId, name: &str, content: Bytes) -> ReadId {
         let id = self.id();
+        self.replaced.push(id);
         self.replacing = Some((id, name.to_owned(), content));
         id
     }

@@ -756,8 +756,17 @@ impl Quorum {
             SaveProgress::Synced(held) => held,
         };
         let timeout = self.config.request_timeout;
+        // A survey takes the epoch of a Vote request for its sender's current one.
+        let current = self.state.epoch();
+        let is_outdated = |cx: &mut Cx, sent: &SentRequest| {
+            matches!(sent, SentRequest::Vote { epoch, .. } if *epoch < current)
+                && !cx.mutants.has(Mutant::SendOutdatedVoteRequest)
+        };
+        self.peers.withdraw(|sent| is_outdated(cx, sent));
         for held in held {
-            self.send(cx, held.to, held.request, timeout, held.waiter);
+            if !is_outdated(cx, &held.waiter) {
+                self.send(cx, held.to, held.request, timeout, held.waiter);
+            }
         }
         self.open_epoch(cx, store);
         self.fetch_if_due(cx, store);

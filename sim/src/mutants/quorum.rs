@@ -158,6 +158,14 @@ bank! {
     /// A node stops updating `trialog-vote` when it becomes the only voter, so it can repeat an epoch.
     KeepOutdatedVoteCopy: on quorum [Unsynced],
 
+    /// A pre-vote that waits for a connection is sent in a later epoch, and misleads a survey.
+    SendOutdatedVoteRequest: on quorum [Fencing]
+        missed "about one seed in 10,000 also loses the receiver's votes in between; a unit test covers it",
+
+    /// A voter without its votes takes its disk for new once a truncation has emptied its log.
+    EndSurveyAtTruncation: on quorum [Progress]
+        missed "about one seed in 10,000 also needs that voter before it fetches; a unit test covers it",
+
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
 

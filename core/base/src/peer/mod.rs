@@ -268,6 +268,13 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         }
     }
 
+    /// Drops the outdated requests that still wait for a connection. They get no reply.
+    pub fn withdraw(&mut self, mut is_outdated: impl FnMut(&W) -> bool) {
+        for peer in self.peers.values_mut() {
+            peer.waiting.retain(|waiting| !is_outdated(&waiting.waiter));
+        }
+    }
+
     /// The next reply, in order of arrival.
     pub fn next_reply(&mut self) -> Option<Reply<W, K>> {
         self.replies.pop_front()

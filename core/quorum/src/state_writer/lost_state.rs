@@ -99,6 +99,7 @@ impl StateWriter {
         }
         self.lacks_state |= log.last_epoch(store) > self.state.epoch;
         self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
+        self.had_records = !cx.mutants.has(Mutant::EndSurveyAtTruncation);
         self.needs_copy |= is_dynamic;
         let (level, result) = match (membership.is_alone(), self.lacks_state) {
             (true, _) => (
@@ -169,7 +170,9 @@ impl StateWriter {
 
     /// Does this node have metadata, but no record of its votes?
     pub fn is_surveying(&self, log: &LocalLog, membership: &Membership) -> bool {
-        self.lacks_state && membership.is_controller() && log.end() > Offset(0)
+        self.lacks_state
+            && membership.is_controller()
+            && (self.had_records || log.end() > Offset(0))
     }
 
     /// Could a log that ends at `end` lack committed records, according to the survey?

@@ -1,4 +1,4 @@
-//! Epochs at the end of their range, which only a faulty node sends.
+//! Votes in unusual epochs: outdated ones, forgotten ones, and those at the end of the range.
 
 use trialog_wire::{
     BeginQuorumEpochRequest, VoteRequest, begin_quorum_epoch_request, vote_request,
@@ -72,4 +72,39 @@ fn the_only_voter_reports_that_it_has_no_epoch_left() {
     assert!(
         matches!(&world.events[..], [QuorumEvent::Fatal(why)] if why.contains("no epoch follows"))
     );
+}
+
+#[test]
+fn a_vote_withdraws_the_unsent_pre_votes_of_earlier_epochs() {
+    let unsent = |world: &mut World| {
+        let mut count = 0;
+        world.quorum.peers.withdraw(|_| {
+            count += 1;
+            false
+        });
+        count
+    };
+    let mut world = voter();
+    world.with(|quorum, cx, store| quorum.start_election(cx, store, true));
+    assert_eq!(unsent(&mut world), 2);
+    assert_eq!(vote(&mut world, 3), ErrorCode::NONE);
+    while let Some(write) = world.store.replaced.pop() {
+        world.with(|quorum, cx, store| quorum.on_saved(cx, store, write));
+    }
+    assert_eq!(unsent(&mut world), 0);
+}
+
+#[test]
+fn a_survey_continues_after_a_truncation_has_emptied_the_log() {
+    for (end_at_startup, is_surveying) in [(0, false), (3, true)] {
+        voter().with(|quorum, cx, store| {
+            let (state, log, membership) = (&mut quorum.state, &quorum.log, &quorum.membership);
+            state
+                .load(None, membership)
+                .expect("a missing file is no error");
+            state.assess_missing_state(cx, store, log, membership, Offset(end_at_startup));
+            assert_eq!(log.end(), Offset(0));
+            assert_eq!(state.is_surveying(log, membership), is_surveying);
+        });
+    }
 }
