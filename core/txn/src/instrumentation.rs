@@ -18,4 +18,5 @@ trialog_base::mutants! {
     ExtendTransactionDeadlines = 335,
     AddPartitionsOfZombie = 336,
     VerifyAnyPartition = 337,
+    ConfirmPartitionsFromMemory = 632,
 }

@@ -327,3 +327,13 @@ fn verification_accepts_only_the_partitions_of_the_open_transaction() {
     let concurrent = failed(ErrorCode::CONCURRENT_TRANSACTIONS);
     assert_eq!(bench.request(verify()), concurrent);
 }
+
+/// A deposed coordinator cannot commit that record, so it never responds.
+#[test]
+fn a_client_that_adds_a_partition_again_waits_for_a_record() {
+    let mut bench = Bench::new(1, 0);
+    let producer = bench.open();
+    let records = bench.log.len();
+    assert_eq!(bench.add(producer), added());
+    assert_eq!(bench.log.len(), records + 1);
+}

@@ -181,7 +181,13 @@ fn add(
     }
     let added = Reply::Rejected(BTreeMap::new());
     let mut next = match current.state {
-        State::Ongoing if partitions.is_subset(&current.partitions) => {
+        // Before transaction version 2, all transactions share an epoch. A deposed coordinator may
+        // still hold one that its successor has committed, and would let the records of the next one
+        // in before that marker. Unlike Kafka, it must therefore commit a record, which it cannot.
+        State::Ongoing
+            if partitions.is_subset(&current.partitions)
+                && (bumps_epoch || mutants.has(Mutant::ConfirmPartitionsFromMemory)) =>
+        {
             return Ok(Decision::Respond(added));
         }
         State::Ongoing => current.successor(State::Ongoing, cx.now_ms),

@@ -111,6 +111,10 @@ bank! {
     /// The coordinator adds partitions for a producer with another epoch.
     AddPartitionsOfZombie: on transactions [TransactionModel],
 
+    /// A deposed coordinator adds partitions to a transaction that its successor has committed.
+    ConfirmPartitionsFromMemory: on 3 [Atomicity]
+        missed "the producer must return to it while a marker is late, and then abort; a unit test covers it",
+
     /// The coordinator confirms a partition that is not in the producer's transaction.
     VerifyAnyPartition: on transactions [TransactionModel],
 
