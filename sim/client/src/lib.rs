@@ -67,7 +67,7 @@ pub struct Cx<'a> {
     pub nodes: usize,
     /// The factor for the pauses between operations: 1, or more while the run exceeds its budget of events.
     pub slowdown: u64,
-    /// Producers and group fuzzers start no writes, so that followers can catch up.
+    /// Producers, group fuzzers and streams instances start no writes, so that followers can catch up.
     pub is_load_paused: bool,
     /// The connection that the event, if any, belongs to.
     pub line: Line,

@@ -18,6 +18,9 @@ use trialog_sim_model::traffic::body;
 pub struct Registrations {
     /// Incarnations that requested a registration without a previous broker epoch.
     unclean: BTreeSet<Uuid>,
+    /// Incarnations that requested one with it. If a directory fails before the commit, the broker
+    /// repeats the request without it, but the first record may be the one that commits.
+    claimed: BTreeSet<Uuid>,
     /// Incarnations that have appeared in the metadata.
     registered: BTreeSet<Uuid>,
     /// The brokers in the previous image.
@@ -90,10 +93,12 @@ impl Check for Registrations {
             && let Some(request) =
                 body::<BrokerRegistrationRequest>(&mut request.body.clone(), request.header.version)
         {
-            match request.previous_broker_epoch {
-                -1 => self.unclean.insert(request.incarnation_id),
-                _ => self.unclean.remove(&request.incarnation_id),
-            };
+            if request.previous_broker_epoch == -1 {
+                self.unclean.insert(request.incarnation_id);
+            } else {
+                self.unclean.remove(&request.incarnation_id);
+                self.claimed.insert(request.incarnation_id);
+            }
         }
     }
 
@@ -123,7 +128,9 @@ impl Check for Registrations {
                 }
             }
             let mut partitions = image.topics.partitions_after(None);
-            if partitions.any(|(.., partition)| partition.elr.contains(id)) {
+            if !self.claimed.contains(&broker.incarnation_id)
+                && partitions.any(|(.., partition)| partition.elr.contains(id))
+            {
                 let message =
                     format!("broker {id} registered after an unclean start and is still in an ELR");
                 model.violate(Invariant::Fencing, message);

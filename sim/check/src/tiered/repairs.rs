@@ -179,12 +179,22 @@ impl TieredModel {
             let stable = node
                 .store()
                 .last_stable_offset(replica.log, replica.high_watermark());
+            // A follower looks for the copies of a segment only when it could delete it. Its leader
+            // may never roll the segment that has the last of those records.
+            let copied = self
+                .finished(segment.partition)
+                .map(|copy| copy.offsets.end)
+                .max();
+            let limit = if replica.leads() {
+                stable.0
+            } else {
+                stable.0.min(copied.unwrap_or(0))
+            };
             view.start <= offset
                 && has_epoch(node, replica.log, header)
                 && !model.is_dir_corrupt(at, &format!("{}-{}", view.topic, view.partition))
                 && !self.overlapping(segment).any(is_verified)
-                && expired_end(machine, &view, stable.0, model.now)
-                    .is_some_and(|end| offset.0 < end)
+                && expired_end(machine, &view, limit, model.now).is_some_and(|end| offset.0 < end)
         })
     }
 }

@@ -99,7 +99,7 @@ impl Instance {
                 group_ids: vec![application.group()]
             });
             session.request(cx, &request, Tag::Describe);
-        } else if self.is_winding_down || one_in(cx, 2) {
+        } else if self.is_winding_down || cx.is_load_paused || one_in(cx, 2) {
             return false;
         } else if thread.epoch == 0 && self.settings.rarity > 0 {
             operator::intervene(cx, session, application, Tag::Other);
@@ -117,12 +117,12 @@ impl Instance {
     }
 
     fn send_heartbeat(&mut self, cx: &mut Cx<'_>) {
-        let (
-            index,
-            Settings {
-                rarity, interval, ..
-            },
-        ) = (self.next_thread(), &self.settings);
+        let (index, interval) = (self.next_thread(), self.settings.interval);
+        let rarity = if cx.is_load_paused {
+            0
+        } else {
+            self.settings.rarity
+        };
         let has_group = self.threads.iter().any(|thread| thread.epoch > 0);
         let (thread, group) = (&mut self.threads[index], self.application.group());
         thread.next_at = cx.now + interval.0 / 2 + cx.below(interval.0, 8);
@@ -138,7 +138,7 @@ impl Instance {
             )
         } else if thread.has_status(ShutdownApplication) {
             (thread.leave(cx, group, false), Tag::Other)
-        } else if one_in(cx, *rarity) {
+        } else if one_in(cx, rarity) {
             self.directories_lost += u32::from(one_in(cx, 8));
             let is_fatal = one_in(cx, 6);
             (thread.leave(cx, group, is_fatal), Tag::Other)

@@ -287,10 +287,12 @@ fn others_are_intact(env: &Env, victim: MachineId) -> bool {
     let mut others = (0..env.machines.len()).filter(|at| *at != victim);
     others.all(|at| {
         let machine = &env.machines[at];
+        let may_register_unclean =
+            machine.has_new_disks() || machine.disk.was_faulty() || has_lost_directory(env, at);
         machine.runs()
             && !machine.has_disk_failure
             && machine.paused_until <= env.now + SECOND
-            && (machine.serves() || !(machine.has_new_disks() || has_lost_directory(env, at)))
+            && (machine.serves() || !may_register_unclean)
             && !env.host.checker.corruption.has_corrupt_replica(at)
     }) && !env.actor::<TargetedFaults>().replaces_disks()
 }
