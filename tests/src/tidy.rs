@@ -50,7 +50,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["pending", "keyring"],
             // An Effect carries Events, so `io` is above `event`.
             &["io"],
-            &["decision", "event", "murmur", "object"],
+            &["decision", "event", "indexed_map", "murmur", "object"],
             &["work", "acl", "instrumentation"],
             &[
                 "time",
