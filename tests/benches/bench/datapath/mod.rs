@@ -2,9 +2,12 @@
 //!
 //! All load comes from `trialog perf` or Java, so the figures do not depend on how this program was compiled.
 
+mod device;
+mod instructions;
 mod perf;
 mod scale;
 mod settings;
+mod sustained;
 mod table;
 mod target;
 mod workloads;
@@ -20,6 +23,16 @@ use self::target::Target;
 pub fn run(settings: &Settings) -> bool {
     let tables = &mut Tables::new(settings);
     let mut targets = Target::both(settings, 1);
+    if settings.selects(Subject::Sustained) {
+        sustained::disk(settings, tables);
+        sustained::table(
+            settings,
+            tables,
+            &mut targets,
+            "Sustained load",
+            sustained::ONE_REPLICA,
+        );
+    }
     if settings.selects(Subject::Pipelined) {
         workloads::pipelined(settings, tables, &mut targets);
     }
@@ -33,6 +46,9 @@ pub fn run(settings: &Settings) -> bool {
         workloads::matrix(settings, tables, &mut targets, &workloads::ONE_REPLICA);
     }
     drop(targets);
+    if settings.selects(Subject::Instructions) {
+        instructions::table(settings, tables);
+    }
     if settings.selects(Subject::Recovery) {
         scale::recovery(settings, tables);
     }
@@ -40,6 +56,16 @@ pub fn run(settings: &Settings) -> bool {
         scale::idle_partitions(settings, tables);
     }
     let mut targets = Target::both(settings, NODES);
+    if settings.selects(Subject::SustainedReplicas) {
+        let title = "Sustained load on three replicas";
+        sustained::table(
+            settings,
+            tables,
+            &mut targets,
+            title,
+            sustained::THREE_REPLICAS,
+        );
+    }
     if settings.selects(Subject::Java) {
         workloads::java_producer(settings, tables, &mut targets);
     }

@@ -22,6 +22,17 @@ pub struct Run {
 impl Run {
     /// `idle_pids` are other brokers on this machine. Panics if the command fails or times out.
     pub fn new(brokers: &[&Broker], idle_pids: &[u32], flags: &str, timeout: Duration) -> Run {
+        Run::through(&brokers[0].bootstrap(), brokers, idle_pids, flags, timeout)
+    }
+
+    /// The same through the listener at `address`.
+    pub fn through(
+        address: &str,
+        brokers: &[&Broker],
+        idle_pids: &[u32],
+        flags: &str,
+        timeout: Duration,
+    ) -> Run {
         let started = Instant::now();
         let (output, writer) = std::io::pipe().expect("a pipe");
         let mut child = Command::new("timeout")
@@ -31,14 +42,7 @@ impl Run {
                 &timeout.as_secs().max(1).to_string(),
             ])
             .arg(binary())
-            .args([
-                "perf",
-                "--json",
-                "--timeout",
-                "5m",
-                "-b",
-                &brokers[0].bootstrap(),
-            ])
+            .args(["perf", "--json", "--timeout", "5m", "-b", address])
             .args(flags.split_whitespace())
             .stdin(Stdio::null())
             .stdout(writer.try_clone().expect("a pipe"))
@@ -82,6 +86,16 @@ impl Run {
         let [produced, consumed] =
             ["produced", "consumed"].map(|side| self.figure(side, "mb_per_second"));
         produced.min(consumed)
+    }
+
+    pub fn records(&self) -> f64 {
+        self.figure("produced", "records")
+    }
+
+    /// On all replicas together.
+    pub fn stored_bytes(&self) -> f64 {
+        self.figure("produced", "bytes")
+            * self.report["replication_factor"].as_f64().expect("a count")
     }
 
     /// p50 and p99.

@@ -3,15 +3,20 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use super::sustained::Load;
+
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of the part datapath")]
 pub struct Settings {
     /// The tables to measure (default: all).
     #[arg(long, value_delimiter = ',')]
     tables: Vec<Subject>,
-    /// The partition counts of the two matrices. Three replicas skip those above 1,000.
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 100, 1_000, 10_000])]
-    pub partitions: Vec<u64>,
+    /// Only the rows with these partition counts. Three replicas skip those above 1,000.
+    #[arg(long, value_delimiter = ',')]
+    partitions: Vec<u64>,
+    /// Only the sustained rows with these loads.
+    #[arg(long, value_delimiter = ',')]
+    loads: Vec<Load>,
     /// Measure only Trialog.
     #[arg(long)]
     pub without_kafka: bool,
@@ -22,7 +27,7 @@ pub struct Settings {
     #[arg(long, default_value_t = 1.0)]
     size: f64,
     /// Skip what is left after this many seconds.
-    #[arg(long, default_value_t = 1500)]
+    #[arg(long, default_value_t = 7200)]
     limit: u64,
     #[arg(skip)]
     started: OnceLock<Instant>,
@@ -30,6 +35,9 @@ pub struct Settings {
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
+    Sustained,
+    SustainedReplicas,
+    Instructions,
     Pipelined,
     Latency,
     Cold,
@@ -43,6 +51,24 @@ pub enum Subject {
 impl Settings {
     pub fn selects(&self, subject: Subject) -> bool {
         self.tables.is_empty() || self.tables.contains(&subject)
+    }
+
+    pub fn selects_row(&self, partitions: u64, load: Load) -> bool {
+        (self.partitions.is_empty() || self.partitions.contains(&partitions))
+            && (self.loads.is_empty() || self.loads.contains(&load))
+    }
+
+    /// The partition counts of the two matrices.
+    pub fn partitions(&self) -> &[u64] {
+        if self.partitions.is_empty() {
+            &[1, 100, 1_000, 10_000]
+        } else {
+            &self.partitions
+        }
+    }
+
+    pub fn duration(&self, seconds: f64) -> Duration {
+        Duration::from_secs_f64(seconds * self.time)
     }
 
     pub fn scaled(&self, amount: u64) -> u64 {

@@ -1,12 +1,14 @@
 //! One or three warmed nodes of Trialog or Kafka. The rows share them, so the JVMs stay warm.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::path::PathBuf;
 
-use trialog_tests::broker::{Broker, Kind, Setup};
+use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::cli::Cli;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, NODES};
+use trialog_tests::cluster::{Cluster, NODES, until_within};
+use trialog_tests::tls;
 
 use super::perf::{Run, TOUCH};
 use super::settings::Settings;
@@ -26,6 +28,14 @@ pub struct Target<'a> {
     topics: BTreeMap<u64, String>,
     /// The nodes of the other target.
     idle_pids: Vec<u32>,
+    /// Only a single node listens there.
+    tls_address: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Listener {
+    Plaintext,
+    Tls,
 }
 
 enum Nodes {
@@ -41,12 +51,14 @@ pub fn format_node(kind: Kind, home: &tempfile::TempDir) -> Setup {
     setup
 }
 
-fn configure(setup: Setup) -> Setup {
+pub fn configure(setup: Setup) -> Setup {
     let setup = DEFAULTS
         .iter()
         .fold(setup, |setup, (name, value)| setup.with(name, value));
     setup
         .measured()
+        .with("log.segment.delete.delay.ms", "1000")
+        .with("log.initial.task.delay.ms", "1000")
         .with_variable("TRIALOG_LOG", "info,step_time=trace")
 }
 
@@ -64,6 +76,7 @@ impl Target<'_> {
             nodes: Nodes::Stopped,
             topics: BTreeMap::new(),
             idle_pids: Vec::new(),
+            tls_address: format!("127.0.0.1:{}", free_port()),
         }))
     }
 
@@ -97,23 +110,51 @@ impl Target<'_> {
     /// A topic with this many partitions, each of which has been written.
     pub fn topic(&mut self, partitions: u64) -> String {
         if !self.topics.contains_key(&partitions) {
-            let flags = format!(
-                "--keep-topic -p {partitions} -r {} --batch-size 1KiB --fetchers 0 {TOUCH}",
-                self.replicas
-            );
-            let run = Run::new(&self.brokers(), &[], &flags, self.settings.timeout(90.0));
-            self.topics.insert(partitions, run.topic());
+            self.topics
+                .insert(partitions, self.create_topic(partitions));
         }
         self.topics[&partitions].clone()
     }
 
+    /// The same for a single run.
+    pub fn create_topic(&self, partitions: u64) -> String {
+        let flags = format!(
+            "--keep-topic -p {partitions} -r {} --batch-size 1KiB --fetchers 0 {TOUCH}",
+            self.replicas
+        );
+        Run::new(&self.brokers(), &[], &flags, self.settings.timeout(90.0)).topic()
+    }
+
+    /// Returns when the topic's files are gone.
+    pub fn delete_topic(&self, topic: &str) {
+        Cli(self.bootstrap()).text(&format!("topic delete {topic}"));
+        until_within(self.settings.timeout(120.0), "the logs are deleted", || {
+            self.logs(topic).next().is_none()
+        });
+    }
+
     pub fn perf(&self, topic: &str, flags: &str) -> Run {
-        let flags = format!("--existing-topic {topic} {flags}");
-        Run::new(
+        self.perf_on(Listener::Plaintext, topic, flags)
+    }
+
+    pub fn perf_on(&self, listener: Listener, topic: &str, flags: &str) -> Run {
+        let mut flags = format!("--existing-topic {topic} {flags}");
+        let mut address = self.bootstrap();
+        if listener == Listener::Tls {
+            address.clone_from(&self.tls_address);
+            flags += " -X security.protocol=SSL";
+            flags.extend(
+                tls::client_properties(None)
+                    .lines()
+                    .map(|line| format!(" -X {line}")),
+            );
+        }
+        Run::through(
+            &address,
             &self.brokers(),
             &self.idle_pids,
             &flags,
-            self.settings.timeout(60.0),
+            self.settings.timeout(120.0),
         )
     }
 
@@ -131,10 +172,7 @@ impl Target<'_> {
 
     /// Drops the clean pages of the topics that start with `prefix` from the page cache.
     pub fn evict(&self, prefix: &str) {
-        let list = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-        let logs = self.log_directories().into_iter().flat_map(list);
-        let logs = logs.filter(|log| log.file_name().to_string_lossy().starts_with(prefix));
-        for entry in logs.flat_map(|log| list(log.path())) {
+        for entry in self.logs(prefix).flat_map(|log| list(log.path())) {
             if entry.file_name().as_encoded_bytes().ends_with(b".log")
                 && entry
                     .metadata()
@@ -145,6 +183,11 @@ impl Target<'_> {
                     .expect("a regular file");
             }
         }
+    }
+
+    fn logs(&self, prefix: &str) -> impl Iterator<Item = DirEntry> {
+        let logs = self.log_directories().into_iter().flat_map(list);
+        logs.filter(move |log| log.file_name().to_string_lossy().starts_with(prefix))
     }
 
     fn brokers(&self) -> Vec<&Broker> {
@@ -170,7 +213,12 @@ impl Target<'_> {
             Nodes::Three(Cluster::start_with(self.kind, &[], configure))
         } else {
             let home = tempfile::tempdir().expect("a temporary directory");
-            Nodes::One(Box::new(format_node(self.kind, &home).start()), home)
+            let setup = tls::with_stores(format_node(self.kind, &home)).with_listener(
+                "SECURE",
+                "SSL",
+                &self.tls_address,
+            );
+            Nodes::One(Box::new(setup.start()), home)
         };
     }
 
@@ -190,4 +238,8 @@ impl Target<'_> {
             );
         }
     }
+}
+
+fn list(directory: PathBuf) -> impl Iterator<Item = DirEntry> {
+    fs::read_dir(directory).into_iter().flatten().flatten()
 }

@@ -39,7 +39,7 @@ pub fn matrix(settings: &Settings, tables: &mut Tables, targets: &mut [Target], 
         &format!("Partitions | Batch | {THROUGHPUT} | p50 ms | p99 ms"),
     );
     let counts = settings
-        .partitions
+        .partitions()
         .iter()
         .filter(|count| **count <= matrix.partitions_max);
     for partitions in counts.map(|count| settings.scaled(*count)) {
