@@ -19,4 +19,5 @@ trialog_base::mutants! {
     AddPartitionsOfZombie = 336,
     VerifyAnyPartition = 337,
     ConfirmPartitionsFromMemory = 632,
+    ConfirmEndFromMemory = 634,
 }

@@ -337,3 +337,15 @@ fn a_client_that_adds_a_partition_again_waits_for_a_record() {
     assert_eq!(bench.add(producer), added());
     assert_eq!(bench.log.len(), records + 1);
 }
+
+#[test]
+fn a_repeated_commit_in_the_same_epoch_waits_for_a_record() {
+    let mut bench = Bench::new(1, 0);
+    let producer = bench.open();
+    bench.end(producer, true, false);
+    bench.write_markers();
+    let records = bench.log.len();
+    assert_eq!(producer_in(bench.end(producer, true, false)), producer);
+    assert_eq!(bench.log.len(), records + 1);
+    assert!(bench.endings.is_empty());
+}

@@ -232,7 +232,16 @@ fn end_in_same_epoch(
             if state == completed(commit)
                 || (state == completed(!commit) && mutants.has(Mutant::AcceptOppositeEndTxn)) =>
         {
-            Ok(Decision::Respond(Reply::Producer(producer)))
+            if mutants.has(Mutant::ConfirmEndFromMemory) {
+                return Ok(Decision::Respond(Reply::Producer(producer)));
+            }
+            // To a deposed coordinator, the end of a later transaction looks like this retry. The
+            // response therefore waits for a record, which only the current coordinator can commit.
+            let next = Metadata {
+                update_ms: cx.now_ms,
+                ..current.clone()
+            };
+            Ok(Decision::Change(next, Reply::Producer(producer)))
         }
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }

@@ -112,8 +112,10 @@ bank! {
     AddPartitionsOfZombie: on transactions [TransactionModel],
 
     /// A deposed coordinator adds partitions to a transaction that its successor has committed.
-    ConfirmPartitionsFromMemory: on 3 [Atomicity]
-        missed "the producer must return to it while a marker is late, and then abort; a unit test covers it",
+    ConfirmPartitionsFromMemory: on transactions [TransactionModel],
+
+    /// A deposed coordinator takes the commit of its successor's transaction for a retry, and confirms it. That transaction then times out.
+    ConfirmEndFromMemory: on transactions [TransactionModel],
 
     /// The coordinator confirms a partition that is not in the producer's transaction.
     VerifyAnyPartition: on transactions [TransactionModel],

@@ -170,6 +170,9 @@ impl TransactionalId {
                     .contains(&(before.producer, commit, bumps_epoch))
                     || (is_fence && (is_due || self.open_inits > 0))
             }
+            Some((Status::Complete(commit), producer)) if producer == before.producer => {
+                self.end_requests.contains(&(producer, commit, false))
+            }
             Some(_) => true,
         };
         match has_cause {

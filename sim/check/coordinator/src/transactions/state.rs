@@ -181,8 +181,11 @@ pub(super) fn is_legal(before: Option<&State>, next: Option<&State>) -> bool {
         (Status::Prepare(decided), Status::Complete(commit)) => {
             decided == commit && keeps_start && next.producer == before.successor()
         }
-        // The retry of an EndTxn gets the producer id that a timeout could not allocate.
-        (Status::Complete(decided), Status::Complete(commit)) => decided == commit && is_replaced,
+        // The retry of an EndTxn gets the producer id that a timeout could not allocate. Without
+        // a new epoch, it repeats the record.
+        (Status::Complete(decided), Status::Complete(commit)) => {
+            decided == commit && (is_replaced || (is_same && keeps_start))
+        }
         _ => false,
     };
     is_allowed

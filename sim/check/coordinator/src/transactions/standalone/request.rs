@@ -62,6 +62,14 @@ impl OpenRequest {
                 (pair(producer), commit, bumps_epoch)
                     == (before.producer, decided, next.bumps_epoch)
             }
+            (
+                &Write::End {
+                    producer,
+                    commit,
+                    bumps_epoch: false,
+                },
+                Status::Complete(_),
+            ) => (pair(producer), Status::Complete(commit)) == (before.producer, before.status),
             (Write::End { producer, .. }, Status::Complete(_)) => before.follows(pair(*producer)),
             (Write::Add { .. } | Write::End { .. }, _) => false,
         }
@@ -74,7 +82,24 @@ impl OpenRequest {
             Ok(Reply::Producer(producer)) => pair(*producer),
             _ => (-1, -1),
         };
-        states.iter().any(|&state| match &self.request {
+        // These requests do not say which transaction they mean, and a deposed coordinator has an
+        // earlier one. So only a record that is written for the request explains its success.
+        let needs_record = response.is_ok()
+            && matches!(
+                self.request,
+                Request::Write(
+                    _,
+                    Write::Add {
+                        bumps_epoch: false,
+                        ..
+                    } | Write::End {
+                        bumps_epoch: false,
+                        ..
+                    }
+                )
+            );
+        let mut candidates = states.iter().skip(usize::from(needs_record));
+        candidates.any(|&state| match &self.request {
             request if error == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
                 let needs_id = state.is_none_or(|state| state.producer.1 >= LAST_EPOCH);
                 needs_id && request.may_need_producer_id() && self.spare.is_none()
