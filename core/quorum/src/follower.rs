@@ -497,9 +497,7 @@ impl Quorum {
         following.verified_until = verified_until;
         self.role.on_leader_contact(cx);
         self.reports.clear();
-        // This log may now grow beyond the end that an unsent pre-vote reports.
-        self.peers
-            .withdraw(|sent| matches!(sent, SentRequest::Vote { .. }));
+        self.withdraw_vote_requests();
         self.leader_loss.clear();
         Some(partition)
     }

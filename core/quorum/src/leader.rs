@@ -102,6 +102,7 @@ impl Quorum {
         );
         self.state.lead(me);
         self.reports.clear();
+        self.withdraw_vote_requests();
         self.reports.end_restart_wait();
         self.become_role(Role::Leader(Leading {
             opened: false,

@@ -773,6 +773,12 @@ impl Quorum {
         self.take_replies(cx, store);
     }
 
+    /// Call before the log grows: a survey takes the end in a Vote request for its sender's current one.
+    pub(super) fn withdraw_vote_requests(&mut self) {
+        self.peers
+            .withdraw(|sent| matches!(sent, SentRequest::Vote { .. }));
+    }
+
     /// True while `quorum-state` is being written. Responses to other voters must wait for that.
     #[must_use]
     pub fn is_saving(&self) -> bool {

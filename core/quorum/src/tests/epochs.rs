@@ -74,24 +74,37 @@ fn the_only_voter_reports_that_it_has_no_epoch_left() {
     );
 }
 
+fn unsent_votes(world: &mut World) -> usize {
+    let mut count = 0;
+    world.quorum.peers.withdraw(|sent| {
+        count += usize::from(matches!(sent, SentRequest::Vote { .. }));
+        false
+    });
+    count
+}
+
+#[test]
+fn the_winner_of_an_election_withdraws_its_unsent_vote_requests() {
+    let mut world = voter();
+    world.with(|quorum, cx, store| quorum.start_election(cx, store, false));
+    while let Some(write) = world.store.replaced.pop() {
+        world.with(|quorum, cx, store| quorum.on_saved(cx, store, write));
+    }
+    assert_eq!(unsent_votes(&mut world), 2);
+    world.with(|quorum, cx, store| quorum.lead(cx, store, vec![NodeId(1), NodeId(2)]));
+    assert_eq!(unsent_votes(&mut world), 0);
+}
+
 #[test]
 fn a_vote_withdraws_the_unsent_pre_votes_of_earlier_epochs() {
-    let unsent = |world: &mut World| {
-        let mut count = 0;
-        world.quorum.peers.withdraw(|_| {
-            count += 1;
-            false
-        });
-        count
-    };
     let mut world = voter();
     world.with(|quorum, cx, store| quorum.start_election(cx, store, true));
-    assert_eq!(unsent(&mut world), 2);
+    assert_eq!(unsent_votes(&mut world), 2);
     assert_eq!(vote(&mut world, 3), ErrorCode::NONE);
     while let Some(write) = world.store.replaced.pop() {
         world.with(|quorum, cx, store| quorum.on_saved(cx, store, write));
     }
-    assert_eq!(unsent(&mut world), 0);
+    assert_eq!(unsent_votes(&mut world), 0);
 }
 
 #[test]
