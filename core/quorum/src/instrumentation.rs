@@ -46,6 +46,7 @@ trialog_base::mutants! {
     KeepOutdatedVoteCopy = 590,
     SendOutdatedVoteRequest = 591,
     EndSurveyAtTruncation = 592,
+    ReuseEpochOfUnlistedVoter = 593,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

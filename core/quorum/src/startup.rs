@@ -15,7 +15,7 @@ use super::{
 };
 use crate::instrumentation::Mutant;
 
-/// The only voter of a dynamic quorum skips so many epochs if it has lost the record of its votes.
+/// A voter of a dynamic quorum skips so many epochs if it has lost the record of its votes.
 ///
 /// Suppose that the voters are A and B, and B removes itself in epoch 10. A elects B in epoch 11,
 /// fetches the removal, and forgets its vote. Its log ends in epoch 10, but observers may have
@@ -255,6 +255,24 @@ impl Quorum {
             LeaderEpoch(known.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
         } else {
             known
+        }
+    }
+
+    /// The last epoch in which this node may have elected a voter that its survey did not know of.
+    pub(super) fn last_unsurveyed_epoch<L: MetadataLog>(
+        &self,
+        cx: &mut Cx,
+        store: &L,
+    ) -> LeaderEpoch {
+        let end = (self.last_written_epoch(store), self.log.end());
+        match self.state.surveyed_log_epoch(end) {
+            Some(epoch)
+                if self.kraft_version() > 0
+                    && !cx.mutants.has(Mutant::ReuseEpochOfUnlistedVoter) =>
+            {
+                LeaderEpoch(epoch.0.saturating_add(FORGOTTEN_EPOCHS_MAX))
+            }
+            _ => LeaderEpoch::NONE,
         }
     }
 

@@ -156,7 +156,8 @@ impl Quorum {
             return self.unattached(cx);
         }
         if !pre {
-            let next = match next_epoch(self.last_possible_epoch(cx, self.state.epoch())) {
+            let last = self.last_possible_epoch(cx, self.state.epoch());
+            let next = match next_epoch(last.max(self.last_unsurveyed_epoch(cx, store))) {
                 Ok(next) => next,
                 Err(message) => {
                     if !std::mem::replace(&mut self.warned, true) {
@@ -492,6 +493,16 @@ impl Quorum {
         self.unattached(cx);
     }
 
+    /// Returns whether this node may have forgotten a vote in its epoch. It then moves on to the last
+    /// such epoch, and the candidate follows.
+    fn skip_unsurveyed_epochs<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) -> bool {
+        let (current, last) = (self.state.epoch(), self.last_unsurveyed_epoch(cx, store));
+        if current < last && last < EPOCH_LIMIT {
+            self.enter_epoch(cx, store, last);
+        }
+        current <= last
+    }
+
     /// Handles a Vote request.
     pub fn on_vote<L: MetadataLog>(
         &mut self,
@@ -532,7 +543,8 @@ impl Quorum {
                 Offset(requested.last_offset),
             );
             self.on_voter_report(cx, store, candidate, end);
-            vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote);
+            vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote)
+                && (requested.pre_vote || !self.skip_unsurveyed_epochs(cx, store));
             decision!(
                 cx.out,
                 Subject::Quorum,

@@ -36,6 +36,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::forget_vote, 1, 4),
     (World::replace_disk, 2, 4),
     (World::miss_removals, 2, 3),
+    (World::forget_vote_for_unlisted, 4, 2),
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
 ];
@@ -358,6 +359,40 @@ impl World {
             world.quorum(node).is_some_and(Quorum::is_alone) && log.synced() == log.end()
         })?;
         self.forget_vote(node)
+    }
+
+    /// `node` misses the addition of a third voter, elects it, and forgets that vote.
+    fn forget_vote_for_unlisted(&mut self, node: usize) -> Checked {
+        let Some(leader) = self.any_leader().filter(|leader| *leader != node) else {
+            return Ok(());
+        };
+        let voters = self.quorum(leader).expect("a leader runs").voters();
+        let added = (0..self.setup.controllers).find(|other| !voters.contains_id(node_id(*other)));
+        let is_possible =
+            voters.len() == 2 && voters.contains_id(node_id(node)) && !self.has_lost_files;
+        let Some(added) = added.filter(|_| is_possible) else {
+            return Ok(());
+        };
+        self.runtime.note(format_args!(
+            "node {} misses the addition of voter {}",
+            node_id(node),
+            node_id(added)
+        ));
+        let until = self.runtime.now() + 3 * FETCH_TIMEOUT;
+        self.block(node, [leader], until);
+        self.change_voters(added)?;
+        self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
+        self.block(leader, 0..self.nodes.len(), until);
+        if self.run_until(2 * FETCH_TIMEOUT, |world| {
+            world.leaders().any(|(other, _)| other == added)
+        })? {
+            self.block(added, 0..self.nodes.len(), self.runtime.now() + FAULT_MAX);
+            self.forget_vote(node)?;
+            self.run_until(FAULT_MAX, |world| {
+                world.leaders().any(|(other, _)| other == leader)
+            })?;
+        }
+        Ok(())
     }
 
     fn remove_voters(&mut self, leader: usize, voters: Vec<ReplicaKey>) -> Checked {

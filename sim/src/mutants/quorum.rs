@@ -166,6 +166,9 @@ bank! {
     EndSurveyAtTruncation: on quorum [Progress]
         missed "about one seed in 10,000 also needs that voter before it fetches; a unit test covers it",
 
+    /// After its survey, a voter votes again in the epoch of a new voter that its own log does not list.
+    ReuseEpochOfUnlistedVoter: on quorum [Fencing],
+
     /// A removed voter never reports its log to a voter that has lost its votes and missed the removal.
     HideLogOfRemovedVoter: on quorum [Progress],
 

@@ -19,12 +19,16 @@
 //!   logs. A log that reaches the greatest end then has it too, by Raft's leader completeness.
 //!
 //! No fewer reports are enough: the missing voter could be C, or have the last replica of a committed record.
+//!
+//! In a dynamic quorum, C may be a new voter that this node's log does not list, so the survey misses it. The node therefore also skips
+//! the 1,000 epochs after that of the greatest log. It does so only when it would stand or vote, so that it disturbs no leader,
+//! and only until its own log is greater.
 
 use bytes::Bytes;
 use trialog_base::event::{Event, Level};
 use trialog_base::io::Cx;
 use trialog_log::ReadId;
-use trialog_wire::ids::{LogId, NodeId, Offset};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset};
 
 use super::StateWriter;
 use crate::instrumentation::Mutant;
@@ -173,6 +177,13 @@ impl StateWriter {
         self.lacks_state
             && membership.is_controller()
             && (self.had_records || log.end() > Offset(0))
+    }
+
+    /// The last epoch of the greatest log that a survey has found, unless this node's `end` is beyond it.
+    pub fn surveyed_log_epoch(&self, end: LogEnd) -> Option<LeaderEpoch> {
+        self.min_log_end
+            .filter(|greatest| end <= *greatest)
+            .map(|(epoch, _)| epoch)
     }
 
     /// Could a log that ends at `end` lack committed records, according to the survey?
