@@ -99,6 +99,7 @@ trialog_base::mutants! {
     RejectKnownProducerAtLimit = 305,
     ForgetVerifierWakeup = 308,
     AwaitMoveFromStalledDirectory = 356,
+    ApplyLateDirectoryReport = 635,
     AcknowledgeUncommittedMarker = 338,
     IgnoreTransactionalMember = 339,
     DropInternalTopicConfigs = 466,

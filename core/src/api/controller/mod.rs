@@ -2,6 +2,7 @@
 
 pub mod auto_creation;
 pub mod commits;
+pub mod directory_reports;
 pub mod envelope;
 pub mod forward;
 pub mod heartbeat;

@@ -412,11 +412,21 @@ impl Cluster {
 
     pub(super) fn send_to<R: Request>(
         &mut self,
-        (at, listener): (usize, ListenerId),
+        target: (usize, ListenerId),
         version: i16,
         request: &R,
     ) -> ConnId {
         let conn = self.conn();
+        self.send_on(conn, target, version, request)
+    }
+
+    pub(super) fn send_on<R: Request>(
+        &mut self,
+        conn: ConnId,
+        (at, listener): (usize, ListenerId),
+        version: i16,
+        request: &R,
+    ) -> ConnId {
         self.responses.insert((at, conn), VecDeque::new());
         self.step(
             at,
