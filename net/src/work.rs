@@ -112,6 +112,7 @@ impl Work {
             }
             let kind = match job {
                 Job::Scan { .. }
+                | Job::ScanEach(_)
                 | Job::FindTimestamp { .. }
                 | Job::Unpack { .. }
                 | Job::ListBatches(_)
@@ -200,6 +201,7 @@ fn cost(job: &Job) -> usize {
         }
         // Only checksums. The block of a cold read fits the budget, so it crosses threads once.
         Job::Scan { block } => block.len() / 4,
+        Job::ScanEach(blocks) => blocks.iter().map(|block| block.len() / 4).sum(),
         Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
         // Only headers, and a bounded number of them.
         Job::ListBatches(parts) => parts.len() / 64,

@@ -50,7 +50,14 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["pending", "keyring"],
             // An Effect carries Events, so `io` is above `event`.
             &["io"],
-            &["decision", "event", "indexed_map", "murmur", "object"],
+            &[
+                "decision",
+                "event",
+                "indexed_map",
+                "log_set",
+                "murmur",
+                "object",
+            ],
             &["work", "acl", "instrumentation"],
             &[
                 "time",

@@ -110,6 +110,20 @@ impl BlockCache {
         Some(records)
     }
 
+    /// As [`BlockCache::read`], and adds the cached segments that follow. See [`Read::rest`].
+    pub fn read_segments(&self, log: LogId, read: Read) -> Option<Records> {
+        let mut records = self.read(log, read)?;
+        while let Some(rest) = read.rest(&records)
+            && self
+                .block_of(log, rest.from)
+                .is_some_and(|block| block.position == 0)
+            && let Some(more) = self.read(log, rest).filter(|more| !more.parts.is_empty())
+        {
+            records.extend(more);
+        }
+        Some(records)
+    }
+
     /// Moves the start of a read past the cached batches that it [skips](Read::skips_empty).
     pub fn skip_empty(&self, log: LogId, mut read: Read) -> Read {
         while read.skips_empty

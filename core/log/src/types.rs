@@ -189,11 +189,31 @@ pub struct Read {
     pub component: Component,
 }
 
+/// The most segments that one read takes a slice from.
+const SEGMENTS_PER_READ: usize = 32;
+
 impl Read {
     /// The read that a sequential reader makes after this one has returned `records`.
     pub(super) fn after(self, records: &Records) -> Option<Read> {
         let from = records.next;
         (!records.parts.is_empty() && from < self.below).then_some(Read { from, ..self })
+    }
+
+    /// The read that adds the next segment to `records`, if they leave space.
+    ///
+    /// A follower's fetch has one, because each of its round trips costs a flush. So does a read
+    /// ahead. A consumer's fetch needs the aborted transactions of its first segment, which the
+    /// cleaner may drop meanwhile.
+    pub(super) fn rest(self, records: &Records) -> Option<Read> {
+        let may_span = self.component == Component::Api && !self.skips_empty;
+        let max_bytes = (self.max_bytes as usize).saturating_sub(records.parts.len()) as u32;
+        let rest = Read {
+            max_bytes,
+            at_least_one: false,
+            ..self.after(records)?
+        };
+        (may_span && max_bytes > 0 && records.parts.slices().len() < SEGMENTS_PER_READ)
+            .then_some(rest)
     }
 
     /// Whether a result of `taken` bytes may grow by a batch of `len` bytes whose last offset is `last`.
@@ -220,6 +240,14 @@ impl Records {
             parts: Parts::new(),
             first: from,
             next: from,
+        }
+    }
+
+    /// Adds the batches that follow these.
+    pub(super) fn extend(&mut self, more: Records) {
+        if !more.parts.is_empty() {
+            self.parts.append(more.parts);
+            self.next = more.next;
         }
     }
 }
@@ -341,6 +369,8 @@ pub enum LogEvent {
     AllOpened,
     /// A log went offline, with this message.
     Offline(LogId, String),
+    /// A journal round has begun to write the batches below this offset, so followers may read them.
+    Journaled(LogId, Offset),
     /// Everything below this offset survives a killed process.
     Written(LogId, Offset),
     /// Everything below this offset is durable or, with relaxed flushing, written.

@@ -23,11 +23,11 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{Event, Flow, Level};
 use trialog_base::indexed_map::IndexedMap;
-use trialog_base::io::{Component, Cx, Effect, Token, Wake};
+use trialog_base::io::{Component, Cx, Token, Wake};
 use trialog_base::peer::{Peers, Reply, SetupTimeout};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_base::work::{Job, JobResult};
+use trialog_base::work::{JobResult, Scanned};
 use trialog_log::{LogStore, LogView, RestorePoint};
 use trialog_metadata::Image;
 use trialog_wire::fetch_request::ReplicaState;
@@ -239,7 +239,7 @@ impl Followers {
             self.backoffs.remove(&(until, log));
         }
         if let Some(fetcher) = self.fetchers.get_mut(&replica.fetcher) {
-            fetcher.busy.remove(&log);
+            fetcher.busy.remove(log);
             fetcher.changed.insert(log);
         }
     }
@@ -346,13 +346,12 @@ impl Followers {
             }
             self.truncate_gaps(cx, store, partitions, id);
             self.await_syncs(cx, store, id);
-            let changed = self.fetchers.get(&id);
-            for log in changed.into_iter().flat_map(|fetcher| &fetcher.changed) {
+            for log in self.fetchers[&id].changed.iter() {
                 let ready = self
                     .replicas
-                    .get(log)
+                    .get(&log)
                     .filter(|replica| replica.phase == Phase::Ready);
-                if let Some((replica, partition)) = ready.zip(partitions.of(*log)) {
+                if let Some((replica, partition)) = ready.zip(partitions.of(log)) {
                     follow_start(cx, store, partition, replica.leader_start);
                 }
             }
@@ -379,15 +378,14 @@ impl Followers {
 
     /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
     fn await_syncs(&mut self, cx: &mut Cx, store: &LogStore, id: FetcherId) {
-        let changed = self.fetchers.get(&id).map(|fetcher| &fetcher.changed);
         let is_ready = |log: &LogId| {
             let replica = self.replicas.get(log);
             replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
         };
         let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.acknowledged < v.end);
-        let behind = changed.into_iter().flatten();
+        let behind = self.fetchers[&id].changed.iter();
         let behind = behind.filter(|log| is_ready(log) && is_behind(log));
-        for log in behind.copied().collect::<Vec<LogId>>() {
+        for log in behind.collect::<Vec<LogId>>() {
             if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
                 continue;
             }
@@ -410,7 +408,7 @@ impl Followers {
             fetcher.changed.extend(fetcher.partitions.keys().copied());
         }
         let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
-        for log in std::mem::take(&mut fetcher.changed) {
+        for log in std::mem::take(&mut fetcher.changed).iter() {
             let replica = self
                 .replicas
                 .get(&log)
@@ -517,6 +515,7 @@ impl Followers {
                 });
                 let is_lost = response.is_none();
                 self.on_fetch_response(cx, store, partitions, reply.from, response, moved);
+                self.checks.submit(cx);
                 self.settle_grants(reply.from, has_records, is_lost);
             }
             InFlight::ListOffsets(log, epoch, bound) => {
@@ -682,15 +681,13 @@ impl Followers {
         if block.is_empty() {
             return;
         }
-        let (epoch, block) = (replica.epoch, block.to_bytes());
-        let token = self.checks.wait(Check {
+        let check = Check {
             log,
-            epoch,
-            block: block.clone(),
+            epoch: replica.epoch,
+            block: block.to_bytes(),
             high_watermark: Offset(data.high_watermark),
-        });
-        let job = Job::Scan { block };
-        cx.out.push(Effect::Work { token, job });
+        };
+        self.checks.add(cx, check);
         self.set_phase(cx, log, Phase::Writing);
     }
 
@@ -704,17 +701,27 @@ impl Followers {
         result: JobResult,
     ) {
         cx.wake(Trigger::Follow);
-        let Some(check) = self.checks.complete(token, cx.mutants) else {
-            return;
-        };
+        let checks = self.checks.complete(token, cx.mutants);
+        if let JobResult::ScannedEach(scans) = result {
+            for (check, scanned) in checks.iter().zip(&scans) {
+                self.append_checked(cx, store, partitions, check, scanned);
+            }
+        }
+    }
+
+    fn append_checked(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        check: &Check,
+        scanned: &Scanned,
+    ) {
         let log = check.log;
         let Some(replica) = self.replicas.get(&log).copied() else {
             return;
         };
-        let JobResult::Scanned(scanned) = result else {
-            return;
-        };
-        if let Some(base) = begins_within(store, log, &scanned)
+        if let Some(base) = begins_within(store, log, scanned)
             && replica.epoch == check.epoch
             && let Some(partition) = partitions.of_mut(log)
         {
@@ -732,10 +739,10 @@ impl Followers {
             .iter()
             .filter(|_| replica.epoch == check.epoch);
         for batch in batches {
-            if awaits_gap(cx, store, &check, batch) {
+            if awaits_gap(cx, store, check, batch) {
                 return self.back_off(cx, log, RETRY_BACKOFF);
             }
-            if let Err(why) = append(cx, store, &check, batch) {
+            if let Err(why) = append(cx, store, check, batch) {
                 rejection = Some(why);
                 break;
             }

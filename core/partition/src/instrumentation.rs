@@ -57,6 +57,7 @@ trialog_base::mutants! {
     LeadWhileBlocked = 504,
     ServeWithoutAborted = 510,
     KeepStartOfTruncatedLog = 511,
+    ReplicateUnjournaled = 633,
 }
 
 trialog_base::marks! {

@@ -91,6 +91,8 @@ pub struct Partition {
     in_sync: InSync,
     /// The first offset of the current leader epoch.
     epoch_start: Offset,
+    /// The followers have been woken for the records below this offset.
+    replicable: Offset,
     written: Offset,
     acknowledged: Offset,
     /// The log start offset that survives power loss.
@@ -129,6 +131,7 @@ impl Partition {
             leader_high_watermark: Offset(0),
             in_sync: InSync::default(),
             epoch_start: Offset(0),
+            replicable: Offset(0),
             written: Offset(0),
             acknowledged: Offset(0),
             durable_start: Offset(0),
@@ -186,6 +189,7 @@ impl Partition {
     ) {
         self.open = true;
         self.in_sync.begin_epoch(now);
+        self.replicable = acknowledged;
         self.written = acknowledged;
         self.acknowledged = acknowledged;
         self.epoch_start = end;
@@ -255,7 +259,7 @@ impl Partition {
         self.epoch_start
     }
 
-    /// The log survives a process crash up to this offset. Followers read below it.
+    /// The log survives a process crash up to this offset.
     #[must_use]
     pub fn written(&self) -> Offset {
         self.written
@@ -348,6 +352,19 @@ impl Partition {
         (self.min_insync_replicas as usize).min(self.assignment.replicas.len())
     }
 
+    /// Whether this node leads the partition, and other replicas fetch from it.
+    #[must_use]
+    pub fn has_followers(&self) -> bool {
+        self.assignment.replicas.len() > 1 && self.leads()
+    }
+
+    /// Followers may read up to `end`. Returns whether that is further than before.
+    pub fn on_replicable(&mut self, end: Offset) -> bool {
+        let is_further = end > self.replicable;
+        self.replicable = self.replicable.max(end);
+        is_further
+    }
+
     /// The log is written up to `end`. Returns the waiters that this releases.
     pub fn on_written(&mut self, end: Offset) -> Vec<(Watch, Waiter)> {
         self.written = self.written.max(end);
@@ -430,7 +447,9 @@ impl Partition {
     /// The truncation has finished: the log starts at `start` and ends at `end`.
     pub fn truncated(&mut self, start: Offset, end: Offset) {
         self.truncating = false;
-        (self.written, self.acknowledged) = (end, end);
+        self.replicable = end;
+        self.written = end;
+        self.acknowledged = end;
         self.epoch_start = end;
         self.leader_high_watermark = self.leader_high_watermark.min(end);
         self.high_watermark = self.high_watermark.min(end).max(start);

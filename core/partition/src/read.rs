@@ -1,4 +1,8 @@
-//! The only read path of a partition. Clients and coordinators read committed records by the same rules; followers read all written records.
+//! The only read path of a partition. Clients and coordinators read committed records by the same rules.
+//!
+//! Followers also read the batches that the leader's journal is still writing, so that all replicas
+//! flush at the same time. A crash of the leader can lose such a batch. That is safe: the high
+//! watermark waits for the leader's flush, and a restarted broker leads only in a new epoch.
 
 use trialog_base::io::{Component, Cx};
 use trialog_log::{LogStore, Read, ReadOutcome, Records};
@@ -11,7 +15,7 @@ use crate::instrumentation::Mutant;
 /// The upper bound of a read. Kafka's `FetchIsolation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All written records, committed or not. For followers.
+    /// All records that no rollback can remove, committed or not. For followers.
     LogEnd,
     /// Committed records.
     HighWatermark,
@@ -86,7 +90,10 @@ pub fn read(
     let rule = Mutant::ServeAboveHighWatermark;
     let last_stable_offset = store.last_stable_offset(log, committed);
     let below = match request.isolation {
-        Isolation::LogEnd => written,
+        Isolation::LogEnd => {
+            cx.mutants
+                .instead(Mutant::ReplicateUnjournaled, view.replicable, || view.end)
+        }
         Isolation::HighWatermark => cx.mutants.instead(rule, committed, || written),
         Isolation::LastStableOffset => {
             let inclusive = || last_stable_offset.next().min(committed);

@@ -17,7 +17,7 @@ pub enum Watch {
     Deleted(Offset),
     /// This node's log has acknowledged the records below this offset.
     Acknowledged(Offset),
-    /// Every write. Followers read up to the written offset.
+    /// Every batch that followers may read.
     Writes,
     /// Every move of the high watermark. Consumers read up to it.
     Commits,

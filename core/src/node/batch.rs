@@ -5,6 +5,7 @@
 
 use trialog_base::io::{Cx, Input};
 use trialog_base::trigger::Trigger;
+use trialog_partition::Partition;
 
 use super::Node;
 
@@ -49,9 +50,24 @@ impl Node {
             self.run_tasks(cx);
         }
         // All appends of the batch share a journal round.
-        if !self.batch.is_open && self.phase != super::Phase::Halted {
-            self.store.submit(cx);
+        if !self.batch.is_open && self.start_rounds(cx) {
+            self.run_short_tasks(cx);
+            self.start_rounds(cx);
         }
+    }
+
+    /// Starts the journal and sync rounds that are due. Returns whether followers can now read more.
+    fn start_rounds(&mut self, cx: &mut Cx) -> bool {
+        if self.phase == super::Phase::Halted {
+            return false;
+        }
+        self.store.submit(cx);
+        let has_followers = |log| {
+            self.partitions
+                .of(log)
+                .is_some_and(Partition::has_followers)
+        };
+        self.store.report_journaled(has_followers)
     }
 
     fn may_defer(&self, input: &Input) -> bool {

@@ -68,6 +68,7 @@ impl Node {
                 self.compare_logs();
             }
             LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
+            LogEvent::Journaled(log, end) => self.on_replicable(cx, log, end),
             LogEvent::Written(log, end) => self.on_written(cx, log, end),
             LogEvent::Acknowledged(log, end) => {
                 self.on_acknowledged(cx, log, end);
@@ -171,7 +172,8 @@ impl Node {
 fn changes_storage(event: &LogEvent) -> bool {
     !matches!(
         event,
-        LogEvent::Written(..)
+        LogEvent::Journaled(..)
+            | LogEvent::Written(..)
             | LogEvent::Acknowledged(..)
             | LogEvent::ReadDone(..)
             | LogEvent::LookupDone(..)

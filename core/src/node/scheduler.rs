@@ -130,7 +130,15 @@ impl Node {
     /// Routes the events of the logs and runs the ready tasks, until nothing is left or the budget is spent.
     pub(super) fn run_tasks(&mut self, cx: &mut Cx) {
         self.scheduler.has_run = 0;
-        let mut allowed = !FINAL;
+        self.run_rounds(cx, !FINAL);
+    }
+
+    /// As [`Node::run_tasks`], for a step that may have had its chunk of long work.
+    pub(super) fn run_short_tasks(&mut self, cx: &mut Cx) {
+        self.run_rounds(cx, !FINAL & !CHUNKED);
+    }
+
+    fn run_rounds(&mut self, cx: &mut Cx, mut allowed: TaskSet) {
         for _ in 0..ROUNDS {
             self.route_log_events(cx);
             self.run_round(cx, &mut allowed);

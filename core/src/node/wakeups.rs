@@ -67,9 +67,20 @@ impl Node {
             return;
         };
         let written = partition.on_written(end);
+        self.wake_all(cx, log, written);
+        self.on_replicable(cx, log, end);
+    }
+
+    /// Followers may read a log up to `end`.
+    pub(super) fn on_replicable(&mut self, cx: &mut Cx, log: LogId, end: Offset) {
+        let Some(partition) = self.partitions.of_mut(log) else {
+            return;
+        };
+        if !partition.on_replicable(end) {
+            return;
+        }
         let fetches = partition.watchers.requests(Watch::Writes);
         let has_sessions = partition.watchers.sessions(Watch::Writes).next().is_some();
-        self.wake_all(cx, log, written);
         for id in fetches {
             self.wake(cx, log, Watch::Writes, Waiter::Request(id));
         }

@@ -16,6 +16,9 @@ use super::message::{Control, Message};
 
 /// `IOV_MAX`.
 const SLICES_MAX: usize = 1024;
+/// The kernel copies a write on this thread, which other connections and the state machine may share.
+/// So a larger response is sent in parts, and the task yields between them.
+const WRITE_BYTES_MAX: usize = 256 << 10;
 /// How long a write to a closing connection may make no progress.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,6 +52,9 @@ pub(super) async fn run(
                 }
                 Err(_) => return CloseReason::Failed,
             }
+            if !slices.is_empty() {
+                tokio::task::yield_now().await;
+            }
         }
     }
     CloseReason::CoreClosed
@@ -69,10 +75,15 @@ async fn write_some(
     to: &mut (impl AsyncWrite + Unpin),
     slices: &mut VecDeque<Bytes>,
 ) -> io::Result<u64> {
+    let mut space = WRITE_BYTES_MAX;
     let gathered: Vec<IoSlice<'_>> = slices
         .iter()
         .take(SLICES_MAX)
-        .map(|slice| IoSlice::new(slice))
+        .map_while(|slice| {
+            let part = (space > 0).then(|| &slice[..slice.len().min(space)])?;
+            space -= part.len();
+            Some(IoSlice::new(part))
+        })
         .collect();
     let written = to.write_vectored(&gathered).await?;
     to.flush().await?;

@@ -528,6 +528,7 @@ enums! {
         5 => Cleaned { 0: result }
         6 => Listed { 0: spans }
         7 => DeadLetters { 0: result }
+        8 => ScannedEach { 0: scans }
     }
     RecordsFaultKind {
         0 => Corrupt {}

@@ -88,6 +88,7 @@ outlines! {
     30 => WriteSynced { token, file, at, len, digest }
     31 => ListBatches { token, len }
     32 => DeadLetters { token, len, letters_digest }
+    33 => ScanEach { token, blocks, len }
     40 => Sasl { conn, role_digest, len }
     41 => Object { token, key_digest, operation_digest, len }
 }
@@ -159,6 +160,11 @@ fn of_job(token: u64, job: &Job) -> Kind {
         Job::Scan { block } => Kind::Scan {
             token,
             len: block.len() as u64,
+        },
+        Job::ScanEach(blocks) => Kind::ScanEach {
+            token,
+            blocks: blocks.len() as u64,
+            len: blocks.iter().map(|block| block.len() as u64).sum(),
         },
         Job::Unpack { block } => Kind::Unpack {
             token,

@@ -9,7 +9,7 @@ use trialog_core::io::{
     Token,
 };
 use trialog_core::wire::batch::{BatchHeader, HEADER_LEN};
-use trialog_core::work::JobResult;
+use trialog_core::work::{JobResult, Scanned};
 
 use crate::net::MachineId;
 
@@ -192,15 +192,8 @@ impl RollingHash {
                 self.word(1);
                 self.shown(fault);
             }
-            JobResult::Scanned(scanned) => {
-                self.word(2);
-                for batch in &scanned.batches {
-                    self.word(u64::from(batch.at) << 1 | u64::from(batch.crc_holds));
-                    self.header(&batch.header);
-                    self.shown(&batch.marker);
-                }
-                self.shown(&scanned.rest);
-            }
+            JobResult::Scanned(scanned) => self.scanned(scanned),
+            JobResult::ScannedEach(scans) => scans.iter().for_each(|scanned| self.scanned(scanned)),
             JobResult::Found(found) => {
                 self.word(3);
                 self.shown(found);
@@ -234,6 +227,16 @@ impl RollingHash {
                 self.shown(&cleaned.as_ref().map(|cleaned| cleaned.data.len()));
             }
         }
+    }
+
+    fn scanned(&mut self, scanned: &Scanned) {
+        self.word(2);
+        for batch in &scanned.batches {
+            self.word(u64::from(batch.at) << 1 | u64::from(batch.crc_holds));
+            self.header(&batch.header);
+            self.shown(&batch.marker);
+        }
+        self.shown(&scanned.rest);
     }
 
     fn header(&mut self, header: &BatchHeader) {

@@ -4,6 +4,9 @@ bank! {
     /// A follower fetches again before it has synced. The leader counts the unsynced records, and a power loss removes acknowledged ones.
     CopyBeforeSync: on replication [Lost, Damaged, InconsistentOffset],
 
+    /// Followers read batches that are neither written nor in a journal round. A full disk rolls them back, and others take their offsets.
+    ReplicateUnjournaled: on replication [Lost, InconsistentOffset, Damaged],
+
     /// A follower keeps records that its leader does not have. (KIP-101, KAFKA-7164.) The replica stalls or diverges.
     KeepDivergingCopy: on replication [Progress, Lost, InconsistentOffset],
 

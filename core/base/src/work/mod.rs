@@ -43,6 +43,8 @@ pub enum Job {
         /// Batches from a batch boundary on. The last may be partial.
         block: Bytes,
     },
+    /// As [`Job::Scan`], for the partitions of a fetch response.
+    ScanEach(Vec<Bytes>),
     /// Find a record by its timestamp.
     FindTimestamp {
         /// Complete batches.
@@ -74,6 +76,8 @@ pub enum JobResult {
     Validated(Result<ValidBatch, RecordsFault>),
     /// Of [`Job::Scan`].
     Scanned(Scanned),
+    /// Of [`Job::ScanEach`], in the order of the blocks.
+    ScannedEach(Vec<Scanned>),
     /// Of [`Job::FindTimestamp`]: the record's timestamp and offset, `None` if there is none.
     Found(Result<Option<(i64, Offset)>, RecordsFault>),
     /// Of [`Job::Unpack`].
@@ -324,6 +328,7 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
             JobResult::Validated(validate::validate(records, rules, budget))
         }
         Job::Scan { block } => JobResult::Scanned(scan::scan(block)),
+        Job::ScanEach(blocks) => JobResult::ScannedEach(blocks.iter().map(scan::scan).collect()),
         Job::FindTimestamp {
             block,
             target,

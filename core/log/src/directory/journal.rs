@@ -53,6 +53,7 @@ struct Round {
     target: (u64, u64),
     len: u64,
     started: Instant,
+    is_reported: bool,
 }
 
 impl Journal {
@@ -163,6 +164,7 @@ impl Journal {
             target: (current.salt, current.position),
             len: record.len() as u64,
             started: cx.now.mono,
+            is_reported: false,
         });
         let write = Step::write_synced(current.file, current.position, record);
         io.ops.issue(
@@ -171,6 +173,17 @@ impl Journal {
             write.op,
         );
         true
+    }
+
+    /// The entries of the round in flight, unless an earlier call has returned them.
+    pub fn take_unreported(&mut self) -> &[(LogId, Entry)] {
+        match &mut self.in_flight {
+            Some(round) if !round.is_reported => {
+                round.is_reported = true;
+                &round.entries
+            }
+            _ => &[],
+        }
     }
 
     /// Takes the new batches of the waiting logs, in order of arrival. A log that the journal does
@@ -231,12 +244,16 @@ impl Journal {
     pub(super) fn end_round(
         &mut self,
         cx: &mut Cx<'_>,
-        io: &Io,
+        io: &mut Io,
         is_durable: bool,
     ) -> Vec<(LogId, Entry)> {
         let round = self.in_flight.take().expect("a round is in flight");
         self.ended.0 += 1;
         self.has_torn_record = !is_durable;
+        if round.len >= io.config.journal_bypass_bytes {
+            let duration = cx.now.mono.since(round.started);
+            io.volumes[self.dir].commit_path.on_large_round(duration);
+        }
         if is_durable && let Some(current) = &mut self.files.current {
             invariant!(
                 cx.mutants,

@@ -3,10 +3,11 @@
 //! A batch is written to its segment shortly before the cache needs its memory, together with all later batches of its log. A *cycle* then
 //! syncs the segments, a group of logs at a time, checkpoints the recovery points, and recycles the files that were full when it began.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::log_set::LogSet;
 use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
@@ -28,7 +29,7 @@ pub struct Writeback {
     recent: VecDeque<(LogId, Offset, u64)>,
     recent_bytes: u64,
     /// The logs that have had an entry since the last cycle began.
-    dirty: BTreeSet<LogId>,
+    dirty: LogSet,
     timer: TimerState,
     phase: Phase,
     /// The number of journal files that the cycle frees.
@@ -53,7 +54,7 @@ enum Phase {
     Idle,
     Syncing {
         group: Vec<(LogId, LogEnd)>,
-        remaining: BTreeSet<LogId>,
+        remaining: LogSet,
     },
     /// Waits for the recovery points, which replace the marks in the files.
     Checkpointing,
@@ -120,6 +121,7 @@ impl Writeback {
                     if !sync_logs(cx, io, logs, dir, group, remaining) {
                         return;
                     }
+                    io.volumes[dir].commit_path.on_written_back(cx.now.mono);
                     if self.files == 0 {
                         Phase::Idle
                     } else {
@@ -175,7 +177,7 @@ fn sync_logs(
     logs: &mut Logs,
     dir: usize,
     group: &mut Vec<(LogId, LogEnd)>,
-    remaining: &mut BTreeSet<LogId>,
+    remaining: &mut LogSet,
 ) -> bool {
     loop {
         while let Some((id, end)) = group.last() {

@@ -1,5 +1,6 @@
 //! File operations: issues them, sequences them in plans, and remembers who waits for each. It knows nothing about the contents of a log.
 
+mod commit_path;
 mod file_reads;
 pub mod files;
 mod hold;

@@ -15,6 +15,8 @@ pub enum Timer {
     /// `producer.id.expiration.check.interval.ms` has passed.
     Producers,
     Checkpoint,
+    /// The check for idle logs continues with this one.
+    IdleLogs(LogId),
     /// `log.cleaner.backoff.ms` has passed.
     Cleaner,
     /// A throttled cleaning pass may continue.
@@ -83,7 +85,7 @@ impl Schedule {
         let (deadline, timer) = self.timers.first()?;
         let wake = match timer {
             Timer::Flush(_) | Timer::Writeback(_) => Wake::SyncRound,
-            Timer::Checkpoint => Wake::Checkpoint,
+            Timer::Checkpoint | Timer::IdleLogs(_) => Wake::Checkpoint,
             Timer::Retention
             | Timer::Producers
             | Timer::Cleaner

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_wire::ids::{FileId, LogId};
 
+use super::commit_path::CommitPath;
 use super::step::Folder;
 use super::waiter::Lane;
 use crate::format::journal::LogEnd;
@@ -18,6 +19,7 @@ pub struct Volume {
     pub failure: Option<String>,
     /// As the driver last reported it.
     pub usage: Option<DiskUsage>,
+    pub commit_path: CommitPath,
     /// Logs whose new batches wait for the next journal round.
     pub journal_queue: VecDeque<LogId>,
     /// Synced offsets that the next journal round records.
@@ -42,6 +44,7 @@ impl Volume {
             path,
             failure: None,
             usage: None,
+            commit_path: CommitPath::default(),
             journal_queue: VecDeque::new(),
             marks: BTreeMap::new(),
             lanes: Default::default(),

@@ -31,6 +31,8 @@ pub struct LogView<'a> {
     pub durable_start: Offset,
     /// One past the last accepted record.
     pub end: Offset,
+    /// One past the last record that a full disk cannot roll back: it is written, or in a journal round.
+    pub replicable: Offset,
     /// One past the last record that survives a killed process.
     pub written: Offset,
     /// One past the last record that may be committed: `durable` or, with relaxed flushing, `written`.

@@ -276,6 +276,21 @@ impl LogStore {
         }
     }
 
+    /// Reports [`LogEvent::Journaled`] for those logs of the new journal rounds that have followers.
+    /// Returns whether there are any.
+    pub fn report_journaled(&mut self, has_followers: impl Fn(LogId) -> bool) -> bool {
+        let mut has_reported = false;
+        for directory in &mut self.dirs {
+            for (id, entry) in directory.journal.take_unreported() {
+                if has_followers(*id) {
+                    self.io.notify(LogEvent::Journaled(*id, entry.log.end));
+                    has_reported = true;
+                }
+            }
+        }
+        has_reported
+    }
+
     /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later
     /// batches are rejected too until this one is retried.
     pub fn note_rejected(&mut self, id: LogId, header: &BatchHeader) {

@@ -4,6 +4,7 @@ mod cleaner;
 mod commands;
 mod completeness;
 mod copier;
+mod idle_check;
 mod move_state;
 mod moves;
 mod opener;

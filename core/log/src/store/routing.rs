@@ -212,6 +212,7 @@ impl LogStore {
             Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
+            Timer::IdleLogs(from) => super::idle_check::resume(cx, io, logs, from),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {

@@ -183,3 +183,43 @@ fn a_read_ends_before_a_write_in_flight() {
     assert_eq!(world.values(id).len(), 2);
     assert_eq!(world.disk.bytes_read, records.len());
 }
+
+#[test]
+fn a_follower_gets_many_small_segments_in_one_read() {
+    let mut world = world_with(3, 200);
+    world.stop();
+    world.start();
+    let id = world.find("t");
+    let view = world.store.view(id).expect("there");
+    let size = view.size_bytes() as usize;
+    assert!(view.segments > 5);
+    let from_disk = world.read(id, 0).expect("readable");
+    assert_eq!((from_disk.next, from_disk.parts.len()), (Offset(200), size));
+    assert!(world.store.is_in_memory(id, Offset(0)));
+    assert_eq!(world.read(id, 0), Ok(from_disk));
+    let of_consumer = world.read_as(id, 0, true).expect("readable");
+    assert!(of_consumer.parts.len() <= 2000);
+}
+
+#[test]
+fn a_start_after_a_crash_does_not_scan_an_idle_log() {
+    const LARGE: usize = 50_000;
+    let batches_read = |idle_intervals| {
+        let mut world = World::new(3, small());
+        world.start();
+        let id = world.create("t", LogConfig::default());
+        for _ in 0..10 {
+            world.put(id, &batch(&["x".repeat(LARGE)], 1000, None));
+            world.settle();
+        }
+        for _ in 0..idle_intervals {
+            world.sleep(small().checkpoint_interval_ms);
+        }
+        world.disk.bytes_read = 0;
+        let id = world.restart(false);
+        assert_eq!(world.acknowledged(id), 10);
+        world.disk.bytes_read / LARGE
+    };
+    assert_eq!(batches_read(0), 10);
+    assert_eq!(batches_read(2), 1);
+}

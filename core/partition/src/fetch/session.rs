@@ -293,8 +293,18 @@ impl Sessions {
         self.generation += 1;
     }
 
-    /// Takes one partition of a session, as [`Sessions::open`] does with those that are due.
-    pub fn take(&mut self, id: i32, key: &FetchKey) -> Option<FetchPosition> {
+    /// Records the index of each partition in the fetch that begins to wait in session `id`.
+    pub fn set_slots<'a>(&mut self, id: i32, keys: impl Iterator<Item = &'a FetchKey>) {
+        if let Some(session) = self.sessions.get_mut(&id) {
+            for (key, slot) in keys.zip(0..) {
+                session.partitions.set_slot(key, slot);
+            }
+        }
+    }
+
+    /// Takes one partition of a session, as [`Sessions::open`] does with those that are due. Also
+    /// returns its index in the last fetch that waited for it, which may be an earlier one.
+    pub fn take(&mut self, id: i32, key: &FetchKey) -> Option<(FetchPosition, &mut u16)> {
         self.sessions.get_mut(&id)?.partitions.take(key)
     }
 

@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use trialog_base::invariant;
-use trialog_base::io::{Component, Cx, Token};
+use trialog_base::io::{Component, Cx, Effect, Token};
 use trialog_base::mutant::Mutants;
 use trialog_base::pending::Pending;
-use trialog_base::work::{Scanned, ScannedBatch, ValidBatch};
+use trialog_base::work::{Job, Scanned, ScannedBatch, ValidBatch};
 use trialog_log::{Append, LogStore, Origin};
 use trialog_wire::batch::PREFIX_LEN;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
 use crate::instrumentation::{Mark, Mutant};
+
+/// A job takes no further partition at this size, because one step appends all its batches.
+const JOB_BYTES: usize = 256 << 10;
 
 /// Fetched batches whose checksums are being verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +28,11 @@ pub(super) struct Check {
 /// The checks in flight. A check outlives its replica if the broker stops following meanwhile.
 #[derive(Clone, Debug)]
 pub(super) struct Checks {
-    pending: Pending<Check>,
-    /// Their number, indexed by [`LogId`].
+    pending: Pending<Vec<Check>>,
+    /// The checks for the next job, and the bytes of their blocks.
+    next: Vec<Check>,
+    next_bytes: usize,
+    /// The number of checks, indexed by [`LogId`].
     counts: Vec<u32>,
 }
 
@@ -34,21 +40,40 @@ impl Checks {
     pub(super) fn new() -> Checks {
         Checks {
             pending: Pending::new(Component::Follow),
+            next: Vec::new(),
+            next_bytes: 0,
             counts: Vec::new(),
         }
     }
 
-    pub(super) fn wait(&mut self, check: Check) -> Token {
+    /// Call [`Checks::submit`] after the last partition of a response.
+    pub(super) fn add(&mut self, cx: &mut Cx, check: Check) {
         let index = check.log.0 as usize;
         self.counts.resize(self.counts.len().max(index + 1), 0);
         self.counts[index] += 1;
-        self.pending.wait(check)
+        self.next_bytes += check.block.len();
+        self.next.push(check);
+        if self.next_bytes >= JOB_BYTES {
+            self.submit(cx);
+        }
     }
 
-    pub(super) fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Option<Check> {
-        let check = self.pending.complete(token, mutants)?;
-        self.counts[check.log.0 as usize] -= 1;
-        Some(check)
+    pub(super) fn submit(&mut self, cx: &mut Cx) {
+        if self.next.is_empty() {
+            return;
+        }
+        self.next_bytes = 0;
+        let job = Job::ScanEach(self.next.iter().map(|check| check.block.clone()).collect());
+        let token = self.pending.wait(std::mem::take(&mut self.next));
+        cx.out.push(Effect::Work { token, job });
+    }
+
+    pub(super) fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Vec<Check> {
+        let checks = self.pending.complete(token, mutants).unwrap_or_default();
+        for check in &checks {
+            self.counts[check.log.0 as usize] -= 1;
+        }
+        checks
     }
 
     pub(super) fn contains(&self, log: LogId) -> bool {

@@ -1,9 +1,9 @@
 //! One fetcher's session with its leader, and the time of its next fetch. KIP-227.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trialog_base::indexed_map::IndexedMap;
+use trialog_base::log_set::LogSet;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 
@@ -22,9 +22,9 @@ pub struct Fetcher {
     /// The partitions in the fetch session.
     pub partitions: IndexedMap<LogId, SessionPartition>,
     /// Replicas whose entry in the session is outdated.
-    pub changed: BTreeSet<LogId>,
+    pub changed: LogSet,
     /// Replicas that are being written, synced or truncated.
-    pub busy: BTreeSet<LogId>,
+    pub busy: LogSet,
     /// The next fetch waits for the `busy` replicas until this time.
     linger_until: Instant,
     /// No fetch is sent before this time.
@@ -54,7 +54,7 @@ impl Fetcher {
     pub fn note_change(&mut self, now: Instant, log: LogId, is_busy: bool) {
         self.changed.insert(log);
         if !is_busy {
-            self.busy.remove(&log);
+            self.busy.remove(log);
             return;
         }
         if self.busy.is_empty() {
@@ -83,7 +83,7 @@ impl Fetcher {
     pub fn lose_session(&mut self) {
         self.session = (0, 0);
         self.changed
-            .extend(std::mem::take(&mut self.partitions).keys());
+            .extend(std::mem::take(&mut self.partitions).keys().copied());
     }
 }
 

@@ -172,7 +172,7 @@ impl Followers {
                         }
                 })
         };
-        let logs = fetcher.changed.iter().copied().filter(needs_grant);
+        let logs = fetcher.changed.iter().filter(needs_grant);
         for log in logs.collect::<Vec<LogId>>() {
             self.set_phase(cx, log, Phase::Held);
         }

@@ -35,8 +35,8 @@ impl Followers {
         id: FetcherId,
     ) {
         let gaps = self.fetchers[&id].changed.iter().filter_map(|log| {
-            let gap = store.view(*log)?.gap?;
-            (self.replicas.get(log)?.phase == Phase::Ready).then_some((*log, gap))
+            let gap = store.view(log)?.gap?;
+            (self.replicas.get(&log)?.phase == Phase::Ready).then_some((log, gap))
         });
         for (log, gap) in gaps.collect::<Vec<_>>() {
             if let Some(partition) = partitions.of_mut(log) {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use trialog_base::io::Input;
 use trialog_metadata::Partition;
-use trialog_wire::ErrorCode;
-use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use trialog_wire::ids::{ListenerId, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_wire::{AssignReplicasToDirsRequest, ErrorCode};
 
 use super::clients::{bytes, fetch, fetched, produce, produced};
 use super::cluster::Cluster;
@@ -265,5 +266,58 @@ fn a_running_follower_that_registers_again_rejoins_an_idle_partition() {
             partition.is_some_and(|partition| partition.isr.len() == expected)
         });
         assert!(has_isr, "{expected}: {}", cluster.summary());
+    }
+}
+
+#[test]
+fn a_follower_of_apache_kafka_gets_at_most_a_segment() {
+    let (mut cluster, topic) = replicated(&[("log.segment.bytes", "1048576")]);
+    let leader = cluster.led(topic, None, 3);
+    let value: &str = "x".repeat(400_000).leak();
+    for _ in 0..3 {
+        assert_eq!(cluster.write(leader, topic, &[value]), ErrorCode::NONE);
+    }
+    let mut request = fetch(topic, 0);
+    request.max_bytes = i32::MAX;
+    request.topics[0].partitions[0].partition_max_bytes = i32::MAX;
+    for (replica_id, batches) in [(-1, 3), ((leader as i32 + 1) % 3 + 1, 2)] {
+        request.replica_state.replica_id = replica_id;
+        let response = cluster.call(leader, 15, &request);
+        let records = fetched(&response).records.clone().unwrap_or_default();
+        assert_eq!(records.len() / value.len(), batches);
+    }
+}
+
+#[test]
+fn a_directory_report_on_an_older_connection_is_rejected() {
+    let (mut cluster, topic_id) = replicated(&[]);
+    cluster.led(topic_id, None, 3);
+    let at = cluster.leader().expect("a controller");
+    let broker = NodeId(at as i32 + 1);
+    let image = cluster.members[at].node.as_ref().expect("runs").image();
+    let topics = vec![TopicData {
+        topic_id,
+        partitions: vec![PartitionData::default()],
+        ..Default::default()
+    }];
+    let request = AssignReplicasToDirsRequest {
+        broker_id: broker.0,
+        broker_epoch: image.broker_epoch(broker),
+        directories: vec![DirectoryData {
+            id: Uuid::LOST,
+            topics,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let [first, second, third] = [(); 3].map(|()| cluster.conn());
+    for (conn, expected) in [
+        (second, ErrorCode::NONE),
+        (first, ErrorCode::REQUEST_TIMED_OUT),
+        (third, ErrorCode::NONE),
+    ] {
+        cluster.send_on(conn, (at, ListenerId(1)), 0, &request);
+        let response = cluster.receive::<AssignReplicasToDirsRequest>(at, 0, conn);
+        assert_eq!(response.error_code, expected);
     }
 }

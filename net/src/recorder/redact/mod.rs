@@ -211,6 +211,11 @@ impl Redactor {
                     }
                 }
             }
+            JobResult::ScannedEach(scans) => {
+                for batch in scans.iter_mut().flat_map(|scanned| &mut scanned.batches) {
+                    batch.header.crc = 0;
+                }
+            }
             JobResult::Mapped(Ok(mapped)) => mapped.keys = KeyMap::default(),
             JobResult::Cleaned(Ok(cleaned)) => {
                 for header in &mut cleaned.headers {

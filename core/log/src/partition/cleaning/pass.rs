@@ -316,6 +316,7 @@ impl Pass {
             | JobResult::Found(_)
             | JobResult::Unpacked(_)
             | JobResult::Listed(_)
+            | JobResult::ScannedEach(_)
             | JobResult::DeadLetters(_) => {}
         }
         Ok(())

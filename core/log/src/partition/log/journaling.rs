@@ -16,7 +16,9 @@ use crate::instrumentation::{Mark, Mutant};
 impl Log {
     /// Call after each append.
     pub(super) fn request_commit(&mut self, cx: &mut Cx<'_>, io: &mut Io, batch_bytes: usize) {
-        if batch_bytes as u64 >= io.config.journal_bypass_bytes || !self.may_use_journal(cx.mutants)
+        let path = &mut io.volumes[self.dir()].commit_path;
+        path.on_append(cx.now.mono, batch_bytes as u64);
+        if batch_bytes as u64 >= path.bypass_bytes(&io.config) || !self.may_use_journal(cx.mutants)
         {
             self.write_through(cx, io);
         } else if !std::mem::replace(&mut self.awaits_journal, true) {
@@ -82,10 +84,11 @@ impl Log {
         if start <= active.base || start == offsets.end || !self.data.tail.covers(start) {
             return None;
         }
+        let bypass_bytes = io.volumes[self.dir()].commit_path.bypass_bytes(&io.config);
         let (mut len, mut digest) = (0, Digest::default());
         for batch in self.data.tail.iter_from(start) {
             len += batch.parts.len() as u64;
-            if len >= io.config.journal_bypass_bytes || len > capacity {
+            if len >= bypass_bytes || len > capacity {
                 return None;
             }
             digest.add(batch.base, batch.epoch, batch.crc);

@@ -54,7 +54,7 @@ impl Log {
             }
             read = io.blocks.skip_empty(data.id(), read);
             if let Some(records) =
-                (io.blocks.read(data.id(), read)).or_else(|| data.tail.read(read))
+                (io.blocks.read_segments(data.id(), read)).or_else(|| data.tail.read(read))
             {
                 if let Some(next) = read.after(&records) {
                     self.read_ahead(cx, io, next);
@@ -98,6 +98,7 @@ impl Log {
             && !self.parks_reads()
             && (data.offsets.start..data.offsets.end).contains(&next.from)
             && !self.is_in_memory(io, next.from)
+            && !self.reads.is_ahead_at(next.from)
             && let Some(index) = data.segment_at(next.from)
             && io
                 .blocks

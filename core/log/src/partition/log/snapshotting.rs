@@ -15,6 +15,14 @@ impl Log {
         }
     }
 
+    /// Starts a recovery snapshot if the log has not grown since the last call. Returns whether it has
+    /// started one.
+    pub fn snapshot_if_idle(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+        self.may_snapshot(io)
+            && !io.has_failed(self.dir())
+            && self.snapshotter.poll_idle(cx, io, &mut self.data)
+    }
+
     /// Saves the result of a scan, because an idle log has no sync that would.
     pub(super) fn snapshot_after_recovery(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if self.data.recovery_snapshot_len.is_none() {

@@ -272,6 +272,7 @@ impl Log {
             copied_end: self.data.tier.map_or(Offset(0), |tier| tier.copied_end),
             durable_start: self.data.durable_log_start(),
             end: offsets.end,
+            replicable: offsets.written.max(offsets.journaled),
             written: offsets.written,
             acknowledged: offsets.acknowledged,
             durable: offsets.durable,

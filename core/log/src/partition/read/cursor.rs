@@ -59,6 +59,8 @@ pub(super) enum Status {
 pub(super) struct Cursor {
     id: ReadId,
     pub(super) goal: Goal,
+    /// If `goal` is the [rest](Read::rest) of a read: that read, and its records so far.
+    pub(super) collected: Option<(Read, Records)>,
     pub(super) segment: Offset,
     /// The position of the current block.
     pub(super) position: u64,
@@ -88,6 +90,7 @@ impl Cursor {
         Cursor {
             id,
             goal,
+            collected: None,
             segment,
             position: 0,
             requested: 0,
@@ -123,6 +126,9 @@ impl Cursor {
     pub(super) fn unpark(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         if !std::mem::take(&mut self.parked) {
             return Status::Waiting;
+        }
+        if let Some((read, _)) = self.collected.take() {
+            self.goal = Goal::Records(read);
         }
         self.segment = match self.goal {
             Goal::Records(read) if data.is_remote(read.from) => {
@@ -460,6 +466,7 @@ impl Cursor {
             },
             (
                 JobResult::Found(_)
+                | JobResult::ScannedEach(_)
                 | JobResult::Validated(_)
                 | JobResult::Unpacked(_)
                 | JobResult::Listed(_)
@@ -512,10 +519,20 @@ impl Cursor {
             if let Goal::Records(read) = self.goal
                 && last.header.last_offset() >= read.from
             {
-                let records = io.blocks.read(data.id(), read);
-                return Status::Records(
-                    records.ok_or_else(|| ReadError::Damaged("the block was lost".to_owned())),
-                );
+                let Some(records) = io.blocks.read(data.id(), read) else {
+                    return Status::Records(Err(ReadError::Damaged(
+                        "the block was lost".to_owned(),
+                    )));
+                };
+                let size = data
+                    .segment(self.segment)
+                    .map(|segment| u64::from(segment.size));
+                if size == Some(self.position + consumed as u64)
+                    && records.next == last.header.next_offset()
+                {
+                    return self.collect(cx, io, data, records);
+                }
+                return Status::Records(Ok(records));
             }
             if let Some(status) = self.search_tail(cx, io, data, last.header.next_offset()) {
                 return status;
@@ -536,6 +553,41 @@ impl Cursor {
             ScanRest::Nothing => return self.read_block(cx, io, data, next, 0),
         };
         Status::Invalid(next, defect)
+    }
+
+    /// `records` end their segment. Continues in the next one if the read has a [rest](Read::rest).
+    fn collect(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        records: Records,
+    ) -> Status {
+        let records = self.with_collected(records);
+        if let Goal::Records(read) = self.goal
+            && let Some(rest) = read.rest(&records)
+            && self.swap.is_none()
+        {
+            self.collected = Some((read, records));
+            self.goal = Goal::Records(rest);
+            return self.next_segment(cx, io, data);
+        }
+        Status::Records(Ok(records))
+    }
+
+    /// Puts the collected records before `last`, and makes their read the goal again.
+    pub(super) fn with_collected(&mut self, last: Records) -> Records {
+        let Some((read, mut records)) = self.collected.take() else {
+            return last;
+        };
+        self.goal = Goal::Records(read);
+        records.extend(last);
+        records
+    }
+
+    /// Whether it reads ahead from `from`.
+    pub(super) fn is_ahead_at(&self, from: Offset) -> bool {
+        self.is_ahead && matches!(self.goal, Goal::Records(ahead) if ahead.from == from)
     }
 
     /// The CRC does not cover a batch's base offset and leader epoch. This checks them against the index, the segment, the neighbouring

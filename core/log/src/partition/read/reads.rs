@@ -123,14 +123,19 @@ impl Reads {
         id
     }
 
+    pub fn is_ahead_at(&self, from: Offset) -> bool {
+        self.0.values().any(|cursor| cursor.is_ahead_at(from))
+    }
+
     /// Gives `read` the result of a read ahead from the same offset, if one is in progress.
     pub fn join_ahead(&mut self, read: Read) -> Option<ReadId> {
-        let (id, cursor) = self.0.iter_mut().find(|(id, cursor)| {
-            cursor.is_ahead
-                && id.component == read.component
-                && matches!(cursor.goal, Goal::Records(ahead) if ahead.from == read.from)
-        })?;
-        (cursor.goal, cursor.is_ahead) = (Goal::Records(read), false);
+        let (id, cursor) = self
+            .0
+            .iter_mut()
+            .find(|(id, cursor)| id.component == read.component && cursor.is_ahead_at(read.from))?;
+        cursor.goal = Goal::Records(read);
+        cursor.collected = None;
+        cursor.is_ahead = false;
         Some(*id)
     }
 
@@ -207,7 +212,9 @@ impl Reads {
                 Progress::Ended
             }
             Status::Records(result) => {
-                let next = match (&self.0[&id].goal, &result) {
+                let cursor = self.0.get_mut(&id).expect("the read is in progress");
+                let result = result.map(|last| cursor.with_collected(last));
+                let next = match (&cursor.goal, &result) {
                     (Goal::Records(read), Ok(records)) => read.after(records),
                     _ => None,
                 };

@@ -14,9 +14,11 @@ use crate::fetch::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef}
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SessionPartitions {
     cached: IndexedMap<FetchKey, Cached>,
-    /// The partitions to read next: their indexes in `cached`, by rank. A partition that a request
-    /// in progress has taken is absent, unless it has changed since.
-    due: BTreeMap<u64, usize>,
+    /// The partitions to read next, unsorted: their ranks, and their indexes in `cached`. A partition
+    /// that a request in progress has taken is absent, unless it has changed since.
+    due: Vec<(u64, usize)>,
+    /// Those beyond [`PARTITIONS_PER_FETCH`], so that no request sorts more than it reads.
+    overflow: BTreeMap<u64, usize>,
     next_rank: u64,
     /// The sum of [`bytes_of`] the partitions.
     bytes: usize,
@@ -28,11 +30,20 @@ pub(super) struct Cached {
     pub name: Option<Str>,
     /// Partitions are served in this order. One that returns records moves to the end.
     rank: u64,
-    /// Whether [`SessionPartitions::due`] has it.
-    is_due: bool,
+    due: Due,
+    /// Its index in the last fetch that waited for it.
+    slot: u16,
     position: FetchPosition,
     pub high_watermark: Offset,
     log_start: Offset,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Due {
+    No,
+    /// At this index of [`SessionPartitions::due`].
+    At(u16),
+    InOverflow,
 }
 
 impl SessionPartitions {
@@ -51,7 +62,7 @@ impl SessionPartitions {
     }
 
     pub fn due_len(&self) -> usize {
-        self.due.len()
+        self.due.len() + self.overflow.len()
     }
 
     pub fn bytes(&self) -> usize {
@@ -106,25 +117,37 @@ impl SessionPartitions {
         (0..self.len()).for_each(|index| self.enqueue(index));
     }
 
-    /// Takes one partition for a request, whether it is due or not.
-    pub fn take(&mut self, key: &FetchKey) -> Option<FetchPosition> {
+    /// Takes one partition for a waiting fetch, whether it is due or not. Also returns its slot.
+    pub fn take(&mut self, key: &FetchKey) -> Option<(FetchPosition, &mut u16)> {
         let index = self.cached.position(key)?;
         self.dequeue(index);
-        Some(self.cached.entries()[index].1.position)
+        let (_, cached) = self.cached.at_mut(index);
+        Some((cached.position, &mut cached.slot))
+    }
+
+    pub fn set_slot(&mut self, key: &FetchKey, slot: u16) {
+        if let Some(cached) = self.cached.get_mut(key) {
+            cached.slot = slot;
+        }
     }
 
     /// Takes the first due partitions, at most [`PARTITIONS_PER_FETCH`].
     pub fn take_due(&mut self) -> Vec<(FetchKey, FetchPosition)> {
-        let take = |(_, index)| {
-            let (key, cached) = self.cached.at_mut(index);
-            cached.is_due = false;
-            (key.clone(), cached.position)
-        };
-        if self.due.len() <= PARTITIONS_PER_FETCH {
-            return Vec::from_iter(std::mem::take(&mut self.due).into_iter().map(take));
+        if self.overflow.is_empty() {
+            self.due.sort_unstable_by_key(|(rank, _)| *rank);
+        } else {
+            for (rank, index) in self.due.drain(..) {
+                self.cached.at_mut(index).1.due = Due::InOverflow;
+                self.overflow.insert(rank, index);
+            }
+            let sorted = std::iter::from_fn(|| self.overflow.pop_first());
+            self.due.extend(sorted.take(PARTITIONS_PER_FETCH));
         }
-        let due = std::iter::from_fn(|| self.due.pop_first());
-        due.take(PARTITIONS_PER_FETCH).map(take).collect()
+        Vec::from_iter(self.due.drain(..).map(|(_, index)| {
+            let (key, cached) = self.cached.at_mut(index);
+            cached.due = Due::No;
+            (key.clone(), cached.position)
+        }))
     }
 
     /// Records the result that the fetcher is about to receive. Returns false if it has nothing new,
@@ -144,7 +167,7 @@ impl SessionPartitions {
         cached.learn(result, topics);
         if !result.is_quiet() {
             // A failing partition moves to the end too, so that it cannot starve the others.
-            let yields = failed && !self.due.is_empty();
+            let yields = failed && self.due_len() > 0;
             if !result.records.is_empty() || yields {
                 self.dequeue(index);
                 self.cached.at_mut(index).1.rank = self.new_rank();
@@ -156,13 +179,16 @@ impl SessionPartitions {
 
     /// Asserts that `due` matches the partitions.
     pub fn check(&self) {
-        let entries = self.cached.entries();
-        for (rank, index) in &self.due {
-            let (_, cached) = &entries[*index];
-            assert!(cached.is_due && cached.rank == *rank);
+        let mut count = 0;
+        for (index, (_, cached)) in self.cached.entries().iter().enumerate() {
+            match cached.due {
+                Due::No => continue,
+                Due::At(at) => assert_eq!(self.due[usize::from(at)], (cached.rank, index)),
+                Due::InOverflow => assert_eq!(self.overflow[&cached.rank], index),
+            }
+            count += 1;
         }
-        let due = entries.iter().filter(|(_, cached)| cached.is_due);
-        assert_eq!(due.count(), self.due.len());
+        assert_eq!(count, self.due_len());
     }
 
     fn add(&mut self, key: FetchKey, position: FetchPosition) -> usize {
@@ -170,7 +196,8 @@ impl SessionPartitions {
         let cached = Cached {
             name: None,
             rank: self.new_rank(),
-            is_due: false,
+            due: Due::No,
+            slot: 0,
             position,
             high_watermark: Offset(-1),
             log_start: Offset(-1),
@@ -183,10 +210,12 @@ impl SessionPartitions {
         self.dequeue(index);
         self.cached.remove(&key);
         self.bytes -= bytes_of(&key);
-        if let Some((_, moved)) = self.cached.entries().get(index)
-            && moved.is_due
-        {
-            self.due.insert(moved.rank, index);
+        if let Some((_, moved)) = self.cached.entries().get(index) {
+            match moved.due {
+                Due::No => {}
+                Due::At(at) => self.due[usize::from(at)].1 = index,
+                Due::InOverflow => _ = self.overflow.insert(moved.rank, index),
+            }
         }
         key
     }
@@ -198,15 +227,29 @@ impl SessionPartitions {
 
     fn enqueue(&mut self, index: usize) {
         let (_, cached) = self.cached.at_mut(index);
-        if !std::mem::replace(&mut cached.is_due, true) {
-            self.due.insert(cached.rank, index);
+        if cached.due != Due::No {
+            return;
+        }
+        if self.due.len() < PARTITIONS_PER_FETCH {
+            cached.due = Due::At(self.due.len() as u16);
+            self.due.push((cached.rank, index));
+        } else {
+            cached.due = Due::InOverflow;
+            self.overflow.insert(cached.rank, index);
         }
     }
 
     fn dequeue(&mut self, index: usize) {
         let (_, cached) = self.cached.at_mut(index);
-        if std::mem::take(&mut cached.is_due) {
-            self.due.remove(&cached.rank);
+        match std::mem::replace(&mut cached.due, Due::No) {
+            Due::No => {}
+            Due::At(at) => {
+                self.due.swap_remove(usize::from(at));
+                if let Some((_, moved)) = self.due.get(usize::from(at)) {
+                    self.cached.at_mut(*moved).1.due = Due::At(at);
+                }
+            }
+            Due::InOverflow => _ = self.overflow.remove(&cached.rank),
         }
     }
 }

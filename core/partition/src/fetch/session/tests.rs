@@ -173,7 +173,10 @@ fn a_request_reads_only_due_partitions_up_to_the_limit() {
     );
     sessions.restore_due(context, positions.iter().map(|(key, _)| key));
     assert_eq!(sessions.partitions_of(id), (1500, 2));
-    assert_eq!(sessions.take(id, &key(3)), Some(position(9)));
+    assert_eq!(
+        sessions.take(id, &key(3)).map(|taken| taken.0),
+        Some(position(9))
+    );
     sessions.check();
     // A closed session drops each of its partitions once.
     sessions.open(now, request(id, -1, &[], &[])).unwrap();

@@ -19,8 +19,8 @@ use trialog_base::config::Config;
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
-use trialog_partition::fetch::FetchResult;
 use trialog_partition::fetch::session::{FetchContext, NO_SESSION, Sessions};
+use trialog_partition::fetch::{FetchKey, FetchResult};
 use trialog_partition::selector::{Location, preferred_read_replica};
 use trialog_partition::{LocalLogs, Waiter, Watch};
 use trialog_wire::FetchRequest;
@@ -47,6 +47,8 @@ pub struct Fetches {
     session_waits: BTreeMap<i32, RequestId>,
     /// Long polls that end later in this step.
     satisfied: Vec<RequestId>,
+    /// The sessions of the last [`Fetches::mark_sessions`], each with its key of the partition.
+    marked: Vec<(i32, FetchKey)>,
     throttling: LeaderThrottle,
     acl_cache: AclCache,
     /// Consumers are sent to followers in their rack, so followers must learn each new high watermark at once.
@@ -60,6 +62,7 @@ impl Fetches {
             sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
             session_waits: BTreeMap::new(),
             satisfied: Vec::new(),
+            marked: Vec::new(),
             throttling: LeaderThrottle::new(config),
             acl_cache: AclCache::default(),
             selects_by_rack: config.selects_replicas_by_rack(),
@@ -78,7 +81,7 @@ impl Fetches {
         request: &FetchRequest,
     ) -> Option<PendingFetch> {
         cx.wake(Trigger::Fetches);
-        let reader = Reader::of(ctx.version, request);
+        let reader = Reader::of(&ctx, request);
         // Replicas are exempt from quotas and take precedence for sessions, so a replica id alone must not count.
         let is_node = || {
             ctx.client

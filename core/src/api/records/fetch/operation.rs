@@ -16,9 +16,7 @@ impl DelayedOperation for PendingFetch {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
         self.reads.keys().for_each(|read| visit(Key::Read(*read)));
         // A session watches its partitions itself, also between its fetches.
-        if let Some(long_poll) = &self.long_poll
-            && self.session.session().is_none()
-        {
+        if let Some(long_poll) = &self.long_poll {
             let watch = Watch::of_reader(self.reader.is_follower());
             long_poll
                 .by_log

@@ -6,6 +6,7 @@ use trialog_partition::read::Isolation;
 use trialog_wire::ids::{LogId, NodeId};
 use trialog_wire::{ErrorCode, FetchRequest};
 
+use crate::api::context::RequestContext;
 use crate::api::records::READ_COMMITTED;
 
 /// The first version in which consumers read followers, too. KIP-392.
@@ -20,24 +21,47 @@ pub(super) enum Reader {
         anywhere: bool,
     },
     /// A broker and its broker epoch, which is -1 in old versions.
-    Follower(NodeId, i64),
+    Follower(NodeId, i64, Software),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Software {
+    Trialog,
+    Kafka,
 }
 
 impl Reader {
-    pub(super) fn of(version: i16, request: &FetchRequest) -> Reader {
+    pub(super) fn of(ctx: &RequestContext, request: &FetchRequest) -> Reader {
         let state = &request.replica_state;
         let id = request.replica_id.max(state.replica_id);
+        // The client id of Kafka's fetcher ends with its number.
+        let software = if ctx.client.id.ends_with("-fetcher") {
+            Software::Trialog
+        } else {
+            Software::Kafka
+        };
         match id {
-            0.. => Reader::Follower(NodeId(id), state.replica_epoch),
+            0.. => Reader::Follower(NodeId(id), state.replica_epoch, software),
             _ => Reader::Consumer {
                 committed_only: request.isolation_level == READ_COMMITTED,
-                anywhere: version >= ANY_REPLICA_SINCE,
+                anywhere: ctx.version >= ANY_REPLICA_SINCE,
             },
         }
     }
 
     pub(super) fn is_follower(self) -> bool {
         matches!(self, Reader::Follower(..))
+    }
+
+    /// The most bytes that it accepts for `log`. Before KAFKA-17375, Kafka's follower rejects more
+    /// than a segment, and then stops replicating the partition.
+    pub(super) fn bytes_max(self, logs: &LocalLogs, log: LogId) -> i64 {
+        match self {
+            Reader::Follower(.., Software::Kafka) if let Some(view) = logs.store.view(log) => {
+                view.config.segment_bytes.into()
+            }
+            _ => i64::MAX,
+        }
     }
 
     /// How far it may read.
@@ -62,7 +86,7 @@ impl Reader {
     /// Whether it is the elected leader of `log`, which fetches from a follower with a longer log.
     /// It must have its current broker epoch. Any other replica fetch needs the leader, as in Kafka.
     pub(super) fn is_elected_for(self, logs: &LocalLogs, log: LogId) -> bool {
-        let Reader::Follower(id, broker_epoch) = self else {
+        let Reader::Follower(id, broker_epoch, _) = self else {
             return false;
         };
         let partition = logs.partitions.of(log);
@@ -78,7 +102,7 @@ impl Reader {
         log: LogId,
         position: FetchPosition,
     ) -> Result<LogId, ErrorCode> {
-        let Reader::Follower(id, epoch) = self else {
+        let Reader::Follower(id, epoch, _) = self else {
             return Ok(log);
         };
         let partition = logs.partitions.of(log);

@@ -52,9 +52,8 @@ pub struct PendingFetch {
 /// Finds the slot of a changed partition without scanning thousands.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LongPoll {
+    /// Empty in a session, which knows the slots itself.
     pub by_log: BTreeMap<LogId, usize>,
-    /// Filled only in a session.
-    pub by_key: BTreeMap<FetchKey, usize>,
     /// The sum of [`Slot::readable`].
     pub readable: u64,
     /// It only waits for the other events of this step.
@@ -93,7 +92,7 @@ impl PendingFetch {
     /// Records a follower's position in its next partition: it has synced everything below its fetch offset, unless its log diverges.
     /// Returns the log, and whether the high watermark moved.
     pub fn next_progress(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> Option<(LogId, bool)> {
-        let Reader::Follower(follower, broker_epoch) = self.reader else {
+        let Reader::Follower(follower, broker_epoch, _) = self.reader else {
             return None;
         };
         while let Some(slot) = self.slots.get_mut(self.reported) {

@@ -157,7 +157,7 @@ impl Slot {
         let query = ReadRequest {
             component: Component::Api,
             from: position.offset,
-            max_bytes,
+            max_bytes: max_bytes.min(reader.bytes_max(logs, log)),
             at_least_one,
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,

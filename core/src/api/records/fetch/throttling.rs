@@ -59,7 +59,7 @@ impl LeaderThrottle {
         slot: &Slot,
         is_recorded: bool,
     ) -> Option<u64> {
-        let Reader::Follower(follower, broker_epoch) = reader else {
+        let Reader::Follower(follower, broker_epoch, _) = reader else {
             return None;
         };
         self.throttle.rate()?;
@@ -87,7 +87,7 @@ impl LeaderThrottle {
     pub fn hold(&mut self, cx: &mut Cx, slot: &mut Slot, reader: Reader, fetcher: Fetcher) {
         slot.is_held = std::mem::take(&mut slot.result.more);
         if let Some(log) = slot.log.filter(|_| slot.is_held)
-            && let Reader::Follower(follower, _) = reader
+            && let Reader::Follower(follower, ..) = reader
             && !cx.mutants.has(Mutant::ForgetHeldPartition)
         {
             self.held.push((log, fetcher, follower));
@@ -110,7 +110,7 @@ impl LeaderThrottle {
 
     /// Charges the records of a response, and records its high watermarks, which the follower's throttle depends on.
     pub fn settle(&mut self, cx: &mut Cx, logs: &mut LocalLogs, fetch: &mut PendingFetch) {
-        let Reader::Follower(follower, _) = fetch.reader else {
+        let Reader::Follower(follower, ..) = fetch.reader else {
             return;
         };
         let now = cx.now.mono;

@@ -27,24 +27,22 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         conns.reserve(&fetch.ctx, fetch.waiting_bytes());
-        let session = fetch.session.session();
-        if let Some(id) = session {
-            self.session_waits.insert(id, fetch.ctx.id);
-        }
         let mut long_poll = LongPoll::default();
-        for (index, slot) in fetch.slots.iter_mut().enumerate() {
+        if let Some(id) = fetch.session.session() {
+            self.session_waits.insert(id, fetch.ctx.id);
+            self.sessions.set_slots(id, fetch.keys());
+        } else {
+            let slots = fetch.slots.iter().zip(0..);
+            long_poll.by_log = slots
+                .filter_map(|(slot, index)| Some((slot.log?, index)))
+                .collect();
+        }
+        for slot in &mut fetch.slots {
             // A waiting fetch holds no records. It reads them again when it completes.
             slot.result.records = Parts::new();
             self.throttling.refund(slot);
             long_poll.readable += slot.readable;
-            if session.is_some() {
-                long_poll.by_key.insert(slot.result.key.clone(), index);
-            }
         }
-        let slots = fetch.slots.iter().zip(0..);
-        long_poll.by_log = slots
-            .filter_map(|(slot, index)| Some((slot.log?, index)))
-            .collect();
         fetch.long_poll = Some(long_poll);
         let deadline = fetch.deadline;
         delayed.insert(
@@ -56,7 +54,7 @@ impl Fetches {
         );
     }
 
-    /// `log` has more records or has failed. Completes fetch `id` if that satisfies it.
+    /// `log` has more records or has failed. Completes the sessionless fetch `id` if that satisfies it.
     pub(super) fn wake(
         &mut self,
         cx: &mut Cx,
@@ -72,7 +70,7 @@ impl Fetches {
         }
     }
 
-    /// Counts the records of `log` again for a waiting fetch. True if it must complete now.
+    /// Counts the records of `log` again for a waiting fetch without a session. True if it must complete now.
     pub(super) fn recount(
         &mut self,
         cx: &mut Cx,
@@ -80,17 +78,23 @@ impl Fetches {
         fetch: &mut PendingFetch,
         log: LogId,
     ) -> bool {
+        let index = (fetch.long_poll.as_ref()).and_then(|poll| poll.by_log.get(&log).copied());
+        index.is_some_and(|index| self.recount_slot(cx, logs, fetch, log, index))
+    }
+
+    fn recount_slot(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        fetch: &mut PendingFetch,
+        log: LogId,
+        index: usize,
+    ) -> bool {
         let fetcher = fetch.fetcher();
         let Some(long_poll) = fetch.long_poll.as_mut().filter(|poll| !poll.is_satisfied) else {
             return false;
         };
-        let Some(slot) = long_poll
-            .by_log
-            .get(&log)
-            .map(|index| &mut fetch.slots[*index])
-        else {
-            return false;
-        };
+        let slot = &mut fetch.slots[index];
         if fetch.reader.reads_committed_only()
             && slot.result.last_stable_offset < slot.result.high_watermark
             && cx.mutants.has(Mutant::SleepThroughMarker)
@@ -144,22 +148,16 @@ impl Fetches {
     }
 
     /// Marks a partition as changed in the sessions of its followers or of its consumers, without waking them.
-    pub fn mark_sessions(
-        &mut self,
-        logs: &mut LocalLogs,
-        log: LogId,
-        watch: Watch,
-    ) -> Vec<(i32, FetchKey)> {
+    pub fn mark_sessions(&mut self, logs: &mut LocalLogs, log: LogId, watch: Watch) {
+        self.marked.clear();
         let Some(partition) = logs.partitions.of_mut(log) else {
-            return Vec::new();
+            return;
         };
         let (topic_id, topic) = (partition.topic_id, &partition.topic);
-        let mut due = Vec::new();
         partition.watchers.retain_sessions(watch, |id| {
             let key = self.sessions.mark_due(id, topic_id, topic, partition.index);
-            key.map(|key| due.push((id, key))).is_some()
+            key.map(|key| self.marked.push((id, key))).is_some()
         });
-        due
     }
 
     /// As [`Fetches::mark_sessions`], and wakes the fetches that wait in those sessions.
@@ -172,9 +170,12 @@ impl Fetches {
         log: LogId,
         watch: Watch,
     ) {
-        for (session, key) in self.mark_sessions(logs, log, watch) {
+        self.mark_sessions(logs, log, watch);
+        let mut marked = std::mem::take(&mut self.marked);
+        for (session, key) in marked.drain(..) {
             self.wake_in_session(cx, conns, logs, delayed, session, log, key);
         }
+        self.marked = marked;
     }
 
     /// The high watermark of `log` has moved. Followers learn it with their next response, which is due now if they serve consumers.
@@ -226,7 +227,8 @@ impl Fetches {
         log: LogId,
     ) {
         self.mark_sessions(logs, log, Watch::Commits);
-        for (session, key) in self.mark_sessions(logs, log, Watch::Writes) {
+        self.mark_sessions(logs, log, Watch::Writes);
+        for (session, key) in std::mem::take(&mut self.marked) {
             self.wake_in_session(cx, conns, logs, delayed, session, log, key);
             if let Some(&id) = self.session_waits.get(&session) {
                 self.end_wait_of(cx, conns, logs, delayed, id);
@@ -248,32 +250,30 @@ impl Fetches {
         let Some(&id) = self.session_waits.get(&session) else {
             return;
         };
-        let Some(PendingFetch {
-            slots,
-            long_poll: Some(long_poll),
-            ..
-        }) = delayed.get_mut(id)
-        else {
+        let fetch = delayed.get_mut::<PendingFetch>(id);
+        let Some(fetch) = fetch.filter(|fetch| fetch.long_poll.is_some()) else {
             return;
         };
-        if slots.len() >= PARTITIONS_PER_FETCH && !long_poll.by_key.contains_key(&key) {
-            // One step builds the response, so the fetch must not grow further. The partition stays due for the next fetch.
+        let Some((position, index)) = self.sessions.take(session, &key) else {
+            return;
+        };
+        let slot = fetch.slots.get_mut(usize::from(*index));
+        if let Some(slot) = slot.filter(|slot| slot.result.key == key) {
+            slot.log = Some(log);
+        } else if fetch.slots.len() >= PARTITIONS_PER_FETCH {
+            // One step builds the response, so the fetch must not grow further.
+            self.sessions.restore_due(fetch.session, [&key].into_iter());
             return self.end_wait_of(cx, conns, logs, delayed, id);
-        }
-        let Some(position) = self.sessions.take(session, &key) else {
-            return;
-        };
-        if let Some(&index) = long_poll.by_key.get(&key) {
-            slots[index].log = Some(log);
-            long_poll.by_log.insert(log, index);
         } else if cx.mutants.has(Mutant::SleepThroughQuietPartition) {
             return;
         } else {
-            long_poll.by_log.insert(log, slots.len());
-            long_poll.by_key.insert(key.clone(), slots.len());
-            slots.push(Slot::new(key, position, Ok(log)));
+            *index = fetch.slots.len() as u16;
+            fetch.slots.push(Slot::new(key, position, Ok(log)));
         }
-        self.wake(cx, conns, logs, delayed, id, log);
+        let index = usize::from(*index);
+        if self.recount_slot(cx, logs, fetch, log, index) {
+            self.end_wait_of(cx, conns, logs, delayed, id);
+        }
     }
 
     /// Unsubscribes sessions from a chunk of the partitions that they have dropped. True if there were any.

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::{BrokerKey, broker_key};
-use trialog_core::ids::{ConnId, NodeId, Offset, PartitionIndex, Uuid};
+use trialog_core::ids::{ConnId, LeaderEpoch, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_core::partition::Partition;
-use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest, Str};
+use trialog_core::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, batch};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_model::traffic::{Call, Reply};
 
@@ -183,7 +183,7 @@ impl IsrModel {
     }
 
     pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
-        self.confirm_fetch(reply);
+        self.confirm_fetch(cx, reply)?;
         let Some(response) = reply.decode::<ProduceRequest>() else {
             return Ok(());
         };
@@ -323,22 +323,30 @@ impl IsrModel {
         }
     }
 
-    fn confirm_fetch(&mut self, reply: &Reply) {
+    fn confirm_fetch(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
         let Some((sender, fetch)) = self
             .fetches
             .iter_mut()
             .find(|(_, fetch)| fetch.call == reply.call.id() && !fetch.positions.is_empty())
         else {
-            return;
+            return Ok(());
         };
         let Some(response) = reply
             .decode::<FetchRequest>()
             .filter(|response| response.error_code == ErrorCode::NONE)
         else {
-            return;
+            return Ok(());
         };
         fetch.has_succeeded = true;
         for topic in &response.responses {
+            for data in &topic.partitions {
+                let id = (topic.topic_id, data.partition_index);
+                if let Some((records, position)) =
+                    data.records.as_ref().zip(fetch.positions.get(&id))
+                {
+                    check_replicable(cx, id, position.epoch, records)?;
+                }
+            }
             for data in topic.partitions.iter().filter(|data| {
                 data.error_code != ErrorCode::NONE || data.diverging_epoch.end_offset >= 0
             }) {
@@ -358,6 +366,7 @@ impl IsrModel {
                 follower.caught_up_at = follower.caught_up_at.max(position.caught_up_at);
             }
         }
+        Ok(())
     }
 
     fn check_proposal(
@@ -526,6 +535,27 @@ impl WriteQuorum {
         );
         Ok(())
     }
+}
+
+/// A full disk can roll back a batch that is neither written nor in a journal round. Another batch
+/// then gets its offset and its epoch, so a follower with the first would never notice.
+fn check_replicable(cx: Context<'_>, id: PartitionId, epoch: i32, records: &Parts) -> Checked {
+    let log = replica(cx, id)
+        .filter(|replica| replica.usable(Some(LeaderEpoch(epoch))).is_ok())
+        .and_then(|replica| cx.node.store().view(replica.log));
+    if let Some(log) = log.filter(|log| log.replicable < log.end)
+        && let Some(Ok(last)) = batch::batches(&records.to_bytes()).last()
+    {
+        ensure!(
+            last.header.last_offset() < log.replicable,
+            InconsistentOffset,
+            "leader {} sends offset {} to a follower, but may still roll back to {}",
+            cx.id,
+            last.header.last_offset(),
+            log.replicable
+        );
+    }
+    Ok(())
 }
 
 fn replica(cx: Context<'_>, (topic, index): PartitionId) -> Option<&Partition> {

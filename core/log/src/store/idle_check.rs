@@ -1,0 +1,35 @@
+//! Gives each idle log a recovery snapshot at its end, so that a start after a crash scans only the
+//! logs that have changed. It visits all logs once in each checkpoint interval.
+
+use trialog_base::io::Cx;
+use trialog_wire::ids::LogId;
+
+use crate::disk::{Io, Timer};
+use crate::partition::Logs;
+
+/// The snapshots of one chunk. They share a thread with the file operations of rolls.
+const SNAPSHOTS_MAX: usize = 16;
+const CHUNK_INTERVAL_MS: u64 = 20;
+
+/// Sets the timer of the next check.
+pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
+    let timer = Timer::IdleLogs(LogId(0));
+    io.schedule
+        .after(cx, io.config.checkpoint_interval_ms, timer);
+}
+
+/// Checks the chunk of logs that begins at `from`.
+pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
+    let mut snapshots = 0;
+    for (visited, id) in (from.0..logs.next_id().0).map(LogId).enumerate() {
+        if visited == Logs::CHUNK || snapshots == SNAPSHOTS_MAX {
+            io.schedule
+                .after(cx, CHUNK_INTERVAL_MS, Timer::IdleLogs(id));
+            return;
+        }
+        if let Some(log) = logs.get_mut(id) {
+            snapshots += usize::from(log.snapshot_if_idle(cx, io));
+        }
+    }
+    schedule(cx, io);
+}
