@@ -55,12 +55,14 @@ impl LengthMarker {
         pending: Option<Target>,
     ) -> Option<Mismatch> {
         let next = lengths.range(self.base.next()..).next();
+        let found_bytes = lengths.get(&self.base).copied();
         let is_truncated = match pending {
             None => false,
             Some(Target::All(_)) => true,
+            // It keeps the segment in which the log will end.
+            Some(Target::To(end)) if found_bytes.is_none() => self.base > end,
             Some(Target::To(end)) => next.is_none_or(|(next, _)| *next > end),
         };
-        let found_bytes = lengths.get(&self.base).copied();
         (!is_truncated && found_bytes != Some(self.bytes)).then_some(Mismatch {
             marker: self,
             found_bytes,
@@ -107,6 +109,8 @@ mod tests {
         assert!(differs(marker(10, 100), None));
         assert!(differs(marker(10, 100), Some(Target::To(Offset(20)))));
         assert!(!differs(marker(10, 100), Some(Target::To(Offset(19)))));
+        assert!(differs(marker(5, 100), Some(Target::To(Offset(7)))));
+        assert!(!differs(marker(5, 100), Some(Target::To(Offset(4)))));
         assert!(!differs(marker(5, 100), Some(Target::All(Offset(30)))));
     }
 }
