@@ -193,6 +193,7 @@ pub struct Quorum {
     contacts: Contacts,
     search: Search,
     leader_loss: LeaderLoss,
+    head_start: suspicion::HeadStart,
     addition: Addition,
     bootstrap: Vec<MetadataRecord>,
     /// A warning about why this node cannot vote or be elected has been logged.
@@ -227,6 +228,7 @@ impl Quorum {
             contacts: Contacts::default(),
             search: Search::default(),
             leader_loss: LeaderLoss::default(),
+            head_start: suspicion::HeadStart::default(),
             addition: Addition::default(),
             bootstrap: Vec::new(),
             warned: false,

@@ -8,7 +8,8 @@
 //! All voters notice within a few milliseconds, which needs two more rules:
 //!
 //! 1. They would split the vote. So they start in the order of their ids, and if two pre-votes
-//!    still cross, the lower id wins among equal logs.
+//!    still cross, the lower id wins among equal logs. Among five voters both could still win
+//!    theirs, so a voter that grants one briefly denies the others, and suspends its own.
 //! 2. The only electable voter may be the first to notice, and be denied. So it repeats its request.
 
 use std::time::Duration;
@@ -51,6 +52,19 @@ impl LeaderLoss {
     }
 }
 
+/// The candidate whose pre-vote this node has granted during a suspicion, and the end of its head start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct HeadStart(Option<(NodeId, Instant)>);
+
+impl HeadStart {
+    /// Whether `candidate` must wait for another one.
+    pub fn delays(self, cx: &mut Cx, candidate: NodeId) -> bool {
+        self.0
+            .is_some_and(|(ahead, until)| ahead != candidate && cx.now.mono < until)
+            && !cx.mutants.has(Mutant::CampaignTogether)
+    }
+}
+
 impl Quorum {
     /// Starts a suspicion if the state of the connection to the leader justifies one.
     pub(super) fn suspect_dead_leader(&mut self, cx: &mut Cx) {
@@ -81,12 +95,16 @@ impl Quorum {
     }
 
     /// Gives a candidate that has this node's pre-vote the time to start its epoch.
-    pub(super) fn postpone_candidacy(&mut self, cx: &Cx) {
+    pub(super) fn postpone_candidacy(&mut self, cx: &Cx, candidate: NodeId) {
+        let until = cx.now.mono + STAGGER;
         if let Role::Follower(following) = &mut self.role
             && let Some(at) = &mut following.abandon_at
         {
-            *at = (cx.now.mono + STAGGER).max(*at);
+            *at = until.max(*at);
+        } else if !self.role.is_early_candidate() {
+            return;
         }
+        self.head_start = HeadStart(Some((candidate, until)));
     }
 
     /// Whether this node's early pre-vote goes before that of `candidate`, whose log is equal.

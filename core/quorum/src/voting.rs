@@ -396,6 +396,9 @@ impl Quorum {
         if campaign.pre != pre || self.state.epoch() != epoch || !is_voter {
             return;
         }
+        let me = self.config.node_id;
+        let is_suspended = campaign.is_early && voter != me && self.head_start.delays(cx, me);
+        let is_granted = is_granted && !is_suspended;
         match is_granted {
             true => campaign.granted.insert(voter),
             false => campaign.rejected.insert(voter),
@@ -570,7 +573,7 @@ impl Quorum {
                 blank_disk = self.state.is_lacking()
             );
             if vote_granted && requested.pre_vote {
-                self.postpone_candidacy(cx);
+                self.postpone_candidacy(cx, candidate.id);
             } else if requested.pre_vote {
                 self.report_longer_log(cx, store, candidate.id, end);
             }
@@ -643,6 +646,9 @@ impl Quorum {
         };
         let local_end = (self.last_written_epoch(store), self.log.end());
         if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
+            return false;
+        }
+        if pre && self.head_start.delays(cx, candidate.id) {
             return false;
         }
         if pre && end == local_end && self.has_precedence_over(cx, candidate.id) {

@@ -121,3 +121,24 @@ fn a_survey_continues_after_a_truncation_has_emptied_the_log() {
         });
     }
 }
+
+#[test]
+fn an_early_candidate_that_grants_a_pre_vote_does_not_win_its_own() {
+    for has_granted in [false, true] {
+        voter().with(|quorum, cx, store| {
+            quorum.start_election(cx, store, true);
+            if let Role::Candidate(campaign) = &mut quorum.role {
+                campaign.is_early = true;
+            }
+            if has_granted {
+                quorum.postpone_candidacy(cx, NodeId(2));
+            }
+            assert_eq!(quorum.head_start.delays(cx, NodeId(3)), has_granted);
+            let epoch = quorum.epoch();
+            for voter in [2, 3] {
+                quorum.count_vote(cx, store, NodeId(voter), (epoch, true), true);
+            }
+            assert_eq!(quorum.epoch() == epoch, has_granted);
+        });
+    }
+}
