@@ -13,7 +13,8 @@ use trialog_core::io::{Effect, Input};
 use trialog_core::node::Node;
 use trialog_core::quorum::records::Content;
 use trialog_core::wire::{
-    ApiKey, EnvelopeRequest, MetadataRecord as Record, decode_response, response_correlation_id,
+    ApiKey, EnvelopeRequest, MetadataRecord as Record, PartitionChangeRecord, decode_response,
+    response_correlation_id,
 };
 use trialog_sim_base::Invariant;
 use trialog_sim_base::machine::node_id;
@@ -146,6 +147,8 @@ fn writes(api: ApiKey, record: &Record) -> bool {
         Record::Topic(_) => &[ApiKey::CreateTopics],
         Record::RemoveTopic(_) => &[ApiKey::DeleteTopics],
         Record::Partition(_) => &[ApiKey::CreatePartitions],
+        // The node's own broker may change an ISR in the same step.
+        Record::PartitionChange(change) if changes_only_isr(change) => &[ApiKey::AlterPartition],
         Record::PartitionChange(_) => &[
             ApiKey::AlterPartition,
             ApiKey::AlterPartitionReassignments,
@@ -168,4 +171,35 @@ fn writes(api: ApiKey, record: &Record) -> bool {
         _ => &[],
     };
     apis.contains(&api)
+}
+
+fn changes_only_isr(change: &PartitionChangeRecord) -> bool {
+    change.leader == PartitionChangeRecord::default().leader
+        && change.directories.is_none()
+        && [
+            &change.replicas,
+            &change.adding_replicas,
+            &change.removing_replicas,
+        ]
+        .iter()
+        .all(|ids| ids.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_report_does_not_wait_for_the_isr_change_of_another_broker() {
+        for directories in [None, Some(Vec::new())] {
+            let is_its_own = directories.is_some();
+            let record = Record::PartitionChange(PartitionChangeRecord {
+                isr: Some(vec![2]),
+                directories,
+                ..Default::default()
+            });
+            assert_eq!(writes(ApiKey::AssignReplicasToDirs, &record), is_its_own);
+            assert!(writes(ApiKey::AlterPartition, &record));
+        }
+    }
 }
