@@ -41,7 +41,16 @@ pub fn append<E>(
     let partition = partition.ok_or(AppendRejection::Unusable(
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ))?;
-    partition.usable(None).map_err(AppendRejection::Unusable)?;
+    if let Err(error) = partition.usable(None) {
+        // This broker may lead by the time that the producer's second batch arrives.
+        if let Ok(batch) = &batch
+            && batch.header.base_sequence == 0
+            && !cx.mutants.has(Mutant::ForgetBatchBeforeLeading)
+        {
+            store.note_rejected(log, &batch.header);
+        }
+        return Err(AppendRejection::Unusable(error));
+    }
     if acks == Acks::All
         && !partition.has_enough_replicas()
         && !cx.mutants.has(Mutant::AppendBelowMinIsr)

@@ -58,6 +58,7 @@ trialog_base::mutants! {
     ServeWithoutAborted = 510,
     KeepStartOfTruncatedLog = 511,
     ReplicateUnjournaled = 633,
+    ForgetBatchBeforeLeading = 636,
 }
 
 trialog_base::marks! {

@@ -7,6 +7,10 @@ bank! {
     /// Followers read batches that are neither written nor in a journal round. A full disk rolls them back, and others take their offsets.
     ReplicateUnjournaled: on replication [Lost, InconsistentOffset, Damaged],
 
+    /// A broker rejects a producer's first batch just before it leads, and accepts the second. The retry of the first is out of order.
+    ForgetBatchBeforeLeading: on 3 [Protocol]
+        missed "the election must fall between the first two pipelined batches of a producer; a scenario covers it",
+
     /// A follower keeps records that its leader does not have. (KIP-101, KAFKA-7164.) The replica stalls or diverges.
     KeepDivergingCopy: on replication [Progress, Lost, InconsistentOffset],
 

@@ -1,4 +1,4 @@
-//! Tracks new producers whose first batch was rejected, for lack of disk space or replicas. Such a producer may have sent more batches
+//! Tracks new producers whose first batch was rejected, for lack of disk space, replicas or leadership. Such a producer may have sent more batches
 //! already. If the log accepted one of those, every retry of the first would be out of order.
 //!
 //! This state is not persisted: after a restart any first sequence is accepted, as in Kafka.

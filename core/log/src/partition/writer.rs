@@ -116,6 +116,11 @@ impl Writer {
         }
     }
 
+    /// The log skips records, among which another leader may have accepted the rejected batches.
+    pub fn forget_rejected(&mut self) {
+        self.rejected = Rejected::default();
+    }
+
     /// Checks the size and the producer's sequence. For a duplicate, returns where the original is.
     pub fn check(
         &self,

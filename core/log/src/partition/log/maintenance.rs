@@ -191,6 +191,9 @@ impl Log {
         self.drop_cached(io);
         self.data.epochs.resume_writes();
         self.sync.reset();
+        if let Target::All(_) = target {
+            self.writer.forget_rejected();
+        }
         self.snapshotter.discard_unsynced();
         let recovery = Recovery::for_truncation(cx, io, &mut self.data, target);
         self.begin_change(Change::Recovery(recovery));
