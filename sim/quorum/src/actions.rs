@@ -37,6 +37,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (World::replace_disk, 2, 4),
     (World::miss_removals, 2, 3),
     (World::forget_vote_for_unlisted, 4, 2),
+    (World::return_to_deposed_leader, 1, 4),
     (World::kill, 2, 2),
     (World::reject_connections, 2, 3),
 ];
@@ -391,6 +392,37 @@ impl World {
             self.run_until(FAULT_MAX, |world| {
                 world.leaders().any(|(other, _)| other == leader)
             })?;
+        }
+        Ok(())
+    }
+
+    /// `node` helps to replace a leader, forgets that vote, and can then reach only the old leader.
+    fn return_to_deposed_leader(&mut self, node: usize) -> Checked {
+        let Some(old) = self
+            .any_leader()
+            .filter(|old| *old != node && !self.has_lost_files)
+        else {
+            return Ok(());
+        };
+        self.runtime.note(format_args!(
+            "node {} is isolated, from node {} only until an election",
+            node_id(old),
+            node_id(node)
+        ));
+        let until = self.runtime.now() + 2 * FETCH_TIMEOUT;
+        self.block(old, 0..self.nodes.len(), until);
+        self.block(old, [node], self.runtime.now() + FETCH_TIMEOUT * 11 / 10);
+        self.append()?;
+        let has_successor =
+            |world: &World| world.leaders().any(|(new, _)| new != old && new != node);
+        if self.run_until(FETCH_TIMEOUT * 11 / 10, has_successor)? {
+            self.block(
+                node,
+                (0..self.nodes.len()).filter(|other| *other != old),
+                until,
+            );
+            self.forget_vote(node)?;
+            self.run_until(FETCH_TIMEOUT / 2, |_| false)?;
         }
         Ok(())
     }

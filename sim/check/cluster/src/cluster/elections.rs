@@ -20,9 +20,13 @@ use trialog_sim_model::voters::{State, VoterHistory};
 use super::{Checked, Context, ensure};
 
 const FETCH_TIMEOUT: BrokerKey<i64> = broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS;
+/// A dynamic voter without its vote files skips so many epochs after that of some voter's log.
+const SKIPPED_EPOCHS: i32 = 1_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct VoterModel {
+    /// The latest epoch in which a candidate has requested this node's vote.
+    requested_epoch: Option<i32>,
     role: Role,
     /// The replicas that granted this node a vote, by epoch and by whether it was a pre-vote.
     grants: BTreeMap<(i32, bool), BTreeSet<Replica>>,
@@ -86,6 +90,13 @@ impl VoterModel {
     }
 
     pub fn request_received(&mut self, cx: Context<'_>, call: &Call) {
+        if let Some(request) = call.decode::<VoteRequest>() {
+            let votes = request.topics.iter().flat_map(|topic| &topic.partitions);
+            let epochs = votes
+                .filter(|vote| !vote.pre_vote)
+                .map(|vote| vote.replica_epoch);
+            self.requested_epoch = self.requested_epoch.max(epochs.max());
+        }
         if call.api == ApiKey::EndQuorumEpoch {
             self.resignations.insert(call.id());
         }
@@ -184,8 +195,14 @@ impl VoterModel {
                 let grants = self.grants.get(&(epoch, pre_vote)).into_iter().flatten();
                 voters.is_majority(grants.copied().chain([local]))
             };
+            // A skip follows a won pre-vote too: this node's, or that of a candidate.
+            let is_skip = cx.machine.has_dynamic_quorum()
+                && (1..=*highest_epoch + 1).contains(&(epoch - SKIPPED_EPOCHS))
+                && epoch > self.role.epoch + 1
+                && (has_won(self.role.epoch, true)
+                    || self.requested_epoch >= Some(self.role.epoch));
             ensure!(
-                epoch <= *highest_epoch || has_won(epoch - 1, true),
+                epoch <= *highest_epoch || has_won(epoch - 1, true) || is_skip,
                 Election,
                 "node {id} started quorum epoch {epoch} without a majority of pre-votes"
             );
