@@ -48,7 +48,8 @@ bank! {
     JournalWithoutMarker: on storage [Lost],
 
     /// Batches extend a journal file beyond its length in the manifest. If the file is then shortened, it looks as if it had never grown.
-    JournalPastListedLength: on storage [Lost],
+    JournalPastListedLength: on storage [Lost]
+        missed "the file must be shortened only beyond its listed length, before the manifest's next write; every round asserts the rule",
 
     /// A start forgets that a checkpoint still has the log start of a deleted log. After another crash, a new log of that name inherits it.
     ForgetEntriesOfVanishedLog: on storage [Damaged]
@@ -83,5 +84,6 @@ bank! {
     RollPastTornTail: on storage [Boundary, Lost, Damaged],
 
     /// With relaxed flushing, a transaction replaces synced records before its marker is synced. A power loss then leaves neither.
-    CleanByUnsyncedMarker: on storage [Lost],
+    CleanByUnsyncedMarker: on storage [Lost]
+        missed "a cleaning pass and a power loss must both precede the sync of that marker; a unit test does it",
 }
