@@ -530,7 +530,7 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
                 got.drain(..4 + length);
             }
         };
-        Ok((responses, got.len(), eof))
+        Ok((responses, got, eof))
     };
     if dies {
         send.await;
@@ -562,7 +562,14 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
     let interrupted = eof && responses.len() < requests.len();
     let after = lock(shared).excuses(client);
     let ended_meanwhile = after != before || lock(shared).stopping;
-    if interrupted && ended_meanwhile && after.1 == before.1 {
+    // `frame_memory` closes a connection that stalls inside a large frame while others wait for memory.
+    let stalled = lock(shared).uplink_clogs[usize::from(client)] > clogs_before
+        && requests[responses.len()..]
+            .iter()
+            .any(|request| request.len() > frame_memory::FREE);
+    // The server closes such a connection at once, also during a stop.
+    let is_at_fault = greedy || stalled;
+    if interrupted && ended_meanwhile && after.1 == before.1 && !is_at_fault {
         // A graceful stop interrupted it: every response that was sent must have arrived.
         let responded = lock(shared)
             .responded
@@ -576,20 +583,22 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
             ));
         }
     }
-    // `frame_memory` closes a connection that stalls inside a large frame while others wait for memory.
-    let stalled = lock(shared).uplink_clogs[usize::from(client)] > clogs_before
-        && requests[responses.len()..]
-            .iter()
-            .any(|request| request.len() > frame_memory::FREE);
-    if interrupted && !ended_meanwhile && !greedy && !stalled {
+    if interrupted && !ended_meanwhile && !is_at_fault {
         return Err(format!(
             "closed after {} of {} answers",
             responses.len(),
             requests.len()
         ));
     }
-    if left_over > 0 && !ended_meanwhile {
-        return Err(format!("{left_over} bytes after the last answer"));
+    // A large response is sent in parts, so the close that loses a response may also shorten it.
+    let next_response = (requests.get(responses.len()))
+        .filter(|_| interrupted)
+        .map(|request| framed(&response_to(request)));
+    if !next_response.unwrap_or_default().starts_with(&left_over) {
+        return Err(format!(
+            "{} bytes after the last response do not begin the next",
+            left_over.len()
+        ));
     }
     Ok(if interrupted {
         Outcome::Interrupted
