@@ -179,8 +179,11 @@ impl Controller {
                 );
                 return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
             }
-            next.isr.extend(next.replicas.first());
-            next.leader_recovery_state = RECOVERING;
+            // With an ELR, the ordinary election follows, which prefers its members.
+            if next.elr.is_empty() {
+                next.isr.extend(next.replicas.first());
+                next.leader_recovery_state = RECOVERING;
+            }
         }
         Ok(next)
     }

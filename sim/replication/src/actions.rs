@@ -26,7 +26,7 @@ pub const TABLE: &[(Action, usize, u64)] = &[
     (|world, _| world.recover(), 2, 1),
     (World::elect_follower, 4, 1),
     (World::move_replicas, 3, 2),
-    (|world, _| world.cancel_reassignment(), 1, 2),
+    (|world, _| world.reassign(None), 1, 2),
     (World::change_min_isr, 2, 3),
     (World::delete_committed, 3, 2),
     (|world, node| world.fault(Fault::PowerCut, node), 2, 2),
@@ -103,15 +103,6 @@ impl World {
         let duration = self.draw_duration();
         self.inject(kind, node, duration);
         Some(())
-    }
-
-    /// With unclean elections, a cancellation may put a fenced broker in the ISR, as Kafka's
-    /// `PartitionReassignmentRevert` does. The controller's checker rejects that, so none is sent.
-    pub fn cancel_reassignment(&mut self) -> Option<()> {
-        if self.env.host.model.topics.rules(0).unclean {
-            return None;
-        }
-        self.reassign(None)
     }
 
     /// Runs until a node sends such a request. Returns the sender too.

@@ -150,7 +150,7 @@ impl World {
         self.run_until(SECOND, |world| world.is_in_isr(follower))?;
         self.inject(Fault::CleanRestart, leader, SECOND);
         self.await_removal(leader)?;
-        self.cancel_reassignment()
+        self.reassign(None)
     }
 
     /// All nodes lose power, and one disk returns to an older state. The guarantee for one damaged

@@ -457,3 +457,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_cancellation_without_an_original_replica_in_sync_elects_an_eligible_one() {
+    let mut world = World::with_elr("2");
+    world.join(4, 4);
+    world.join(5, 5);
+    world.allow_unclean("true");
+    world.reassign(&[4, 5]);
+    assert_eq!(world.alter_isr(&[1, 2, 4]), ErrorCode::NONE);
+    world.fence(&[1]);
+    assert_eq!(world.alter_isr(&[4]), ErrorCode::NONE);
+    assert_eq!(world.all(), (4, vec![4], vec![2]));
+    assert_eq!(world.reassign_with(None, true), ErrorCode::NONE);
+    assert_eq!(world.all(), (2, vec![2], vec![]));
+    assert_eq!(world.partition().leader_recovery_state, 0);
+}

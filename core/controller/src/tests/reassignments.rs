@@ -17,7 +17,11 @@ impl World {
         world
     }
 
-    fn reassign_with(&mut self, replicas: Option<&[i32]>, may_resize: bool) -> ErrorCode {
+    pub(super) fn reassign_with(
+        &mut self,
+        replicas: Option<&[i32]>,
+        may_resize: bool,
+    ) -> ErrorCode {
         let partition = ReassignablePartition {
             replicas: replicas.map(<[i32]>::to_vec),
             ..Default::default()

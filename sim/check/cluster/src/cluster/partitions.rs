@@ -24,7 +24,11 @@ impl Change<'_> {
         check_shape(self.after)?;
         self.check_leader()?;
         let Change { before, after, .. } = *self;
-        for id in minus(&after.isr, &before.isr) {
+        let joined = minus(&after.isr, &before.isr);
+        for id in joined
+            .into_iter()
+            .filter(|_| !self.is_unclean_cancellation())
+        {
             ensure!(
                 self.metadata.is_usable(id, after),
                 Isr,
@@ -149,6 +153,18 @@ impl Change<'_> {
             && !self.before.isr.contains(&leader)
             && !self.before.elr.contains(&leader)
             && !self.is_proposed()
+    }
+
+    /// Whether a cancellation removes all complete replicas, and the first remaining one becomes the
+    /// ISR. Kafka's `PartitionReassignmentRevert` does that even if its broker is fenced.
+    fn is_unclean_cancellation(&self) -> bool {
+        let Change { before, after, .. } = self;
+        let complete = [before.isr.as_slice(), &before.elr].concat();
+        self.allows_unclean
+            && !before.adding_replicas.is_empty()
+            && is_subset(&complete, &before.adding_replicas)
+            && after.replicas == minus(&before.replicas, &before.adding_replicas)
+            && after.isr == after.replicas[..1]
     }
 
     /// Whether the replica was removed or has another log directory.

@@ -1,6 +1,6 @@
 //! The rules for single records, each with a change that passes and one that does not.
 
-use trialog_core::ids::Uuid;
+use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::metadata::Partition;
 use trialog_core::wire::{BrokerRegistrationChangeRecord, PartitionRecord, RegisterBrokerRecord};
 
@@ -138,6 +138,24 @@ fn a_reassignment_ends_at_its_target_or_is_cancelled_to_its_origin() {
     assert!(!ends(&[1, 2], &[1, 2], &[]), "no request cancelled it");
     assert!(!ends(&[1], &[1], &[None]), "too few replicas");
     assert!(check_shape(&partition(&[1, 1], &[1], &[])).is_err());
+}
+
+#[test]
+fn only_an_unclean_cancellation_puts_a_fenced_broker_in_the_isr() {
+    let metadata = cluster();
+    let before = Partition {
+        adding_replicas: vec![1, 2],
+        ..partition(&[1, 2, 4], &[1], &[])
+    };
+    let after = Partition {
+        leader: NodeId::NONE,
+        last_known_elr: vec![1],
+        ..partition(&[4], &[4], &[])
+    };
+    let mut cancellation = change(&metadata, &before, &after);
+    assert!(cancellation.check().is_err());
+    cancellation.allows_unclean = true;
+    assert!(cancellation.check().is_ok());
 }
 
 #[test]
