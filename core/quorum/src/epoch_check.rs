@@ -7,14 +7,19 @@
 //! So B fetches only after every other voter has reported the leader's epoch as its own: a
 //! candidate that had B's vote would report a later one. A voter may stay down, so the check also
 //! ends when a deposed leader must have resigned for lack of fetches.
+//!
+//! In a dynamic quorum, B may have voted for a new voter that its own log does not list. No reports
+//! rule that out, so B always waits for the resignation there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId};
 
 use super::membership::Membership;
+use crate::instrumentation::Mutant;
 
 /// A deposed leader resigns within this many fetch timeouts.
 const RESIGNATION_TIMEOUTS: u32 = 2;
@@ -39,15 +44,19 @@ impl EpochCheck {
     /// Ends the check and returns true if this node may fetch from `leader`.
     pub fn try_finish(
         &mut self,
-        now: Instant,
+        cx: &mut Cx,
         fetch_timeout: Duration,
         membership: &Membership,
         (epoch, leader): (LeaderEpoch, NodeId),
     ) -> bool {
+        let now = cx.now.mono;
         let waited = now.since(*self.started_at.get_or_insert(now));
         let mut others = membership.other_voters().into_iter().map(|voter| voter.id);
+        let is_confirmed = others.all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
+        let is_static = membership.kraft_version() == 0;
         self.is_over = waited >= fetch_timeout * RESIGNATION_TIMEOUTS
-            || others.all(|id| id == leader || self.reported.get(&id) == Some(&epoch));
+            || (is_confirmed
+                && (is_static || cx.mutants.has(Mutant::ConfirmEpochWithListedVoters)));
         self.is_over
     }
 }

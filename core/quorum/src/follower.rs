@@ -186,10 +186,10 @@ impl Quorum {
         }
         let (leader, epoch, from) = (following.leader, self.state.epoch(), self.log.end());
         if self.is_checking_epoch(cx) {
-            let (now, timeout) = (cx.now.mono, self.config.fetch_timeout);
+            let timeout = self.config.fetch_timeout;
             if !self
                 .epoch_check
-                .try_finish(now, timeout, &self.membership, (epoch, leader))
+                .try_finish(cx, timeout, &self.membership, (epoch, leader))
             {
                 self.seek_leader(cx, store);
                 return self.reschedule_fetch(self.search.next_at());

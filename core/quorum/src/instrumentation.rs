@@ -47,6 +47,7 @@ trialog_base::mutants! {
     SendOutdatedVoteRequest = 591,
     EndSurveyAtTruncation = 592,
     ReuseEpochOfUnlistedVoter = 593,
+    ConfirmEpochWithListedVoters = 594,
     AwaitFetchTimeout = 600,
     SuspectLeaderOnDisconnect = 601,
     SuspectUnreachedLeader = 602,

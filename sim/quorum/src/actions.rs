@@ -389,6 +389,11 @@ impl World {
         })? {
             self.block(added, 0..self.nodes.len(), self.runtime.now() + FAULT_MAX);
             self.forget_vote(node)?;
+            if self.runtime.draws.below(2) == 0 {
+                // The deposed leader has not resigned yet, and has records to commit.
+                self.block(node, [leader], self.runtime.now());
+                self.append()?;
+            }
             self.run_until(FAULT_MAX, |world| {
                 world.leaders().any(|(other, _)| other == leader)
             })?;
