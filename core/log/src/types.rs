@@ -199,6 +199,15 @@ impl Read {
         (!records.parts.is_empty() && from < self.below).then_some(Read { from, ..self })
     }
 
+    /// Limits a result whose first batch begins at `first` to offsets that fit into one segment.
+    ///
+    /// A Kafka follower appends a whole response to one segment, whose index has offsets of 31 bits.
+    /// The small segments of an old compacted log can be further apart.
+    pub(super) fn starting_at(self, first: Offset) -> Read {
+        let below = self.below.min(Offset(first.0.saturating_add(1 << 31)));
+        Read { below, ..self }
+    }
+
     /// The read that adds the next segment to `records`, if they leave space.
     ///
     /// A follower's fetch has one, because each of its round trips costs a flush. So does a read
@@ -210,7 +219,7 @@ impl Read {
         let rest = Read {
             max_bytes,
             at_least_one: false,
-            ..self.after(records)?
+            ..self.starting_at(records.first).after(records)?
         };
         (may_span && max_bytes > 0 && records.parts.slices().len() < SEGMENTS_PER_READ)
             .then_some(rest)

@@ -56,7 +56,7 @@ impl Tail {
     }
 
     /// Returns `None` if the tail does not reach back far enough.
-    pub fn read(&self, read: Read) -> Option<Records> {
+    pub fn read(&self, mut read: Read) -> Option<Records> {
         if !self.covers(read.from) {
             return None;
         }
@@ -67,6 +67,7 @@ impl Tail {
             }
             if records.parts.is_empty() {
                 records.first = batch.base;
+                read = read.starting_at(batch.base);
             }
             batch.add_to(&mut records.parts);
             records.next = batch.last.next();

@@ -1,10 +1,11 @@
 //! Reads of batches that are no longer in memory.
 
-use trialog_wire::ids::{LogId, Offset};
+use trialog_base::work::ValidBatch;
+use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
 use super::world::{World, batch};
 use super::{small, values, world_with};
-use crate::{LogConfig, LogEvent, Read, ReadOutcome, StoreConfig};
+use crate::{Append, LogConfig, LogEvent, Origin, Read, ReadOutcome, Records, StoreConfig};
 
 /// A fetch visits every partition even when its response is full. That must cause no disk read.
 #[test]
@@ -199,6 +200,42 @@ fn a_follower_gets_many_small_segments_in_one_read() {
     assert_eq!(world.read(id, 0), Ok(from_disk));
     let of_consumer = world.read_as(id, 0, true).expect("readable");
     assert!(of_consumer.parts.len() <= 2000);
+}
+
+#[test]
+fn the_offsets_of_one_read_fit_into_a_segment() {
+    let mut world = world_with(3, 1);
+    let (id, base) = (world.find("t"), Offset((1 << 31) + 200));
+    world.call(|store, cx| store.permit_gap(cx, id, base, base));
+    world.settle();
+    let mut append = Append {
+        batch: ValidBatch::trusted(&batch(&values(1, 1), 1000, None)).expect("a batch"),
+        epoch: LeaderEpoch(0),
+        origin: Origin::Leader,
+    };
+    append.batch.header.base_offset = base;
+    world
+        .call(|store, cx| store.append(cx, id, append))
+        .expect("appended");
+    world.settle();
+    let check = |world: &mut World| {
+        let id = world.find("t");
+        let mut from = Offset(0);
+        while from <= base {
+            let Records { first, next, .. } = world.read(id, from.0).expect("readable");
+            assert!(
+                from < next && next.0 - first.0 <= 1 << 31,
+                "{first}..{next}"
+            );
+            from = next;
+        }
+    };
+    // From the tail, from the disk, and from the cached blocks.
+    check(&mut world);
+    world.stop();
+    world.start();
+    check(&mut world);
+    check(&mut world);
 }
 
 #[test]
