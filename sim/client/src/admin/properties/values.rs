@@ -99,15 +99,34 @@ fn effective(config: &Config, row: &Property) -> Value {
 }
 
 /// The next number. Words stay, and so do the numbers that select a behaviour: those below 2, and
-/// those of flushing and of the minimum ISR.
+/// those of flushing and of the minimum ISR. The local retention stays too: above a topic's total
+/// retention, it would make every change of that topic invalid.
 fn neighbour(row: &Property, value: &Value) -> String {
-    let is_guarantee = row.name == "min.insync.replicas" || row.name.contains(".flush.");
+    let is_fixed = row.name == "min.insync.replicas"
+        || row.name.contains(".flush.")
+        || row.name.starts_with("log.local.retention.");
     match value {
-        Value::Int(number @ 2..) if !is_guarantee => {
+        Value::Int(number @ 2..) if !is_fixed => {
             let next = number.checked_add(1).map(|next| next.to_string());
             next.filter(|next| row.parse(next).is_ok())
                 .unwrap_or_else(|| (number - 1).to_string())
         }
         value => value.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_local_retention_never_outgrows_that_of_a_topic() {
+        let next = |name| {
+            let row = table::BROKER.iter().find(|row| row.name == name);
+            neighbour(row.expect("a broker property"), &Value::Int(2000))
+        };
+        assert_eq!(next("log.local.retention.bytes"), "2000");
+        assert_eq!(next("log.local.retention.ms"), "2000");
+        assert_eq!(next("log.retention.bytes"), "2001");
     }
 }
