@@ -43,14 +43,22 @@ struct History {
     unflushed: BTreeSet<MachineId>,
     /// The leader epoch in the newest metadata.
     leader_epoch: i32,
-    /// For each assigned replica, the end of the committed records that it has synced.
-    synced: BTreeMap<MachineId, i64>,
+    assigned: BTreeMap<MachineId, Assigned>,
     /// No replica has had a record at this offset or above.
     end_max: i64,
     /// The offsets that rollbacks may have reused.
     void: Offsets,
     /// The cause and the first offset of the rollbacks, by leader epoch.
     rollbacks: BTreeMap<i32, (Cause, i64)>,
+}
+
+/// A replica in the newest metadata.
+#[derive(Clone, Copy, Debug)]
+struct Assigned {
+    /// The leader epoch in which it was added.
+    since_epoch: i32,
+    /// The end of the committed records that it has synced.
+    synced: i64,
 }
 
 /// The committed history of each partition.
@@ -93,14 +101,35 @@ impl History {
             })
     }
 
+    fn assign(&mut self, leader_epoch: i32, replicas: impl Iterator<Item = MachineId>) {
+        self.leader_epoch = leader_epoch;
+        let added = Assigned {
+            since_epoch: leader_epoch,
+            synced: 0,
+        };
+        self.assigned = replicas
+            .map(|at| (at, self.assigned.get(&at).copied().unwrap_or(added)))
+            .collect();
+    }
+
+    /// A replica in an epoch before its addition has yet to learn that it was removed, and then
+    /// deletes its log. So its records do not count.
+    fn on_synced(&mut self, machine: MachineId, epoch: LeaderEpoch, end: i64) {
+        if let Some(replica) = self.assigned.get_mut(&machine)
+            && epoch.0 >= replica.since_epoch
+        {
+            replica.synced = end;
+        }
+    }
+
     /// Any of the `candidates` may lead next, with no more than the records that it has synced.
     fn roll_back(&mut self, cause: Cause, candidates: &[MachineId], model: &mut Model) {
         let kept = candidates.iter().map(|at| {
-            let synced = self
-                .synced
+            let intact = self
+                .assigned
                 .get(at)
                 .filter(|_| !model.is_dir_corrupt(*at, &self.name));
-            synced.map_or(0, |end| self.void.trim(*end))
+            intact.map_or(0, |replica| self.void.trim(replica.synced))
         });
         let from = kept.min().unwrap_or(0);
         self.epochs.truncate(from as usize);
@@ -129,7 +158,7 @@ impl History {
     fn check_electable(&mut self, key: Key, machines: &[Machine], model: &mut Model) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
         if self.loose_flush && electable.all(|at| self.unflushed.contains(&at)) {
-            let replicas = Vec::from_iter(self.synced.keys().copied());
+            let replicas = Vec::from_iter(self.assigned.keys().copied());
             self.roll_back(Cause::Flush, &replicas, model);
         }
         let end = self.end();
@@ -198,11 +227,8 @@ impl Replicas {
             });
             let rules = model.topics.rules_in(image, topic);
             history.loose_flush |= rules.loose_flush;
-            history.leader_epoch = partition.leader_epoch.0;
             let assigned = partition.replicas.iter().filter_map(|id| machine_of(*id));
-            history.synced = assigned
-                .map(|at| (at, history.synced.get(&at).copied().unwrap_or(0)))
-                .collect();
+            history.assign(partition.leader_epoch.0, assigned);
             let electable = [partition.isr.as_slice(), &partition.elr].concat();
             // An unclean election replaces the entire ISR and ELR. Its winner may be fenced again within the same image.
             let is_unclean = partition.leader_epoch.0 > 0
@@ -250,7 +276,9 @@ impl Replicas {
     /// A machine gets new disks.
     pub fn disks_replaced(&mut self, machine: MachineId) {
         for history in self.histories.values_mut() {
-            history.synced.entry(machine).and_modify(|end| *end = 0);
+            if let Some(replica) = history.assigned.get_mut(&machine) {
+                replica.synced = 0;
+            }
         }
     }
 
@@ -317,11 +345,7 @@ impl Replicas {
             return;
         };
         history.end_max = history.end_max.max(view.end.0);
-        let synced = view.durable.min(high_watermark).0;
-        history
-            .synced
-            .entry(machine)
-            .and_modify(|end| *end = synced);
+        history.on_synced(machine, epoch, view.durable.min(high_watermark).0);
         let committed = |seen: ReplicaState| (seen.high_watermark, seen.epoch, seen.is_truncating);
         if before.map(committed) == Some(committed(after)) {
             return;
@@ -431,4 +455,23 @@ fn can_report(image: &Image) -> bool {
         .brokers
         .values()
         .all(|broker| !broker.log_dirs.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_of_a_previous_assignment_does_not_count() {
+        let mut history = History::default();
+        history.assign(6, [0, 1].into_iter());
+        history.on_synced(1, LeaderEpoch(6), 3);
+        assert_eq!(history.assigned[&1].synced, 3);
+        history.assign(7, [0].into_iter());
+        history.assign(7, [0, 1].into_iter());
+        history.on_synced(1, LeaderEpoch(6), 5);
+        assert_eq!(history.assigned[&1].synced, 0);
+        history.on_synced(1, LeaderEpoch(7), 2);
+        assert_eq!(history.assigned[&1].synced, 2);
+    }
 }
