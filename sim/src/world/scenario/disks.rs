@@ -49,6 +49,7 @@ impl Runner {
             if !machine.disk.remove(0, METADATA_LOG, name) {
                 return format!("node {} has no {name}", at + 1);
             }
+            machine.disk.note_fault();
         }
         "removed".to_owned()
     }

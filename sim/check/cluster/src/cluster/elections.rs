@@ -197,6 +197,7 @@ impl VoterModel {
             };
             // A skip follows a won pre-vote too: this node's, or that of a candidate.
             let is_skip = cx.machine.has_dynamic_quorum()
+                && cx.machine.disk.was_faulty()
                 && (1..=*highest_epoch + 1).contains(&(epoch - SKIPPED_EPOCHS))
                 && epoch > self.role.epoch + 1
                 && (has_won(self.role.epoch, true)
