@@ -71,10 +71,12 @@ bank! {
     WriteToDeletedJournal: on storage [Damaged, Lost],
 
     /// A Produce whose batch waits for space gets no response until it times out.
-    WaitForSpaceToProduce: on 1 [Late],
+    WaitForSpaceToProduce: on 1 [Late]
+        missed "the disk must fill between the admission of a batch and its write; the scenario journal covers it",
 
     /// ListOffsets waits for a batch that a full disk cannot take, and times out.
-    WaitForSpaceToListOffsets: on 1 [Late],
+    WaitForSpaceToListOffsets: on 1 [Late]
+        missed "the request must arrive while a batch waits for space; the scenario full_disk_offsets covers it",
 
     /// A stop does not wait for a truncation. The directory keeps its journal, so Apache Kafka cannot take it over.
     StopDuringTruncation: on storage [Derived],

@@ -68,7 +68,8 @@ bank! {
     TrustUnsyncedPartitionMetadata: on storage [Lost, InconsistentOffset, HighWatermarkRegressed, Progress],
 
     /// A flipped bit in `partition.metadata` changes the topic id. The log is set aside as a stray, and the partition restarts empty.
-    TrustPartitionMetadata: on 1 [Lost, InconsistentOffset],
+    TrustPartitionMetadata: on 1 [Lost, InconsistentOffset]
+        missed "one flip in many hits the topic id in that file; a unit test does it",
 
     /// A shutdown fails if the metadata log is out of disk space, instead of dropping the uncommitted records.
     StopFailsWithoutRoom: on 1 [NodeInvariant]
@@ -190,11 +191,13 @@ bank! {
 
     /// Startup removes the clean shutdown marker before it has a journal file. After a crash in
     /// between, an intact broker leaves the ELR.
-    RemoveCleanMarkerBeforeJournal: on 3 [Isr],
+    RemoveCleanMarkerBeforeJournal: on 3 [Isr]
+        missed "a crash must fall between two file operations of a start; a unit test does it",
 
     /// A stop removes the journal before the clean shutdown marker is durable. After a power loss
     /// in between, an intact broker leaves the ELR.
-    RemoveJournalBeforeCleanMarker: on 3 [Isr],
+    RemoveJournalBeforeCleanMarker: on 3 [Isr]
+        missed "a power loss must fall between two file operations of a stop; a unit test does it",
 
     /// A clean shutdown does not sync the directory entries of the files that it writes. After a later power loss a log has no producer
     /// snapshot, which means that it had no producers: a retry is appended twice.
@@ -240,7 +243,7 @@ bank! {
 
     /// Recovery truncates a log but leaves the later segment files. The directory fails when a new segment has the name of one, or the next
     /// start finds overlapping offsets.
-    LeaveSegmentsBehindCut: on 1 [PollSkip],
+    LeaveSegmentsBehindCut: on storage [Derived],
 
     /// Retention by size deletes until the log is smaller than `retention.bytes`, instead of keeping at least that much.
     DeleteOneSegmentTooMany: on 1 [Lost],

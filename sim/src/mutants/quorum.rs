@@ -156,7 +156,8 @@ bank! {
     ReuseEpochOfRemovedLeader: on quorum [LeaderEpoch],
 
     /// A voter that has lost its votes and then becomes the only one waits forever for reports.
-    SurveyAsOnlyVoter: on quorum [Progress],
+    SurveyAsOnlyVoter: on quorum [Progress]
+        missed "the leader that would remove the other voter resigns before a surveying one fetches; a unit test covers it",
 
     /// A node stops updating `trialog-vote` when it becomes the only voter, so it can repeat an epoch.
     KeepOutdatedVoteCopy: on quorum [Unsynced],

@@ -16,10 +16,12 @@ bank! {
         missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
 
     /// A broker that was restored from a file copy registers with its previous epoch. It stays eligible, and leads without the newer records.
-    TrustCopiedDirectory: on 3 [HighWatermarkRegressed, Lost],
+    TrustCopiedDirectory: on 3 [HighWatermarkRegressed, Lost]
+        missed "the restored broker must be elected, and no other eligible replica repair it; the scenario cluster_restored_disk covers it",
 
     /// A follower truncates below its high watermark for a cleanly elected leader whose disk was rolled back.
-    TruncateCommitted: on 3 [HighWatermarkRegressed],
+    TruncateCommitted: on 3 [HighWatermarkRegressed]
+        missed "the rolled-back broker must lead without the records of any witness; the scenario cluster_rolled_back_disk covers it",
 
     /// The only replica of a partition stays assigned to a log directory that was wiped, so the partition never has a leader again.
     KeepWipedReplicaOffline: on 3 [Progress],
@@ -40,7 +42,8 @@ bank! {
     /// After a crash, the recovery point of a deleted topic counts as a lost log of a new topic
     /// with that name. The intact brokers leave every ELR, so a damaged one leads without a
     /// witness.
-    MissDeletedLogByName: on 3 [Isr, Lost],
+    MissDeletedLogByName: on 3 [Isr, Lost]
+        missed "a crash must closely follow the deletion and new creation of a topic; the scenario cluster_namesake_after_crash covers it",
 
     /// A broker counts a log that it has deleted as lost, if the replica is assigned to it again.
     MissDeletedLogInJournal: on 3 [Isr]

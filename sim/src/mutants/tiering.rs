@@ -32,7 +32,8 @@ bank! {
     /// A leader keeps a log start whose objects a former leader has deleted.
     KeepStartOfDeletedObjects: on 3 [Tiered, Progress],
     /// A copy from another leader's history permits the deletion of a local segment.
-    IgnoreRemoteEpochs: on 3 [Tiered],
+    IgnoreRemoteEpochs: on 3 [Tiered]
+        missed "few seeds have tiered storage and an unclean election; with tiering, `--faults diverged-uploads` finds it",
     /// A late COPY_SEGMENT_FINISHED revives a segment that is being deleted.
     FinishDeletedSegment: on 1 [Tiered],
     /// A broker uses a store that lacks the cluster's marker.
@@ -57,7 +58,8 @@ bank! {
     FloodRemoteMetadata: on 3 [Progress, Tiered, Retained]
         missed "the followers of that topic must be slower than the retries; a test of the simulator covers it",
     /// An upload finishes although a missing mount has sent its records to another directory.
-    FinishCopyInWrongStore: on 1 [Tiered],
+    FinishCopyInWrongStore: on 1 [Tiered]
+        missed "few seeds have tiered storage and a missing mount; with tiering, `--faults store-unmounted` finds it",
     /// An upload finishes before that of an earlier segment.
     FinishUploadsInAnyOrder: on 1 [Tiered],
     /// A broker with tiered storage confirms a log start that only the first segment's name records.

@@ -56,7 +56,8 @@ bank! {
 
     /// A leader accepts a marker of transaction version 2 in the epoch of an open transaction. (KIP-1228.) A late marker then ends the
     /// producer's next transaction.
-    AcceptLateMarker: on 3 [Fencing, Atomicity, ExactlyOnce],
+    AcceptLateMarker: on 3 [Fencing, Atomicity, ExactlyOnce]
+        missed "a marker must be delayed into the next transaction; `--faults late-request,late-verification` finds it",
 
     /// The log takes the second TxnOffsetCommit of a producer epoch for a retry of the first, and drops it.
     DeduplicateOffsetBatches: on 1 [GroupModel, Replay, Atomicity, NodeInvariant],

@@ -108,6 +108,23 @@ fn a_vote_withdraws_the_unsent_pre_votes_of_earlier_epochs() {
 }
 
 #[test]
+fn the_only_voter_stands_without_ending_its_survey() {
+    let mut world = World::new(&[1]);
+    world.quorum.log.open(LOG_ID);
+    world.quorum.phase = Phase::Voting;
+    world.with(|quorum, cx, store| {
+        let (state, log, membership) = (&mut quorum.state, &quorum.log, &quorum.membership);
+        state
+            .load(None, membership)
+            .expect("a missing file is no error");
+        state.assess_missing_state(cx, store, log, membership, Offset(3));
+        assert!(state.is_surveying(log, membership));
+        quorum.start_election(cx, store, false);
+    });
+    assert_eq!(world.quorum.epoch(), LeaderEpoch(1));
+}
+
+#[test]
 fn a_survey_continues_after_a_truncation_has_emptied_the_log() {
     for (end_at_startup, is_surveying) in [(0, false), (3, true)] {
         voter().with(|quorum, cx, store| {
