@@ -69,7 +69,7 @@ bank! {
 
     /// A flipped bit in `partition.metadata` changes the topic id. The log is set aside as a stray, and the partition restarts empty.
     TrustPartitionMetadata: on 1 [Lost, InconsistentOffset]
-        missed "one flip in many hits the topic id in that file; a unit test does it",
+        missed "a flip must hit that file before a restart, which takes over 200 seeds; a unit test does it",
 
     /// A shutdown fails if the metadata log is out of disk space, instead of dropping the uncommitted records.
     StopFailsWithoutRoom: on 1 [NodeInvariant]

@@ -71,7 +71,7 @@ bank! {
     /// The two commit records that the new leader lacks.
     FetchAfterForgottenVote: on quorum [Lost],
 
-    /// Such a voter fetches once the voters in its own log have confirmed the epoch, although it has elected another one.
+    /// A dynamic voter without its vote files trusts the epoch that the voters in its log confirm, although it has elected an unlisted one.
     ConfirmEpochWithListedVoters: on quorum [NodeInvariant, Lost],
 
     /// A controller whose log ends below the leader's log start offset does not fetch the leader's snapshot, and never catches up.
