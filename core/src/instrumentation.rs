@@ -10,6 +10,7 @@ trialog_base::mutants! {
     ListLogEnd = 70,
     ForgetSpentBytes = 71,
     ForgetUnserved = 72,
+    CommitBeforeLeaderFlush = 639,
     SleepThroughQuietPartition = 73,
     ForgetThrottledPartitions = 74,
     NoFollowerPrecedence = 75,

@@ -70,6 +70,7 @@ macro_rules! view {
 pub mod api_table;
 
 mod batch;
+mod commits;
 pub mod gauges;
 mod inspect;
 mod lifecycle;
@@ -137,6 +138,7 @@ pub struct Node {
     now: Instant,
     scheduler: scheduler::Scheduler,
     batch: batch::Batch,
+    commits: commits::Commits,
 
     quorum: Quorum,
     outage: Outage,
@@ -186,6 +188,7 @@ impl Clone for Node {
             now: self.now,
             scheduler: self.scheduler.clone(),
             batch: self.batch.clone(),
+            commits: self.commits.clone(),
             quorum: self.quorum.clone(),
             outage: self.outage.clone(),
             controller: self.controller.clone(),
@@ -248,6 +251,7 @@ impl Node {
             now: Instant::default(),
             scheduler: scheduler::Scheduler::new(),
             batch: batch::Batch::default(),
+            commits: commits::Commits::default(),
             store: LogStore::new(trialog_partition::replicas::store_config(&config), &boot),
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),

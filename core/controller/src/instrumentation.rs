@@ -1,6 +1,7 @@
 //! The mutants of this package. The numbers order reports, and are unique across packages.
 
 trialog_base::mutants! {
+    KeepEpochOfCrashedLeader = 629,
     EndOpenTransaction = 133,
     KeepUncommittedDecisions = 138,
     AdmitFormerLife = 139,

@@ -214,6 +214,11 @@ impl Controller {
                         let change = concerned
                             .then(|| mutants.instead(rule, change(&leaving), || change(&trusted)));
                         let mut change = change.flatten()?;
+                        if leaving.brokers.contains(&partition.leader.0)
+                            && mutants.has(Mutant::KeepEpochOfCrashedLeader)
+                        {
+                            return None;
+                        }
                         change.directories.take_if(|_| {
                             partition.replicas.len() == 1
                                 && mutants.has(Mutant::KeepWipedReplicaOffline)

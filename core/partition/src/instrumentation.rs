@@ -59,6 +59,8 @@ trialog_base::mutants! {
     KeepStartOfTruncatedLog = 511,
     ReplicateUnjournaled = 633,
     ForgetBatchBeforeLeading = 636,
+    SkipChangedPartition = 637,
+    RejectFollowerAhead = 638,
 }
 
 trialog_base::marks! {

@@ -123,6 +123,12 @@ pub fn read(
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
     }
+    if request.isolation == Isolation::LogEnd
+        && request.from > written
+        && cx.mutants.has(Mutant::RejectFollowerAhead)
+    {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
     if request.max_bytes < 0 && (start..below).contains(&request.from) {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }

@@ -1,6 +1,7 @@
 //! The delayed operations, coordinators and fetch sessions that wait for one partition.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use trialog_base::io::Component;
 use trialog_wire::Str;
@@ -50,14 +51,16 @@ pub struct Wakeups {
 /// The watches of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watchers {
-    /// The watches that have an offset.
-    writers: BTreeSet<(Watch, Waiter)>,
+    /// The watches that have an offset, sorted. Most are added at the back and leave at the front.
+    writers: VecDeque<(Watch, Waiter)>,
     /// The other watches, except those of sessions.
     readers: BTreeSet<(Watch, Waiter)>,
     /// Sorted. Each batch reads them several times, and they seldom change.
     sessions: Vec<(Watch, i32)>,
 }
 
+/// The capacity that a partition without waiting writers keeps.
+const IDLE_WRITERS_MAX: usize = 16;
 const FIRST: Waiter = Waiter::Request(RequestId(0));
 const LAST: Waiter = Waiter::Session(i32::MAX);
 const MIN: Offset = Offset(i64::MIN);
@@ -72,17 +75,26 @@ impl Watch {
             false => Watch::Commits,
         }
     }
+
+    fn has_offset(self) -> bool {
+        self < Watch::Writes
+    }
 }
 
 impl Watchers {
     /// Adds a watch.
     pub fn insert(&mut self, watch: Watch, waiter: Waiter) {
-        let Waiter::Session(id) = waiter else {
-            self.set_of(watch).insert((watch, waiter));
-            return;
-        };
-        if let Err(index) = self.sessions.binary_search(&(watch, id)) {
-            self.sessions.insert(index, (watch, id));
+        let entry = (watch, waiter);
+        if let Waiter::Session(id) = waiter {
+            if let Err(index) = self.sessions.binary_search(&(watch, id)) {
+                self.sessions.insert(index, (watch, id));
+            }
+        } else if !watch.has_offset() {
+            self.readers.insert(entry);
+        } else if self.writers.back().is_none_or(|last| *last < entry) {
+            self.writers.push_back(entry);
+        } else if let Err(index) = self.writers.binary_search(&entry) {
+            self.writers.insert(index, entry);
         }
     }
 
@@ -95,8 +107,11 @@ impl Watchers {
             if self.sessions.capacity() > 4 * self.sessions.len().max(1) {
                 self.sessions.shrink_to_fit();
             }
-        } else {
-            self.set_of(watch).remove(&(watch, waiter));
+        } else if !watch.has_offset() {
+            self.readers.remove(&(watch, waiter));
+        } else if let Ok(index) = self.writers.binary_search(&(watch, waiter)) {
+            self.writers.remove(index);
+            self.shrink_writers();
         }
     }
 
@@ -135,9 +150,8 @@ impl Watchers {
     }
 
     pub(super) fn has_deletions(&self) -> bool {
-        let deletions = (Watch::Deleted(MIN), FIRST)..=(Watch::Deleted(MAX), LAST);
-        self.writers.last() >= Some(deletions.start())
-            && self.writers.range(deletions).next().is_some()
+        let (first, last) = (Watch::Deleted(MIN), Watch::Deleted(MAX));
+        !self.range(first, last).is_empty()
     }
 
     /// Removes the watches of one kind up to the offset `reached`, and returns them in order of offset.
@@ -146,7 +160,24 @@ impl Watchers {
         kind: impl Fn(Offset) -> Watch,
         reached: Offset,
     ) -> Vec<(Watch, Waiter)> {
-        self.take(kind(MIN), kind(reached))
+        let mut taken = Vec::new();
+        self.remove_reached(kind, reached, |watch, waiter| taken.push((watch, waiter)));
+        taken
+    }
+
+    /// As [`Watchers::take_reached`], but passes each watch to `visit`.
+    pub(super) fn remove_reached(
+        &mut self,
+        kind: impl Fn(Offset) -> Watch,
+        reached: Offset,
+        mut visit: impl FnMut(Watch, Waiter),
+    ) {
+        let range = self.range(kind(MIN), kind(reached));
+        if !range.is_empty() {
+            let removed = self.writers.drain(range);
+            removed.for_each(|(watch, waiter)| visit(watch, waiter));
+            self.shrink_writers();
+        }
     }
 
     /// Removes the watches of the appends that are lost from offset `from` on, and returns each waiter once.
@@ -172,27 +203,34 @@ impl Watchers {
         readers
     }
 
-    fn set_of(&mut self, watch: Watch) -> &mut BTreeSet<(Watch, Waiter)> {
-        if watch < Watch::Writes {
-            &mut self.writers
-        } else {
-            &mut self.readers
+    fn take(&mut self, first: Watch, last: Watch) -> Vec<(Watch, Waiter)> {
+        let taken = self.writers.drain(self.range(first, last)).collect();
+        self.shrink_writers();
+        taken
+    }
+
+    /// Returns the memory of a burst.
+    #[inline]
+    fn shrink_writers(&mut self) {
+        if self.writers.is_empty() && self.writers.capacity() > IDLE_WRITERS_MAX {
+            self.writers = VecDeque::new();
         }
     }
 
-    fn take(&mut self, first: Watch, last: Watch) -> Vec<(Watch, Waiter)> {
-        let mut taken = Vec::new();
-        // The watches are usually at the front, and finding both ends of a range costs more.
-        while let Some((lowest, _)) = self.writers.first()
-            && *lowest <= last
-        {
-            if *lowest < first {
-                let watches = (first, FIRST)..=(last, LAST);
-                return self.writers.extract_if(watches, |_| true).collect();
-            }
-            taken.extend(self.writers.pop_first());
+    /// The indexes in `writers` of the watches from `first` to `last`.
+    #[inline]
+    fn range(&self, first: Watch, last: Watch) -> Range<usize> {
+        let Some((front, back)) = self.writers.front().zip(self.writers.back()) else {
+            return 0..0;
+        };
+        if back.0 < first || last < front.0 || last < first {
+            return 0..0;
         }
-        taken
+        if first <= front.0 && back.0 <= last {
+            return 0..self.writers.len();
+        }
+        let start = self.writers.partition_point(|(watch, _)| *watch < first);
+        start..self.writers.partition_point(|(watch, _)| *watch <= last)
     }
 }
 

@@ -225,8 +225,21 @@ impl DelayedOperations {
 
     /// Reports progress to one operation, and completes it if its wait is over.
     pub fn notify(&mut self, cx: &mut Cx, env: &mut Env, id: RequestId, progress: Progress) {
-        let is_over =
-            |operation: &mut dyn DelayedOperation| operation.try_complete(cx, env, progress);
+        self.notify_many(cx, env, id, [progress]);
+    }
+
+    /// As [`DelayedOperations::notify`], for each item of `progress` until the wait is over.
+    pub fn notify_many<'a>(
+        &mut self,
+        cx: &mut Cx,
+        env: &mut Env,
+        id: RequestId,
+        progress: impl IntoIterator<Item = Progress<'a>>,
+    ) {
+        let is_over = |operation: &mut dyn DelayedOperation| {
+            let mut progress = progress.into_iter();
+            progress.any(|progress| operation.try_complete(cx, env, progress))
+        };
         if let Some(waiting) = self.remove_if(id, is_over) {
             self.release(cx, env.logs.partitions, id, waiting)
                 .complete(cx, env, self);

@@ -22,6 +22,9 @@ impl Node {
             && let Some(event) = self.store.next_event()
         {
             self.on_log_event(cx, event);
+            if !matches!(self.store.peek_event(), Some(LogEvent::Acknowledged(..))) {
+                self.complete_commits(cx);
+            }
         }
     }
 
@@ -68,7 +71,12 @@ impl Node {
                 self.compare_logs();
             }
             LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
-            LogEvent::Journaled(log, end) => self.on_replicable(cx, log, end),
+            LogEvent::Journaled(log, end) => {
+                self.on_replicable(cx, log, end);
+                if cx.mutants.has(Mutant::CommitBeforeLeaderFlush) {
+                    self.on_acknowledged(cx, log, end);
+                }
+            }
             LogEvent::Written(log, end) => self.on_written(cx, log, end),
             LogEvent::Acknowledged(log, end) => {
                 self.on_acknowledged(cx, log, end);

@@ -33,8 +33,9 @@ impl Node {
             .resume(cx, store, partitions, &self.config, &self.image);
 
         for log in moved {
-            self.on_high_watermark(cx, log);
+            self.add_commit(cx, log);
         }
+        self.complete_commits(cx);
         for log in self.followers.catch_up.take_reached() {
             self.broker.directories.on_caught_up(log);
             cx.wake(Trigger::Broker);

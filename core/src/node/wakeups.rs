@@ -31,6 +31,7 @@ impl Node {
         while let Some((log, has_committed)) = fetch.next_progress(cx, &mut logs!(self)) {
             self.on_follower_progress(cx, log, has_committed);
         }
+        self.complete_commits(cx);
         let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
         self.api
             .fetch
@@ -47,12 +48,13 @@ impl Node {
             let has_committed = logs!(self).review_followers(cx, log);
             self.on_follower_progress(cx, log, has_committed);
         }
+        self.complete_commits(cx);
         reviewed > 0
     }
 
     fn on_follower_progress(&mut self, cx: &mut Cx, log: LogId, has_committed: bool) {
         if has_committed {
-            self.on_high_watermark(cx, log);
+            self.add_commit(cx, log);
         }
         if self.partitions.has_isr_checks() {
             cx.wake(Trigger::Broker);
@@ -92,7 +94,7 @@ impl Node {
         }
     }
 
-    /// A log is synced up to `end`.
+    /// A log is synced up to `end`. [`Node::complete_commits`] must follow.
     pub(super) fn on_acknowledged(&mut self, cx: &mut Cx, log: LogId, end: Offset) {
         self.on_written(cx, log, end);
         let Some(partition) = self.partitions.of_mut(log) else {
@@ -103,32 +105,9 @@ impl Node {
             partition.take_acknowledged(),
         );
         if has_committed {
-            self.on_high_watermark(cx, log);
+            self.add_commit(cx, log);
         }
         self.wake_all(cx, log, synced);
-    }
-
-    /// The high watermark of a partition has moved.
-    pub(super) fn on_high_watermark(&mut self, cx: &mut Cx, log: LogId) {
-        let Some(partition) = self.partitions.of_mut(log) else {
-            return;
-        };
-        self.store
-            .note_high_watermark(log, partition.high_watermark());
-        if let Some(remote) = &mut self.remote {
-            remote.on_commit(cx, partition.topic_id);
-        }
-        let committed = partition.take_committed();
-        let fetches = partition.watchers.requests(Watch::Commits);
-        self.wake_all(cx, log, committed);
-        for id in fetches {
-            self.wake(cx, log, Watch::Commits, Waiter::Request(id));
-        }
-        let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
-        (self.api.fetch).wake_sessions(cx, conns, logs, delayed, log, Watch::Commits);
-        self.api
-            .fetch
-            .notify_followers(cx, conns, logs, delayed, log);
     }
 
     /// The appends to a log from offset `from` on are lost.
@@ -198,6 +177,7 @@ impl Node {
         }
     }
 
+    #[inline]
     fn wake_all(&mut self, cx: &mut Cx, log: LogId, waiters: Vec<(Watch, Waiter)>) {
         for (watch, waiter) in waiters {
             self.wake(cx, log, watch, waiter);
@@ -205,7 +185,7 @@ impl Node {
     }
 
     /// The partition has reached the watch of `waiter`, or never will.
-    fn wake(&mut self, cx: &mut Cx, log: LogId, watch: Watch, waiter: Waiter) {
+    pub(super) fn wake(&mut self, cx: &mut Cx, log: LogId, watch: Watch, waiter: Waiter) {
         match waiter {
             Waiter::Request(id) => {
                 let progress = Progress::Reached(Key::Partition(log, watch));

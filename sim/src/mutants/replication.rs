@@ -7,6 +7,16 @@ bank! {
     /// Followers read batches that are neither written nor in a journal round. A full disk rolls them back, and others take their offsets.
     ReplicateUnjournaled: on replication [Lost, InconsistentOffset, Damaged],
 
+    /// A leader counts a batch as durable while its journal still writes it, because its followers can read it then.
+    CommitBeforeLeaderFlush: on replication [Lost, InconsistentOffset, Damaged, Unsynced],
+
+    /// The controller does not replace a crashed leader, so it leads again in the same epoch. Its followers may have a batch that it has
+    /// lost, and cannot detect that.
+    KeepEpochOfCrashedLeader: on replication [Isr, InconsistentOffset, Lost, Progress],
+
+    /// A leader rejects the fetch offset of a follower that has synced a batch before the leader has.
+    RejectFollowerAhead: on replication [Protocol],
+
     /// A broker rejects a producer's first batch just before it leads, and accepts the second. The retry of the first is out of order.
     ForgetBatchBeforeLeading: on 3 [Protocol]
         missed "the election must fall between the first two pipelined batches of a producer; a scenario covers it",

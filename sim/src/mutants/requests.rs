@@ -34,6 +34,10 @@ bank! {
     /// misses a record until the next one is written.
     SleepThroughQuietPartition: on 1 [Late],
 
+    /// A fetch session skips a partition whose consumer is at the last reported high watermark, although the partition has changed
+    /// since. The consumer misses records until the next ones are written.
+    SkipChangedPartition: on 1 [Late],
+
     /// A throttled fetch marks the changed partitions of its session as reported, although its response is empty. The consumer misses
     /// their records until the next ones are written.
     ForgetThrottledPartitions: on 1 [Late],

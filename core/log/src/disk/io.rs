@@ -69,8 +69,8 @@ impl Io {
         self.events.push_back(event);
     }
 
-    pub fn has_events(&self) -> bool {
-        !self.events.is_empty()
+    pub fn peek_event(&self) -> Option<&LogEvent> {
+        self.events.front()
     }
 
     pub fn next_event(&mut self) -> Option<LogEvent> {
@@ -80,6 +80,10 @@ impl Io {
     /// Reports to the store.
     pub fn signal(&mut self, signal: Signal) {
         self.signals.push(signal);
+    }
+
+    pub fn has_signals(&self) -> bool {
+        !self.signals.is_empty()
     }
 
     pub fn take_signals(&mut self) -> Vec<Signal> {

@@ -94,11 +94,27 @@ impl Producer {
         }
     }
 
-    fn remember(&mut self, batch: ProducedBatch) {
-        if self.batches.len() == BATCHES_REMEMBERED {
-            self.batches.pop_front();
-        }
+    /// Returns the batch that leaves the window.
+    fn remember(&mut self, batch: ProducedBatch) -> Option<ProducedBatch> {
+        let is_full = self.batches.len() == BATCHES_REMEMBERED;
+        let forgotten = self.batches.pop_front_if(|_| is_full);
         self.batches.push_back(batch);
+        forgotten
+    }
+
+    /// Whether the batch changes neither the epoch nor the transaction.
+    fn is_continued_by(&self, header: &BatchHeader) -> bool {
+        !header.is_control()
+            && self.epoch == header.producer_epoch
+            && self.transaction.is_some() == header.is_transactional()
+    }
+
+    fn revert(&mut self, continuation: Continuation) {
+        self.batches.pop_back();
+        if let Some(batch) = continuation.forgotten {
+            self.batches.push_front(batch);
+        }
+        self.last_timestamp = continuation.previous_timestamp;
     }
 
     fn enter_epoch(&mut self, epoch: i16) {
@@ -120,9 +136,27 @@ pub struct Producers {
     ended: BTreeMap<Offset, Offset>,
 }
 
-/// A producer's state before a batch, and the batch's offset if it ended a transaction.
+/// Reverts one batch of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Undo(ProducerId, Option<Producer>, Option<Offset>);
+pub struct Undo(ProducerId, Change);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Change {
+    /// The batch only continued the sequence. Most batches do, so this copies no state.
+    Continued(Continuation),
+    Replaced {
+        previous: Option<Box<Producer>>,
+        /// The batch's offset, if it ended a transaction.
+        marker: Option<Offset>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Continuation {
+    /// The batch that left the window.
+    forgotten: Option<ProducedBatch>,
+    previous_timestamp: i64,
+}
 
 /// The producers in a `.snapshot` file; `None` if it is corrupt or of another version.
 #[must_use]
@@ -261,9 +295,26 @@ impl Producers {
         marker: Option<EndMarker>,
     ) -> (Undo, Option<Aborted>) {
         let id = header.producer_id;
-        let mut undo = Undo(id, self.producers.get(&id).cloned(), None);
+        let batch = ProducedBatch {
+            last_sequence: header.last_sequence(),
+            last_offset: Offset(base.0 + i64::from(header.last_offset_delta)),
+            offset_delta: header.last_offset_delta,
+            timestamp: header.max_timestamp,
+        };
+        let previous = match self.producers.get_mut(&id) {
+            Some(producer) if marker.is_none() && producer.is_continued_by(header) => {
+                let change = Change::Continued(Continuation {
+                    forgotten: producer.remember(batch),
+                    previous_timestamp: producer.last_timestamp,
+                });
+                producer.last_timestamp = header.max_timestamp;
+                return (Undo(id, change), None);
+            }
+            previous => previous.cloned().map(Box::new),
+        };
+        let undo = |marker| Undo(id, Change::Replaced { previous, marker });
         if header.is_control() && marker.is_none() {
-            return (undo, None);
+            return (undo(None), None);
         }
         let producer = self.producers.entry(id).or_default();
         let ends_older_epoch =
@@ -277,9 +328,8 @@ impl Producers {
             producer.coordinator_epoch = marker.coordinator_epoch;
             // A marker without a transaction changes nothing for readers.
             let Some(first) = producer.transaction.take() else {
-                return (undo, None);
+                return (undo(None), None);
             };
-            undo.2 = Some(base);
             self.open.remove(&(first, id));
             self.ended.insert(base, first);
             let stable = self.open.first().map_or(base.next(), |(first, _)| *first);
@@ -289,24 +339,58 @@ impl Producers {
                 last: base,
                 stable,
             };
-            return (undo, (!marker.commit).then_some(aborted));
+            return (undo(Some(base)), (!marker.commit).then_some(aborted));
         }
-        producer.remember(ProducedBatch {
-            last_sequence: header.last_sequence(),
-            last_offset: Offset(base.0 + i64::from(header.last_offset_delta)),
-            offset_delta: header.last_offset_delta,
-            timestamp: header.max_timestamp,
-        });
+        producer.remember(batch);
         if header.is_transactional() && producer.transaction.is_none() {
             producer.transaction = Some(base);
             self.open.insert((base, id));
         }
-        (undo, None)
+        (undo(None), None)
     }
 
     /// Undoes the latest [`apply`](Producers::apply). If that leaves the producer unknown, returns its id, its epoch and the batch's first
     /// sequence.
-    pub fn undo(&mut self, Undo(id, before, marker): Undo) -> Option<(ProducerId, i16, i32)> {
+    pub fn undo(&mut self, Undo(id, change): Undo) -> Option<(ProducerId, i16, i32)> {
+        match change {
+            Change::Continued(continuation) => {
+                if let Some(producer) = self.producers.get_mut(&id) {
+                    producer.revert(continuation);
+                }
+                None
+            }
+            Change::Replaced { previous, marker } => {
+                self.restore(id, previous.map(|previous| *previous), marker)
+            }
+        }
+    }
+
+    /// Copies the earlier states into `undos`, the newest first, so that they no longer need their
+    /// producers. Call it before [`expire`](Producers::expire).
+    pub fn detach_undos<'a>(&self, undos: impl Iterator<Item = &'a mut Undo>) {
+        let mut states = BTreeMap::new();
+        for Undo(id, change) in undos {
+            let current = || self.producers.get(id).cloned().map(Box::new);
+            let state = states.entry(*id).or_insert_with(current);
+            match change {
+                Change::Replaced { previous, .. } => state.clone_from(previous),
+                Change::Continued(continuation) => {
+                    if let Some(state) = state {
+                        state.revert(*continuation);
+                    }
+                    let (previous, marker) = (state.clone(), None);
+                    *change = Change::Replaced { previous, marker };
+                }
+            }
+        }
+    }
+
+    fn restore(
+        &mut self,
+        id: ProducerId,
+        before: Option<Producer>,
+        marker: Option<Offset>,
+    ) -> Option<(ProducerId, i16, i32)> {
         let is_unknown = before.is_none();
         if let Some(marker) = marker {
             self.ended.remove(&marker);
@@ -529,6 +613,39 @@ mod tests {
         assert_eq!(client(&producers, &batch(3, 70, 1)), Err(47));
         producers.undo(undo);
         assert_eq!(client(&producers, &batch(3, 70, 1)), Ok(None));
+    }
+
+    #[test]
+    fn undo_restores_each_earlier_state() {
+        undo_batches(|_, _| {});
+    }
+
+    #[test]
+    fn undo_restores_a_producer_that_has_expired() {
+        undo_batches(|producers, steps| {
+            producers.detach_undos(steps.iter_mut().rev().map(|(_, undo)| undo));
+            producers.expire(1_000, 1, &mut Mutants::default());
+            assert_eq!(producers.len(), 0);
+        });
+    }
+
+    /// Applies batches of two epochs, calls `between`, and undoes them.
+    fn undo_batches(between: impl Fn(&mut Producers, &mut [(Producers, Undo)])) {
+        let mut producers = Producers::default();
+        let mut steps = Vec::new();
+        for n in 0..16 {
+            let header = BatchHeader {
+                max_timestamp: n.into(),
+                ..batch(i16::from(n >= 8), n % 8, 1)
+            };
+            let before = producers.clone();
+            steps.push((before, producers.apply(&header, Offset(n.into()), None).0));
+        }
+        between(&mut producers, &mut steps);
+        for (before, undo) in steps.into_iter().rev() {
+            assert_eq!(producers.undo(undo).is_some(), before.len() == 0);
+            assert_eq!(producers, before);
+        }
     }
 
     #[test]

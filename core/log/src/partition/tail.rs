@@ -105,7 +105,11 @@ impl Tail {
 
     pub fn pop_oldest(&mut self, budget: &mut TailBudget, id: LogId) -> Option<CachedBatch> {
         let oldest = self.0.pop_front()?;
-        budget.evictable.remove(&(oldest.sequence, id));
+        let key = (oldest.sequence, id);
+        // An eviction has removed the lowest key already, which saves the search.
+        if budget.evictable.first().is_some_and(|first| *first <= key) {
+            budget.evictable.remove(&key);
+        }
         budget.bytes -= oldest.parts.len() as u64;
         Some(oldest)
     }

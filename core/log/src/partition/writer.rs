@@ -121,6 +121,13 @@ impl Writer {
         self.rejected = Rejected::default();
     }
 
+    /// Call before producers expire: a rollback must still restore them.
+    pub fn detach_undos(&mut self, data: &Contents) {
+        let batches = self.in_flight.iter_mut().rev();
+        let undos = batches.filter_map(|batch| batch.undo.as_mut());
+        data.producers.detach_undos(undos);
+    }
+
     /// Checks the size and the producer's sequence. For a duplicate, returns where the original is.
     pub fn check(
         &self,

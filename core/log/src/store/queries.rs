@@ -7,7 +7,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, 
 use super::state::LogStore;
 use crate::directory::{Directory, Missing};
 use crate::partition::{Log, LogView};
-use crate::types::{DiskUsage, ProducerState};
+use crate::types::{DiskUsage, LogEvent, ProducerState};
 
 impl LogStore {
     /// When and why the store needs [`LogStore::on_wakeup`].
@@ -23,7 +23,13 @@ impl LogStore {
     /// Whether [`LogStore::next_event`] has an event.
     #[must_use]
     pub fn has_events(&self) -> bool {
-        self.io.has_events()
+        self.peek_event().is_some()
+    }
+
+    /// The event that [`LogStore::next_event`] returns next.
+    #[must_use]
+    pub fn peek_event(&self) -> Option<&LogEvent> {
+        self.io.peek_event()
     }
 
     /// The log of a partition, online or not.

@@ -102,7 +102,15 @@ impl LogStore {
     }
 
     /// Handles the pending signals, depth first.
+    #[inline]
     pub(crate) fn dispatch_signals(&mut self, cx: &mut Cx<'_>) {
+        if self.io.has_signals() {
+            self.dispatch_each_signal(cx);
+        }
+    }
+
+    #[inline(never)]
+    fn dispatch_each_signal(&mut self, cx: &mut Cx<'_>) {
         for signal in self.io.take_signals() {
             self.on_signal(cx, signal);
             self.dispatch_signals(cx);

@@ -131,7 +131,12 @@ impl FetchResult {
     /// True if there is nothing to return, and the same fetch would return nothing until the partition changes.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
+        self.records.is_empty() && self.is_complete()
+    }
+
+    /// True if it has all records that the fetcher may read.
+    fn is_complete(&self) -> bool {
         let is_ok = self.error == ErrorCode::NONE && self.diverging.is_none();
-        is_ok && self.records.is_empty() && !self.more && self.preferred_replica.is_none()
+        is_ok && !self.more && self.preferred_replica.is_none()
     }
 }

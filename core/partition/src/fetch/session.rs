@@ -12,6 +12,7 @@ mod partitions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_base::mutant::Mutants;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::Instant;
 use trialog_metadata::Topics;
@@ -43,6 +44,9 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
     /// The sender is a follower with ClusterAction. Its session takes precedence over those of consumers.
     pub is_follower: bool,
+    /// A partition at its end needs no read. That is false for a follower, whose read reports its
+    /// progress, and for a consumer that a read may redirect to its rack.
+    pub skips_at_end: bool,
     /// The partitions that the request lists. A later entry for a partition replaces an earlier one.
     pub positions: Vec<(FetchKey, FetchPosition)>,
     /// The partitions to drop.
@@ -151,6 +155,7 @@ impl Sessions {
         &mut self,
         now: Instant,
         request: SessionRequest,
+        mutants: &mut Mutants,
     ) -> Result<(FetchContext, Vec<(FetchKey, FetchPosition)>), ErrorCode> {
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             self.remove(request.id);
@@ -181,7 +186,12 @@ impl Sessions {
         let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let mut detached = DetachedKeys::default();
         for (key, position) in &request.positions {
-            session.partitions.put(key, *position, &mut detached);
+            let partitions = &mut session.partitions;
+            if request.skips_at_end {
+                partitions.put_unless_at_end(key, *position, &mut detached, mutants);
+            } else {
+                partitions.put(key, *position, &mut detached);
+            }
         }
         for key in request
             .forgotten

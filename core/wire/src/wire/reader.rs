@@ -272,6 +272,7 @@ impl Reader {
     }
 
     /// An unsigned varint of at most five bytes and 32 bits.
+    #[inline]
     pub fn uvarint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         match self.frame.get(self.at..self.end) {
             Some([byte, ..]) if *byte < 0x80 => {

@@ -135,7 +135,10 @@ impl Writer {
     /// Everything that was written, in order.
     #[must_use]
     pub fn into_parts(mut self) -> Parts {
-        let mut parts = Parts::new();
+        if self.shared.is_empty() {
+            return Parts::from(self.inline.freeze());
+        }
+        let mut parts = Parts::with_capacity(2 * self.shared.len() + 1);
         let mut done = 0;
         for (at, payload) in self.shared {
             parts.push(self.inline.split_to(at - done).freeze());
@@ -157,6 +160,7 @@ impl Writer {
     }
 
     /// Bytes as they are, without a length.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.inline.extend_from_slice(bytes);
     }
@@ -240,7 +244,16 @@ impl Writer {
     }
 
     /// An unsigned varint, as short as it can be.
+    #[inline]
     pub fn uvarint(&mut self, value: u32) {
+        if value < 0x80 {
+            self.raw(&[value as u8]);
+        } else {
+            self.uvarint_of_many_bytes(value);
+        }
+    }
+
+    fn uvarint_of_many_bytes(&mut self, value: u32) {
         let (bytes, len) = uvarint_bytes(value);
         self.raw(&bytes[..len]);
     }

@@ -215,6 +215,7 @@ impl Log {
                 .decisions
                 .is_enabled()
                 .then(|| self.data.producers.last_writes());
+            self.writer.detach_undos(&self.data);
             self.data.producers.expire(
                 cx.now.wall.0,
                 io.config.producer_id_expiration_ms,

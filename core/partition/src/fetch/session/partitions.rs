@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::indexed_map::IndexedMap;
+use trialog_base::mutant::Mutants;
 use trialog_metadata::Topics;
 use trialog_wire::ids::Offset;
 use trialog_wire::{ErrorCode, Str};
@@ -10,6 +11,7 @@ use trialog_wire::{ErrorCode, Str};
 use super::PARTITIONS_PER_FETCH;
 use super::capacity::bytes_of;
 use crate::fetch::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
+use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SessionPartitions {
@@ -31,6 +33,8 @@ pub(super) struct Cached {
     /// Partitions are served in this order. One that returns records moves to the end.
     rank: u64,
     due: Due,
+    /// The last response had all that the fetcher may read, and the partition has not changed since.
+    is_unchanged: bool,
     /// Its index in the last fetch that waited for it.
     slot: u16,
     position: FetchPosition,
@@ -86,6 +90,41 @@ impl SessionPartitions {
     ) -> usize {
         let index = self.cached.position(key);
         let index = index.unwrap_or_else(|| self.add(detached.key(key), position));
+        self.update(index, position);
+        index
+    }
+
+    /// As [`put`](Self::put), but a partition whose consumer has reached its end is not due.
+    ///
+    /// For example, a response has offsets 5 to 9 and the high watermark 10. The partition stays due,
+    /// because a client that discards the response need not list it again. If the next request lists
+    /// offset 10, a read would find nothing, unless the partition has changed in between.
+    pub fn put_unless_at_end(
+        &mut self,
+        key: &FetchKey,
+        position: FetchPosition,
+        detached: &mut DetachedKeys,
+        mutants: &mut Mutants,
+    ) {
+        let Some(index) = self.cached.position(key) else {
+            self.put(key, position, detached);
+            return;
+        };
+        let (_, cached) = self.cached.at_mut(index);
+        let is_at_end = position.offset == cached.high_watermark
+            && position.offset >= Offset(0)
+            && position.current_leader_epoch == cached.position.current_leader_epoch
+            && position.last_fetched_epoch.is_none();
+        if is_at_end && mutants.instead(Mutant::SkipChangedPartition, cached.is_unchanged, || true)
+        {
+            cached.position = position;
+            self.dequeue(index);
+        } else {
+            self.update(index, position);
+        }
+    }
+
+    fn update(&mut self, index: usize, position: FetchPosition) {
         let (_, cached) = self.cached.at_mut(index);
         // A follower drops a response to a fetch of its previous leader epoch, so the high watermark
         // is reported again.
@@ -94,7 +133,6 @@ impl SessionPartitions {
         }
         cached.position = position;
         self.enqueue(index);
-        index
     }
 
     /// Drops a partition, and returns the session's copy of its key.
@@ -122,6 +160,7 @@ impl SessionPartitions {
         let index = self.cached.position(key)?;
         self.dequeue(index);
         let (_, cached) = self.cached.at_mut(index);
+        cached.is_unchanged = false;
         Some((cached.position, &mut cached.slot))
     }
 
@@ -146,6 +185,7 @@ impl SessionPartitions {
         Vec::from_iter(self.due.drain(..).map(|(_, index)| {
             let (key, cached) = self.cached.at_mut(index);
             cached.due = Due::No;
+            cached.is_unchanged = false;
             (key.clone(), cached.position)
         }))
     }
@@ -164,6 +204,7 @@ impl SessionPartitions {
             || cached.log_start != result.log_start
             || result.preferred_replica.is_some()
             || result.diverging.is_some();
+        let is_unchanged = cached.due == Due::No && result.is_complete();
         cached.learn(result, topics);
         if !result.is_quiet() {
             // A failing partition moves to the end too, so that it cannot starve the others.
@@ -174,6 +215,7 @@ impl SessionPartitions {
             }
             self.enqueue(index);
         }
+        self.cached.at_mut(index).1.is_unchanged = is_unchanged;
         has_changed
     }
 
@@ -197,6 +239,7 @@ impl SessionPartitions {
             name: None,
             rank: self.new_rank(),
             due: Due::No,
+            is_unchanged: false,
             slot: 0,
             position,
             high_watermark: Offset(-1),
@@ -227,6 +270,7 @@ impl SessionPartitions {
 
     fn enqueue(&mut self, index: usize) {
         let (_, cached) = self.cached.at_mut(index);
+        cached.is_unchanged = false;
         if cached.due != Due::No {
             return;
         }

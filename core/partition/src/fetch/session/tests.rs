@@ -31,6 +31,7 @@ fn request(id: i32, epoch: i32, positions: &[(i32, i64)], forgotten: &[i32]) -> 
         epoch,
         uses_topic_ids: true,
         is_follower: false,
+        skips_at_end: false,
         positions: positions
             .iter()
             .map(|(p, o)| (key(*p), position(*o)))
@@ -70,7 +71,9 @@ fn full_as(
         is_follower,
         ..request(0, 0, &positions, &[])
     };
-    let (context, _) = sessions.open(now, opening).unwrap();
+    let (context, _) = sessions
+        .open(now, opening, &mut Mutants::default())
+        .unwrap();
     let mut results = (0..partitions).map(|p| result(p, 5, b"")).collect();
     sessions
         .complete(now, rng, context, &Topics::default(), &mut results)
@@ -82,7 +85,13 @@ fn an_incremental_response_has_only_changes() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 3);
     assert_ne!(id, NO_SESSION);
-    let (context, positions) = sessions.open(now, request(id, 1, &[(1, 5)], &[2])).unwrap();
+    let (context, positions) = sessions
+        .open(
+            now,
+            request(id, 1, &[(1, 5)], &[2]),
+            &mut Mutants::default(),
+        )
+        .unwrap();
     assert_eq!(
         positions,
         vec![(key(0), position(0)), (key(1), position(5))]
@@ -96,7 +105,9 @@ fn an_incremental_response_has_only_changes() {
     // A partition that returned records is served last.
     let moved = sessions.mark_due(id, Uuid([7; 16]), &"t".into(), PartitionIndex(1));
     assert_eq!(moved, Some(key(1)));
-    let (context, positions) = sessions.open(now, request(id, 2, &[], &[])).unwrap();
+    let (context, positions) = sessions
+        .open(now, request(id, 2, &[], &[]), &mut Mutants::default())
+        .unwrap();
     assert_eq!(
         positions,
         vec![(key(1), position(5)), (key(0), position(0))]
@@ -111,7 +122,9 @@ fn an_incremental_response_has_only_changes() {
         .complete(now, &rng, context, &Topics::default(), &mut results)
         .unwrap();
     assert_eq!(results.len(), 1);
-    let (context, _) = sessions.open(now, request(id, 3, &[], &[])).unwrap();
+    let (context, _) = sessions
+        .open(now, request(id, 3, &[], &[]), &mut Mutants::default())
+        .unwrap();
     let mut results = vec![result(0, 5, b"")];
     sessions
         .complete(now, &rng, context, &Topics::default(), &mut results)
@@ -127,7 +140,11 @@ fn a_diverged_follower_receives_the_offsets_again() {
     let diverged = Some((trialog_wire::ids::LeaderEpoch(0), Offset(5)));
     for (epoch, diverging, expected) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
         let (context, _) = sessions
-            .open(now, request(id, epoch, &[(0, 5)], &[]))
+            .open(
+                now,
+                request(id, epoch, &[(0, 5)], &[]),
+                &mut Mutants::default(),
+            )
             .unwrap();
         let mut results = vec![FetchResult {
             diverging,
@@ -146,7 +163,9 @@ fn a_request_reads_only_due_partitions_up_to_the_limit() {
     let id = full(&mut sessions, &rng, now, 1500);
     let mut counts = Vec::new();
     for epoch in 1..=3 {
-        let (context, positions) = sessions.open(now, request(id, epoch, &[], &[])).unwrap();
+        let (context, positions) = sessions
+            .open(now, request(id, epoch, &[], &[]), &mut Mutants::default())
+            .unwrap();
         counts.push(positions.len());
         let quiet = |(key, _): &(FetchKey, FetchPosition)| result(key.partition.0, 5, b"");
         let mut results = positions.iter().map(quiet).collect();
@@ -166,7 +185,9 @@ fn a_request_reads_only_due_partitions_up_to_the_limit() {
         sessions.mark_due(id, topic, &"t".into(), PartitionIndex(1500)),
         None
     );
-    let (context, positions) = sessions.open(now, request(id, 4, &[(3, 9)], &[])).unwrap();
+    let (context, positions) = sessions
+        .open(now, request(id, 4, &[(3, 9)], &[]), &mut Mutants::default())
+        .unwrap();
     assert_eq!(
         positions,
         vec![(key(3), position(9)), (key(7), position(0))]
@@ -179,7 +200,9 @@ fn a_request_reads_only_due_partitions_up_to_the_limit() {
     );
     sessions.check();
     // A closed session drops each of its partitions once.
-    sessions.open(now, request(id, -1, &[], &[])).unwrap();
+    sessions
+        .open(now, request(id, -1, &[], &[]), &mut Mutants::default())
+        .unwrap();
     let left = std::iter::from_fn(|| sessions.next_dropped()).count();
     assert_eq!(left, 1500);
 }
@@ -189,12 +212,14 @@ fn an_epoch_is_valid_once() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     assert_eq!(
-        sessions.open(now, request(id + 1, 1, &[], &[])),
+        sessions.open(now, request(id + 1, 1, &[], &[]), &mut Mutants::default()),
         Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
     );
-    let (first, _) = sessions.open(now, request(id, 1, &[], &[])).unwrap();
+    let (first, _) = sessions
+        .open(now, request(id, 1, &[], &[]), &mut Mutants::default())
+        .unwrap();
     assert_eq!(
-        sessions.open(now, request(id, 1, &[], &[])),
+        sessions.open(now, request(id, 1, &[], &[]), &mut Mutants::default()),
         Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
     );
     let by_name = SessionRequest {
@@ -202,10 +227,12 @@ fn an_epoch_is_valid_once() {
         ..request(id, 2, &[], &[])
     };
     assert_eq!(
-        sessions.open(now, by_name),
+        sessions.open(now, by_name, &mut Mutants::default()),
         Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR)
     );
-    sessions.open(now, request(id, 2, &[], &[])).unwrap();
+    sessions
+        .open(now, request(id, 2, &[], &[]), &mut Mutants::default())
+        .unwrap();
     assert_eq!(
         sessions.complete(now, &rng, first, &Topics::default(), &mut Vec::new()),
         Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
@@ -216,11 +243,15 @@ fn an_epoch_is_valid_once() {
 fn a_session_without_partitions_ends() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
-    let (context, positions) = sessions.open(now, request(id, 1, &[], &[0])).unwrap();
+    let (context, positions) = sessions
+        .open(now, request(id, 1, &[], &[0]), &mut Mutants::default())
+        .unwrap();
     assert_eq!((context, positions.len()), (FetchContext::Sessionless, 0));
     assert!(sessions.sessions.is_empty());
     let id = full(&mut sessions, &rng, now, 1);
-    sessions.open(now, request(id, -1, &[], &[])).unwrap();
+    sessions
+        .open(now, request(id, -1, &[], &[]), &mut Mutants::default())
+        .unwrap();
     assert!(sessions.sessions.is_empty());
 }
 
@@ -236,11 +267,19 @@ fn stale_and_smaller_sessions_are_evicted() {
     );
     // Both are older than two minutes and in use: a new session evicts the smaller one, but not the larger.
     let later = Instant(0) + Duration::from_secs(121);
-    sessions.open(later, request(small, 1, &[], &[])).unwrap();
-    sessions.open(later, request(large, 1, &[], &[])).unwrap();
+    sessions
+        .open(later, request(small, 1, &[], &[]), &mut Mutants::default())
+        .unwrap();
+    sessions
+        .open(later, request(large, 1, &[], &[]), &mut Mutants::default())
+        .unwrap();
     let third = full(&mut sessions, &rng, later, 2);
     assert_ne!(third, NO_SESSION);
-    assert!(sessions.open(later, request(small, 2, &[], &[])).is_err());
+    assert!(
+        sessions
+            .open(later, request(small, 2, &[], &[]), &mut Mutants::default())
+            .is_err()
+    );
     // Any session that was unused for two minutes is evicted.
     let much_later = later + Duration::from_secs(121);
     assert_ne!(full(&mut sessions, &rng, much_later, 1), NO_SESSION);
@@ -259,11 +298,15 @@ fn sessions_share_a_memory_limit() {
     assert_ne!(second, NO_SESSION);
     sessions.check();
     // A session that outgrows the limit is removed, and its fetcher starts over without one.
-    let grown = sessions.open(now, request(second, 1, &[(4, 0)], &[]));
+    let grown = sessions.open(
+        now,
+        request(second, 1, &[(4, 0)], &[]),
+        &mut Mutants::default(),
+    );
     assert_eq!(grown, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     sessions.check();
     let more = request(first, 1, &[(6, 0), (7, 0)], &[]);
-    assert!(sessions.open(now, more).is_ok());
+    assert!(sessions.open(now, more, &mut Mutants::default()).is_ok());
     sessions.check();
     assert_eq!(full(&mut sessions, &rng, now, 3), NO_SESSION);
     // An unused session is evicted.
@@ -309,7 +352,9 @@ fn a_follower_takes_the_slot_of_a_consumer_and_never_the_reverse() {
     );
     let later = now + Duration::from_secs(121);
     for id in [first, second] {
-        sessions.open(later, request(id, 1, &[], &[])).unwrap();
+        sessions
+            .open(later, request(id, 1, &[], &[]), &mut Mutants::default())
+            .unwrap();
     }
     assert_eq!(full(&mut sessions, &rng, later, 9), NO_SESSION);
     let third = follow(&mut sessions, &rng, later, 9);
@@ -330,7 +375,7 @@ fn a_follower_takes_the_bytes_of_consumers_to_open_and_to_grow() {
         is_follower: true,
         ..request(follower, 1, &[(6, 0)], &[])
     };
-    sessions.open(now, growth).unwrap();
+    sessions.open(now, growth, &mut Mutants::default()).unwrap();
     assert_eq!(ids(&sessions), BTreeSet::from([small, follower]));
 }
 
@@ -339,7 +384,9 @@ fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
     let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * (PARTITION_BYTES + 249);
     let open = |sessions: &mut Sessions, request| {
-        let (context, positions) = sessions.open(now, request).unwrap();
+        let (context, positions) = sessions
+            .open(now, request, &mut Mutants::default())
+            .unwrap();
         let failed = |(key, position)| FetchResult::failed(key, position, ErrorCode::NONE);
         let mut results = positions.into_iter().map(failed).collect();
         sessions
@@ -356,7 +403,7 @@ fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
     let id = open(&mut sessions, by_name(0, 0, 1, 0));
     assert_eq!(ids(&sessions), BTreeSet::from([id]));
     assert_eq!(
-        sessions.open(now, overlong(id, 1)),
+        sessions.open(now, overlong(id, 1), &mut Mutants::default()),
         Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
     );
     assert_eq!(ids(&sessions).len(), 0);
@@ -367,13 +414,17 @@ fn partitions_share_the_name_of_their_topic() {
     let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
     let opening = by_name(0, 0, 1000, 0);
     let request_name = name(&opening.positions[0].0);
-    let (context, positions) = sessions.open(now, opening).unwrap();
+    let (context, positions) = sessions
+        .open(now, opening, &mut Mutants::default())
+        .unwrap();
     let failed = |(key, position)| FetchResult::failed(key, position, ErrorCode::NONE);
     let mut results = positions.into_iter().map(failed).collect();
     let id = sessions.complete(now, &rng, context, &Topics::default(), &mut results);
     let id = id.unwrap();
     // Partitions that join later share one name too.
-    sessions.open(now, by_name(id, 1, 2000, 0)).unwrap();
+    sessions
+        .open(now, by_name(id, 1, 2000, 0), &mut Mutants::default())
+        .unwrap();
     let session = &sessions.sessions[&id];
     assert_eq!(session.partitions.len(), 2000);
     let kept: BTreeSet<*const u8> = session.partitions.keys().map(name).collect();
@@ -396,7 +447,9 @@ fn forgetting_an_unknown_partition_drops_nothing() {
     let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 2);
     let forgets: Vec<i32> = (1..1000).chain(1..1000).collect();
-    sessions.open(now, request(id, 1, &[], &forgets)).unwrap();
+    sessions
+        .open(now, request(id, 1, &[], &forgets), &mut Mutants::default())
+        .unwrap();
     assert_eq!(sessions.dropped.len(), 1);
     assert_eq!(sessions.next_dropped(), Some((id, key(1))));
     assert_eq!(sessions.next_dropped(), None);
@@ -408,7 +461,9 @@ fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
     sessions.bytes_max = 10 * PARTITION_BYTES;
     for _ in 0..2 {
         let id = full(&mut sessions, &rng, now, 5);
-        sessions.open(now, request(id, -1, &[], &[])).unwrap();
+        sessions
+            .open(now, request(id, -1, &[], &[]), &mut Mutants::default())
+            .unwrap();
     }
     sessions.check();
     assert_eq!(full(&mut sessions, &rng, now, 1), NO_SESSION);
@@ -417,9 +472,11 @@ fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
     assert_ne!(id, NO_SESSION);
     // The same with partitions that a session drops and takes again.
     let drops: Vec<i32> = (1..10).collect();
-    sessions.open(now, request(id, 1, &[], &drops)).unwrap();
+    sessions
+        .open(now, request(id, 1, &[], &drops), &mut Mutants::default())
+        .unwrap();
     let again = request(id, 2, &[(1, 0), (2, 0)], &[]);
-    let rejected = sessions.open(now, again);
+    let rejected = sessions.open(now, again, &mut Mutants::default());
     assert_eq!(rejected, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     sessions.check();
 }
@@ -428,10 +485,49 @@ fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
 fn a_partition_listed_twice_is_read_once() {
     let mut sessions = Sessions::new(1);
     let (_, positions) = sessions
-        .open(Instant(0), request(0, -1, &[(0, 1), (1, 2), (0, 3)], &[]))
+        .open(
+            Instant(0),
+            request(0, -1, &[(0, 1), (1, 2), (0, 3)], &[]),
+            &mut Mutants::default(),
+        )
         .unwrap();
     assert_eq!(
         positions,
         vec![(key(0), position(3)), (key(1), position(2))]
     );
+}
+
+#[test]
+fn a_consumer_at_the_end_needs_no_read_unless_the_partition_has_changed() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 6);
+    let open = |sessions: &mut Sessions, epoch, positions: &[(i32, i64)]| {
+        let request = SessionRequest {
+            skips_at_end: true,
+            ..request(id, epoch, positions, &[])
+        };
+        let opened = sessions.open(now, request, &mut Mutants::default());
+        let (context, due) = opened.unwrap();
+        (
+            context,
+            Vec::from_iter(due.iter().map(|(key, _)| key.partition.0)),
+        )
+    };
+    let change = |sessions: &mut Sessions, partition| {
+        sessions.mark_due(id, Uuid([7; 16]), &"t".into(), PartitionIndex(partition));
+    };
+    let (context, due) = open(&mut sessions, 1, &[(0, 5)]);
+    assert_eq!(due, [0, 1, 2, 3, 4, 5], "the first reads subscribe");
+
+    // 1 changes before the response, and 2 after it.
+    change(&mut sessions, 1);
+    let mut results = Vec::from_iter((0..6).map(|partition| result(partition, 9, b"x")));
+    results[3].more = true;
+    let topics = Topics::default();
+    let completed = sessions.complete(now, &rng, context, &topics, &mut results);
+    assert_eq!(completed, Ok(id));
+    change(&mut sessions, 2);
+    let (_, due) = open(&mut sessions, 2, &[(0, 9), (1, 9), (2, 9), (3, 9), (4, 8)]);
+    assert_eq!(due, [1, 2, 3, 4, 5]);
+    sessions.check();
 }

@@ -90,7 +90,10 @@ impl Fetches {
         };
         ctx.from_replica = reader.is_follower() && is_node();
         let has_precedence = ctx.from_replica && !cx.mutants.has(Mutant::NoFollowerPrecedence);
-        let session = request::session_request(ctx.version, request, has_precedence);
+        let may_redirect =
+            self.selects_by_rack && reader.takes_any_replica() && !request.rack_id.is_empty();
+        let skips_at_end = !reader.is_follower() && !may_redirect;
+        let session = request::session_request(ctx.version, request, has_precedence, skips_at_end);
         // The client has given up on its previous fetch, so the partitions of that one are due again.
         if let Some(earlier) = self
             .session_waits
@@ -99,7 +102,7 @@ impl Fetches {
         {
             self.sessions.restore_due(earlier.session, earlier.keys());
         }
-        let (session, positions) = match self.sessions.open(cx.now.mono, session) {
+        let (session, positions) = match self.sessions.open(cx.now.mono, session, cx.mutants) {
             Ok(opened) => opened,
             Err(error) => {
                 conns.respond(cx, &ctx, &response::failed(error, NO_SESSION));
@@ -120,11 +123,7 @@ impl Fetches {
         };
         let max_bytes = quota_bytes.min(logs.config.fetch_max_bytes());
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
-        if self.selects_by_rack
-            && reader.takes_any_replica()
-            && !request.rack_id.is_empty()
-            && !cx.mutants.has(Mutant::IgnoreClientRack)
-        {
+        if may_redirect && !cx.mutants.has(Mutant::IgnoreClientRack) {
             fetch.rack = Some(request.rack_id.detached());
         }
         // A follower that replaces its session may have missed a high watermark meanwhile.

@@ -28,7 +28,8 @@ impl DelayedOperation for PendingFetch {
     fn try_complete(&mut self, cx: &mut Cx, env: &mut Env, progress: Progress) -> bool {
         match progress {
             Progress::Reached(Key::Partition(log, _)) => {
-                env.handlers.fetch.recount(cx, &mut env.logs, self, log)
+                env.handlers.fetch.recount(cx, &mut env.logs, self, log);
+                false
             }
             Progress::Read(read, outcome) if let Some(index) = self.reads.remove(&read) => {
                 let slot = &mut self.slots[index];

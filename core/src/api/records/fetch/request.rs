@@ -56,7 +56,7 @@ pub(super) struct LongPoll {
     pub by_log: BTreeMap<LogId, usize>,
     /// The sum of [`Slot::readable`].
     pub readable: u64,
-    /// It only waits for the other events of this step.
+    /// It only waits for the other changes of this step.
     pub is_satisfied: bool,
 }
 
@@ -178,6 +178,7 @@ pub(super) fn session_request(
     version: i16,
     request: &FetchRequest,
     is_follower: bool,
+    skips_at_end: bool,
 ) -> SessionRequest {
     let by_id = version >= TOPIC_IDS_SINCE;
     let named = |name: &Str, id: Uuid| {
@@ -220,6 +221,7 @@ pub(super) fn session_request(
         epoch: request.session_epoch,
         uses_topic_ids: by_id,
         is_follower,
+        skips_at_end,
         positions,
         forgotten,
     }

@@ -216,9 +216,7 @@ impl Fetches {
             let is_due = throttling.next_wakeup().is_some_and(|at| at <= cx.now.mono);
             let next = || throttling.released.pop().or_else(|| throttling.held.pop());
             match is_due.then(next).flatten() {
-                Some((log, Fetcher::Request(id), _)) => {
-                    self.wake(cx, conns, logs, delayed, id, log)
-                }
+                Some((log, Fetcher::Request(id), _)) => self.wake(cx, logs, delayed, id, log),
                 Some((log, Fetcher::Session(id), _)) => {
                     if let Some(partition) = logs.partitions.of(log)
                         && let Some(key) = self.sessions.mark_due(

@@ -54,32 +54,31 @@ impl Fetches {
         );
     }
 
-    /// `log` has more records or has failed. Completes the sessionless fetch `id` if that satisfies it.
+    /// `log` has more records or has failed. Counts them for the sessionless fetch `id`.
     pub(super) fn wake(
         &mut self,
         cx: &mut Cx,
-        conns: &mut Connections,
         logs: &mut LocalLogs,
         delayed: &mut DelayedOperations,
         id: RequestId,
         log: LogId,
     ) {
-        let fetch = delayed.get_mut::<PendingFetch>(id);
-        if fetch.is_some_and(|fetch| self.recount(cx, logs, fetch, log)) {
-            self.end_wait_of(cx, conns, logs, delayed, id);
+        if let Some(fetch) = delayed.get_mut::<PendingFetch>(id) {
+            self.recount(cx, logs, fetch, log);
         }
     }
 
-    /// Counts the records of `log` again for a waiting fetch without a session. True if it must complete now.
+    /// Counts the records of `log` again for a waiting fetch without a session.
     pub(super) fn recount(
         &mut self,
         cx: &mut Cx,
         logs: &mut LocalLogs,
         fetch: &mut PendingFetch,
         log: LogId,
-    ) -> bool {
-        let index = (fetch.long_poll.as_ref()).and_then(|poll| poll.by_log.get(&log).copied());
-        index.is_some_and(|index| self.recount_slot(cx, logs, fetch, log, index))
+    ) {
+        if let Some(&index) = (fetch.long_poll.as_ref()).and_then(|poll| poll.by_log.get(&log)) {
+            self.recount_slot(cx, logs, fetch, log, index);
+        }
     }
 
     fn recount_slot(
@@ -89,17 +88,17 @@ impl Fetches {
         fetch: &mut PendingFetch,
         log: LogId,
         index: usize,
-    ) -> bool {
+    ) {
         let fetcher = fetch.fetcher();
         let Some(long_poll) = fetch.long_poll.as_mut().filter(|poll| !poll.is_satisfied) else {
-            return false;
+            return;
         };
         let slot = &mut fetch.slots[index];
         if fetch.reader.reads_committed_only()
             && slot.result.last_stable_offset < slot.result.high_watermark
             && cx.mutants.has(Mutant::SleepThroughMarker)
         {
-            return false;
+            return;
         }
         long_poll.readable -= slot.readable;
         let high_watermark = slot.result.high_watermark;
@@ -116,22 +115,17 @@ impl Fetches {
                 Fetcher::Session(id) => self.sessions.is_high_watermark_new(id, &slot.result),
                 Fetcher::Request(_) => slot.result.high_watermark != high_watermark,
             };
-        let is_satisfied =
-            slot.is_urgent() || long_poll.readable >= fetch.min_bytes || owes_high_watermark;
-        if is_satisfied {
+        // A round or a follower's fetch advances many partitions. A response at the first would
+        // leave the others to another round trip.
+        if slot.is_urgent() || long_poll.readable >= fetch.min_bytes || owes_high_watermark {
             cx.out.mark(Mark::FetchWokenByAppend);
-        }
-        // One sync round advances many partitions. A response at the first would leave the others to another round trip.
-        if is_satisfied && logs.store.has_events() {
             long_poll.is_satisfied = true;
             self.satisfied.push(fetch.ctx.id);
             cx.wake(Trigger::Fetches);
-            return false;
         }
-        is_satisfied
     }
 
-    /// Completes the fetches that were satisfied while the logs had further events.
+    /// Completes the fetches that were satisfied earlier in this step.
     pub fn complete_satisfied(
         &mut self,
         cx: &mut Cx,
@@ -194,7 +188,7 @@ impl Fetches {
         let partition = logs.partitions.of(log);
         let fetches = partition.map(|partition| partition.watchers.requests(Watch::Writes));
         for id in fetches.unwrap_or_default() {
-            self.wake(cx, conns, logs, delayed, id, log);
+            self.wake(cx, logs, delayed, id, log);
         }
         self.wake_sessions(cx, conns, logs, delayed, log, Watch::Writes);
     }
@@ -271,9 +265,7 @@ impl Fetches {
             fetch.slots.push(Slot::new(key, position, Ok(log)));
         }
         let index = usize::from(*index);
-        if self.recount_slot(cx, logs, fetch, log, index) {
-            self.end_wait_of(cx, conns, logs, delayed, id);
-        }
+        self.recount_slot(cx, logs, fetch, log, index);
     }
 
     /// Unsubscribes sessions from a chunk of the partitions that they have dropped. True if there were any.

@@ -27,7 +27,7 @@ pub fn on_writes_blocked(cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperat
 impl PendingProduce {
     /// Returns true if that completes the request.
     fn fail_blocked(&mut self, logs: &LocalLogs) -> bool {
-        let awaited = self.awaiting.keys().copied();
+        let awaited = self.watches().map(|(log, _)| log);
         let views = awaited.filter_map(|log| Some((log, logs.store.view(log)?)));
         let full = Vec::from_iter(views.filter(|(_, view)| logs.store.is_full(view.dir)));
         for (log, view) in full {
@@ -43,8 +43,8 @@ impl DelayedOperation for PendingProduce {
         if let Some(log) = self.awaited_log {
             visit(Key::LogOpened(log));
         }
-        for (log, (_, watch)) in &self.awaiting {
-            visit(Key::Partition(*log, *watch));
+        for (log, watch) in self.watches() {
+            visit(Key::Partition(log, watch));
         }
     }
 

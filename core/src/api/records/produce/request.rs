@@ -45,8 +45,10 @@ pub(super) struct PendingProduce {
     pub unchecked: usize,
     /// The slots before this index are appended or rejected.
     pub appended: usize,
-    /// The index and the watch of each slot that waits for its acks.
-    pub awaiting: BTreeMap<LogId, (usize, Watch)>,
+    /// The number of slots that wait for their acks.
+    awaiting: usize,
+    /// The index of each slot that has a log, sorted.
+    by_log: Vec<(LogId, usize)>,
 }
 
 /// A topic as the request named it, which the response repeats.
@@ -66,6 +68,8 @@ pub(super) struct Slot {
     pub state: State,
     /// Set when the verification of a transactional batch begins.
     pub guard: Option<Guard>,
+    /// Set while it waits for its acks.
+    watch: Option<Watch>,
 }
 
 /// The slot that a validation job belongs to.
@@ -102,7 +106,8 @@ impl PendingProduce {
             slots: Vec::with_capacity(partitions.sum()),
             unchecked: 0,
             appended: 0,
-            awaiting: BTreeMap::new(),
+            awaiting: 0,
+            by_log: Vec::new(),
         };
         let unnamed_transaction = request.transactional_id.is_none() && has_transactions(&request);
         let mut repeated = repeated(&request);
@@ -147,9 +152,16 @@ impl PendingProduce {
                     log: target.ok(),
                     state,
                     guard: None,
+                    watch: None,
                 });
             }
         }
+        let slots = produce.slots.iter().enumerate();
+        produce.by_log.reserve_exact(slots.len());
+        produce
+            .by_log
+            .extend(slots.filter_map(|(index, slot)| Some((slot.log?, index))));
+        produce.by_log.sort_unstable();
         produce
     }
 
@@ -212,8 +224,15 @@ impl PendingProduce {
     /// As in Kafka, `acks=1` waits for a slow disk: the batch is appended, so a retry would duplicate it. But a full disk
     /// may stay full.
     pub fn may_time_out(&self, logs: &LocalLogs) -> bool {
-        let mut awaited = self.awaiting.keys().filter_map(|log| logs.store.view(*log));
+        let mut awaited = self.watches().filter_map(|(log, _)| logs.store.view(log));
         self.acks == Acks::All || awaited.any(|log| logs.store.is_full(log.dir))
+    }
+
+    /// The logs whose acks it waits for, in order.
+    pub fn watches(&self) -> impl Iterator<Item = (LogId, Watch)> {
+        let slots = self.by_log.iter();
+        let watches = slots.filter_map(|(log, index)| Some((*log, self.slots[*index].watch?)));
+        watches.take(self.awaiting)
     }
 
     pub fn is_appended(&self) -> bool {
@@ -221,7 +240,7 @@ impl PendingProduce {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.awaiting.is_empty() && self.is_appended()
+        self.awaiting == 0 && self.is_appended()
     }
 
     /// Ends the wait of the slot for `log` if `outcome` returns one, given the append's end offset and result. True if that completes
@@ -231,15 +250,15 @@ impl PendingProduce {
         log: LogId,
         outcome: impl FnOnce(Offset, &Outcome) -> Option<Outcome>,
     ) -> bool {
-        if let Some(slot) = self
-            .awaiting
-            .get(&log)
-            .map(|(index, _)| &mut self.slots[*index])
+        if let Ok(position) = self.by_log.binary_search_by_key(&log, |(log, _)| *log)
+            && let slot = &mut self.slots[self.by_log[position].1]
+            && slot.watch.is_some()
             && let State::Appended { end, result } = &slot.state
             && let Some(outcome) = outcome(*end, result)
         {
             slot.state = State::Done(outcome);
-            self.awaiting.remove(&log);
+            slot.watch = None;
+            self.awaiting -= 1;
         }
         self.is_complete()
     }
@@ -284,7 +303,8 @@ impl PendingProduce {
                 partition
                     .watchers
                     .insert(watch, Waiter::Request(self.ctx.id));
-                self.awaiting.insert(log, (at, watch));
+                slot.watch = Some(watch);
+                self.awaiting += 1;
             } else if let State::Appended { result, .. } = &slot.state {
                 slot.state = State::Done(result.clone());
             }

@@ -55,6 +55,9 @@ pub(super) fn send(
             .collect(),
         ..Default::default()
     };
+    if let [only] = &mut response.responses[..] {
+        only.partition_responses.reserve_exact(produce.slots.len());
+    }
     for slot in produce.slots {
         let State::Done(outcome) = slot.state else {
             continue;

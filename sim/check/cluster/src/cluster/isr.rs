@@ -85,6 +85,8 @@ struct Fetch {
 struct Position {
     epoch: i32,
     offset: i64,
+    /// The epoch of the follower's last record.
+    last_epoch: i32,
     leader_end: i64,
     /// The time at which the follower was caught up, if this fetch succeeds.
     caught_up_at: Option<u64>,
@@ -162,6 +164,7 @@ impl IsrModel {
                     Position {
                         epoch,
                         offset,
+                        last_epoch: fetch.last_fetched_epoch,
                         leader_end: log.end.0,
                         caught_up_at,
                     },
@@ -345,6 +348,11 @@ impl IsrModel {
                     data.records.as_ref().zip(fetch.positions.get(&id))
                 {
                     check_replicable(cx, id, position.epoch, records)?;
+                }
+                if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
+                    && let Some(position) = fetch.positions.get(&id)
+                {
+                    check_out_of_range(cx, id, position)?;
                 }
             }
             for data in topic.partitions.iter().filter(|data| {
@@ -553,6 +561,24 @@ fn check_replicable(cx: Context<'_>, id: PartitionId, epoch: i32, records: &Part
             cx.id,
             last.header.last_offset(),
             log.replicable
+        );
+    }
+    Ok(())
+}
+
+/// A follower whose last record is of the current epoch has it from this leader. So its offset is not
+/// beyond the log end, even if it has synced that record before the leader has.
+fn check_out_of_range(cx: Context<'_>, id: PartitionId, position: &Position) -> Checked {
+    let log = replica(cx, id)
+        .filter(|replica| replica.usable(Some(LeaderEpoch(position.epoch))).is_ok())
+        .and_then(|replica| cx.node.store().view(replica.log));
+    if let Some(log) = log.filter(|_| position.last_epoch == position.epoch) {
+        ensure!(
+            position.offset < log.start.0,
+            Protocol,
+            "leader {} rejects offset {} of a follower as out of range, although it has sent the record before it",
+            cx.id,
+            position.offset
         );
     }
     Ok(())
