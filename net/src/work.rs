@@ -199,9 +199,9 @@ fn cost(job: &Job) -> usize {
                 .any(|codec| codec != Compression::None);
             records.len() * if uses_codec { 32 } else { 1 }
         }
-        // Only checksums. The block of a cold read fits the budget, so it crosses threads once.
-        Job::Scan { block } => block.len() / 4,
-        Job::ScanEach(blocks) => blocks.iter().map(|block| block.len() / 4).sum(),
+        // With spare cores, the checksums of a cold read or of a busy follower leave the stepping thread.
+        Job::Scan { block } => block.len(),
+        Job::ScanEach(blocks) => blocks.iter().map(|block| block.len()).sum(),
         Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
         // Only headers, and a bounded number of them.
         Job::ListBatches(parts) => parts.len() / 64,
@@ -255,7 +255,7 @@ mod tests {
 
     fn scan(cost: usize) -> Job {
         Job::Scan {
-            block: vec![0; 4 * cost].into(),
+            block: vec![0; cost].into(),
         }
     }
 

@@ -58,6 +58,8 @@ pub(super) struct Handle {
     version: AtomicU64,
     /// The greatest `version` at the start of a sync that has ended. The file is dirty while this is lower.
     synced_version: AtomicU64,
+    /// The bytes written since the last sync or early writeback.
+    dirty_bytes: AtomicU64,
     /// Held from a sync until its failure is noted: of two concurrent syncs only one would see the error.
     syncing: Mutex<()>,
 }
@@ -154,7 +156,7 @@ impl Handle {
     }
 
     /// The descriptor, if it is open. Never waits for a device.
-    fn cached(&self) -> Option<Arc<OwnedFd>> {
+    pub(super) fn cached(&self) -> Option<Arc<OwnedFd>> {
         let pinned = self.pinned.get().cloned();
         pinned.or_else(|| lock(&self.log_dir.cache.table).touch(self.key))
     }
@@ -230,6 +232,15 @@ impl Handle {
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Counts written bytes. Returns true, and starts again from 0, when they reach `limit` without a sync.
+    pub(super) fn add_dirty_bytes(&self, bytes: u64, limit: u64) -> bool {
+        let has_reached = self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= limit;
+        if has_reached {
+            self.dirty_bytes.store(0, Ordering::Relaxed);
+        }
+        has_reached
+    }
+
     /// Hold this from a sync of the descriptor until [`Handle::mark_synced`].
     pub(super) fn lock_for_sync(&self) -> MutexGuard<'_, ()> {
         lock(&self.syncing)
@@ -244,6 +255,7 @@ impl Handle {
             .log_dir
             .sync_failed
             .fetch_or(result.is_err(), Ordering::SeqCst);
+        self.dirty_bytes.store(0, Ordering::Relaxed);
         self.synced_version.fetch_max(version, Ordering::SeqCst);
         if failed_before {
             Err(Errno::IO)
@@ -326,6 +338,7 @@ impl Handle {
             device,
             version: AtomicU64::new(0),
             synced_version: AtomicU64::new(0),
+            dirty_bytes: AtomicU64::new(0),
             syncing: Mutex::default(),
         })
     }

@@ -216,6 +216,12 @@ impl Disk for FileDisk {
         self.log_dirs.iter_mut().for_each(LogDirThreads::flush);
     }
 
+    fn on_ready(&mut self) {
+        for threads in &self.log_dirs {
+            threads.foreground_syncs.on_ready();
+        }
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()> {
         let mut batches = Vec::new();
         ready!(self.outcomes.poll_recv_many(cx, &mut batches, BATCHES_MAX));

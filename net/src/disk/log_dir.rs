@@ -1,14 +1,16 @@
 //! The threads of one log directory. Directories share no thread, ring, lock or descriptor cache, so a stalled one delays no other.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::descriptors::{DIRECT_MAX, Handle};
+use super::early_writeback::EarlyWriteback;
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
 use super::file_system::FileSystem;
 use super::foreground_syncs::ForegroundSyncs;
 use super::outcome::Outcomes;
+use super::read_gate::ReadGate;
 use super::reads::{Read, Reader};
 use super::reclaim::Reclaimer;
 use super::synced_writes::{self, SyncedWrite, SyncedWriter};
@@ -74,6 +76,7 @@ pub(super) struct LogDirThreads {
 pub(super) struct FileThreads {
     pub(super) reads: Staged<Read>,
     writes: Vec<Staged<Write>>,
+    _writebacks: Pool<Weak<Handle>>,
     /// Dropped last, because it owns the directory's lock.
     pub(super) syncs: Staged<SyncTask>,
 }
@@ -87,7 +90,9 @@ impl LogDirThreads {
     ) -> io::Result<LogDirThreads> {
         let (file_system, foreground_syncs) = (Arc::new(file_system), Arc::default());
         let start = |options, yields_to| {
-            FileThreads::start(options, cache_size, &file_system, yields_to, outcomes)
+            // Each priority has its own gate, so the reads of compaction never fill that of consumers.
+            let gate = ReadGate::new(Arc::clone(&foreground_syncs));
+            FileThreads::start(options, cache_size, &file_system, yields_to, gate, outcomes)
         };
         let foreground = start(options, None)?;
         let background_options = DiskOptions {
@@ -151,6 +156,7 @@ impl FileThreads {
         cache_size: usize,
         file_system: &Arc<FileSystem>,
         yields_to: Option<Arc<ForegroundSyncs>>,
+        gate: ReadGate,
         outcomes: &Outcomes,
     ) -> io::Result<FileThreads> {
         let config = EngineConfig {
@@ -184,22 +190,26 @@ impl FileThreads {
             yields_to: yields_to.clone(),
             outcomes: sender.clone(),
         })?;
-        let sender = outcomes.clone();
+        let (sender, gate) = (outcomes.clone(), Arc::new(gate));
         let reads = Staged::start(read, options.pool_size(), priority, move || Reader {
             engine: Engine::new(config),
+            gate: Arc::clone(&gate),
             outcomes: sender.clone(),
         })?;
+        let writebacks = Pool::start("trialog-flush", 1, priority.apply(|| EarlyWriteback))?;
         let writes = (0..options.write_threads).map(|_| {
-            let sender = outcomes.clone();
+            let (sender, writebacks) = (outcomes.clone(), Arc::clone(&writebacks.queue));
             Staged::start(write, 1, priority, move || Writer {
                 engine: Engine::new(write_config),
                 preallocates,
+                writebacks: Arc::clone(&writebacks),
                 outcomes: sender.clone(),
             })
         });
         Ok(FileThreads {
             reads,
             writes: writes.collect::<io::Result<_>>()?,
+            _writebacks: writebacks,
             syncs,
         })
     }

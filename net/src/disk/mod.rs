@@ -11,6 +11,7 @@ pub use engine::Backend;
 pub use log_dir::DiskOptions;
 
 mod descriptors;
+mod early_writeback;
 mod engine;
 mod entries;
 mod file_system;
@@ -20,6 +21,7 @@ mod foreground_syncs;
 mod log_dir;
 mod outcome;
 mod preallocation;
+mod read_gate;
 mod reads;
 mod reclaim;
 mod symlinks;
@@ -36,6 +38,9 @@ pub type Completion = (Token, Result<DiskDone, DiskError>);
 pub trait Disk: Send {
     /// Takes all of `ops`. Operations that complete at once are appended to `done`; the others arrive through [`Disk::poll`].
     fn submit(&mut self, ops: &mut Vec<(Token, DiskOp)>, done: &mut Vec<Completion>);
+
+    /// The node has recovered its logs and serves clients. From now on, reads may yield to commits.
+    fn on_ready(&mut self) {}
 
     /// Appends at least one completion to `done` when there is one, else wakes `cx` later.
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()>;

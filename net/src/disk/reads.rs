@@ -10,6 +10,7 @@ use trialog_core::io::{DiskDone, Token};
 use super::descriptors::Handle;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
+use super::read_gate::ReadGate;
 use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
@@ -25,6 +26,7 @@ pub(super) struct Read {
 
 pub(super) struct Reader {
     pub(super) engine: Engine,
+    pub(super) gate: Arc<ReadGate>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -34,6 +36,8 @@ struct ActiveRead {
     at: u64,
     /// Its capacity is the length to read. It is never zeroed.
     buffer: Vec<u8>,
+    /// Keeps a closed file from being reclaimed during the read.
+    _file: Arc<Handle>,
 }
 
 impl Worker<Read> for Reader {
@@ -43,21 +47,48 @@ impl Worker<Read> for Reader {
 
     fn run(&mut self, reads: Vec<Read>, _queue: &Arc<Queue<Read>>) {
         let mut done = Vec::with_capacity(reads.len());
-        let mut active = Vec::with_capacity(reads.len());
-        for read in &reads {
-            match ActiveRead::new(read) {
-                Ok(read) => active.push(read),
+        let mut waiting = Vec::with_capacity(reads.len());
+        for read in reads {
+            match ActiveRead::new(&read) {
+                Ok(active) => waiting.push(active),
                 Err(errno) => done.push(Outcome::new(read.token, Err(errno))),
             }
         }
-        let mut operations: Vec<_> = active.iter_mut().map(ActiveRead::operation).collect();
-        let results = self.engine.run(&mut operations);
-        for (read, result) in active.into_iter().zip(results) {
-            done.push(Outcome::new(read.token, read.finish(result)));
+        loop {
+            let bytes_max = self.gate.bytes_max();
+            let (count, bytes) = first_reads(&waiting, bytes_max.unwrap_or(usize::MAX));
+            let batch = waiting.drain(..count).collect();
+            if bytes_max.is_some() {
+                let read = || read_together(&mut self.engine, batch, &mut done);
+                self.gate.pass(bytes, read);
+            } else {
+                read_together(&mut self.engine, batch, &mut done);
+            }
+            self.outcomes.send(std::mem::take(&mut done));
+            if waiting.is_empty() {
+                return;
+            }
         }
-        // The handles are held until here, so that a closed file is not reclaimed during a read.
-        drop(reads);
-        self.outcomes.send(done);
+    }
+}
+
+/// The number and the size of the first `reads` that fit into `bytes_max`. The first always fits.
+fn first_reads(reads: &[ActiveRead], bytes_max: usize) -> (usize, usize) {
+    let mut bytes = 0;
+    for (index, read) in reads.iter().enumerate() {
+        if index > 0 && bytes + read.buffer.capacity() > bytes_max {
+            return (index, bytes);
+        }
+        bytes += read.buffer.capacity();
+    }
+    (reads.len(), bytes)
+}
+
+fn read_together(engine: &mut Engine, mut reads: Vec<ActiveRead>, done: &mut Vec<Outcome>) {
+    let mut operations: Vec<_> = reads.iter_mut().map(ActiveRead::operation).collect();
+    let results = engine.run(&mut operations);
+    for (read, result) in reads.into_iter().zip(results) {
+        done.push(Outcome::new(read.token, read.finish(result)));
     }
 }
 
@@ -71,6 +102,7 @@ impl ActiveRead {
             descriptor,
             at: read.at.min(size),
             buffer: Vec::with_capacity(len as usize),
+            _file: Arc::clone(&read.file),
         })
     }
 

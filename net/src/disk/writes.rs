@@ -2,12 +2,13 @@
 
 use std::io::IoSlice;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use rustix::io::Errno;
 use trialog_core::io::{DiskDone, Parts, Token};
 
 use super::descriptors::Handle;
+use super::early_writeback;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
 use super::preallocation::allocate_ahead;
@@ -30,6 +31,8 @@ pub(super) struct Writer {
     pub(super) engine: Engine,
     /// Whether the file system gains from [`allocate_ahead`]. An error, such as an exceeded quota, clears it.
     pub(super) preallocates: bool,
+    /// The queue of [`early_writeback`].
+    pub(super) writebacks: Arc<Queue<Weak<Handle>>>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -74,9 +77,18 @@ impl Worker<Write> for Writer {
                 merged.finish(result, &mut done);
             }
         }
+        let is_due = |write: &&Write| {
+            (write.file).add_dirty_bytes(write.data.len() as u64, early_writeback::BYTES_MIN)
+        };
+        let due = writes.iter().filter(is_due);
+        let mut due = Vec::from_iter(due.map(|write| Arc::downgrade(&write.file)));
+        due.dedup_by(|a, b| a.ptr_eq(b));
         // Release the handles first, so that a later `Close` really closes the file.
         drop(writes);
         self.outcomes.send(done);
+        if !due.is_empty() {
+            self.writebacks.push(due);
+        }
     }
 }
 

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 use trialog_core::api::connection_quotas::is_from_replica_fetcher;
+use trialog_core::event::Event;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, DiskOp, Effect, Effects, Halt, Input, Token};
 use trialog_core::work::Job;
@@ -354,6 +355,9 @@ impl<M: Machine> Driver<M> {
         for event in &self.effects.events {
             self.event_log
                 .log(event, |conn| self.connections.peer(conn));
+            if matches!(event, Event::Ready { .. }) {
+                self.disk.on_ready();
+            }
         }
         self.hooks
             .after_step(now, &self.effects, &mut self.sync_starts);

@@ -149,6 +149,9 @@ pub trait Platform: Sync {
         Err(Errno::OPNOTSUPP)
     }
 
+    /// Starts to write a file's dirty pages to its device. The next sync reports any error.
+    fn start_writeback(&self, _file: &OwnedFd) {}
+
     /// Allocates disk blocks without changing the file's size.
     fn allocate(&self, _file: &OwnedFd, _range: Range<u64>) -> Result<(), Errno> {
         Err(Errno::OPNOTSUPP)

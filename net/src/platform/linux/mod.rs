@@ -95,6 +95,12 @@ impl Platform for Linux {
         rustix::io::pwritev2(file, &[IoSlice::new(bytes)], at, ReadWriteFlags::DSYNC)
     }
 
+    /// A flag that waits would consume the error of a failed writeback, which the next sync needs.
+    fn start_writeback(&self, file: &OwnedFd) {
+        // SAFETY: the descriptor is open, and the call takes no pointer.
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
     fn allocate(&self, file: &OwnedFd, range: Range<u64>) -> Result<(), Errno> {
         let len = range.end - range.start;
         rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, range.start, len)
