@@ -9,7 +9,7 @@ use rustix::fs::{OFlags, major, minor};
 use trialog_core::io::DIRECT_ALIGNMENT;
 
 const SECTOR_BYTES: f64 = 512.0;
-const WRITE_BYTES: usize = 8 << 20;
+const WRITE_BYTES: usize = 4 << 20;
 
 /// The bytes that the device has received since the boot, after a sync. NaN if the file system
 /// has no device of its own.
@@ -27,8 +27,16 @@ pub fn written_bytes() -> f64 {
     sectors().unwrap_or(f64::NAN) * SECTOR_BYTES
 }
 
-/// The rate of large direct writes to one new file, with a sync at the end.
-pub fn mb_per_second(duration: Duration) -> f64 {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Syncs {
+    /// The limit of a broker that commits without a sync.
+    AtEnd,
+    /// The limit of a broker that syncs each round, and writes each byte once.
+    EachWrite,
+}
+
+/// The rate of large direct writes to one new file.
+pub fn mb_per_second(duration: Duration, syncs: Syncs) -> f64 {
     let path = tempfile::NamedTempFile::new().expect("a temporary file");
     let direct = OFlags::DIRECT.bits().cast_signed();
     let file = OpenOptions::new()
@@ -44,6 +52,9 @@ pub fn mb_per_second(duration: Duration) -> f64 {
     let (started, mut bytes) = (Instant::now(), 0);
     while started.elapsed() < duration {
         file.write_all(block).expect("free disk space");
+        if syncs == Syncs::EachWrite {
+            file.sync_data().expect("a sync");
+        }
         bytes += WRITE_BYTES;
     }
     file.sync_data().expect("a sync");

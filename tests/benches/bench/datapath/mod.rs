@@ -1,16 +1,16 @@
 //! The data path beside a warmed Apache Kafka. docs/performance.md describes the tables and the method.
 //!
-//! All load comes from `trialog perf` or Java, so the figures do not depend on how this program was compiled.
+//! All load comes from `trialog perf`, so the figures do not depend on how this program was compiled.
 
 mod device;
 mod instructions;
+mod latency;
 mod perf;
 mod scale;
 mod settings;
 mod sustained;
 mod table;
 mod target;
-mod workloads;
 
 use trialog_tests::cluster::NODES;
 
@@ -22,9 +22,11 @@ use self::target::Target;
 /// Prints the tables. Returns false if a row failed or was skipped.
 pub fn run(settings: &Settings) -> bool {
     let tables = &mut Tables::new(settings);
+    if settings.selects(Subject::Disk) {
+        sustained::disk(settings, tables);
+    }
     let mut targets = Target::both(settings, 1);
     if settings.selects(Subject::Sustained) {
-        sustained::disk(settings, tables);
         sustained::table(
             settings,
             tables,
@@ -33,17 +35,8 @@ pub fn run(settings: &Settings) -> bool {
             sustained::ONE_REPLICA,
         );
     }
-    if settings.selects(Subject::Pipelined) {
-        workloads::pipelined(settings, tables, &mut targets);
-    }
     if settings.selects(Subject::Latency) {
-        workloads::light_load(settings, tables, &mut targets);
-    }
-    if settings.selects(Subject::Cold) {
-        workloads::cold_reads(settings, tables, &mut targets);
-    }
-    if settings.selects(Subject::OneReplica) {
-        workloads::matrix(settings, tables, &mut targets, &workloads::ONE_REPLICA);
+        latency::table(settings, tables, &mut targets);
     }
     drop(targets);
     if settings.selects(Subject::Instructions) {
@@ -65,12 +58,6 @@ pub fn run(settings: &Settings) -> bool {
             title,
             sustained::THREE_REPLICAS,
         );
-    }
-    if settings.selects(Subject::Java) {
-        workloads::java_producer(settings, tables, &mut targets);
-    }
-    if settings.selects(Subject::ThreeReplicas) {
-        workloads::matrix(settings, tables, &mut targets, &workloads::THREE_REPLICAS);
     }
     drop(targets);
     eprintln!("It took {} s.", settings.elapsed().as_secs());

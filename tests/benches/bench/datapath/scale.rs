@@ -6,7 +6,7 @@ use trialog_tests::broker::{self, Broker, Kind, Setup};
 
 use super::perf::{Run, TOUCH};
 use super::settings::Settings;
-use super::table::Tables;
+use super::table::{RUNS, Tables, medians};
 use super::target::format_node;
 use crate::generator::quantile;
 
@@ -27,24 +27,24 @@ pub fn recovery(settings: &Settings, tables: &mut Tables) {
         "Recovery",
         &format!("Partitions | MB | {RESTART} | Ready after the first kill, s | Peak RSS MB"),
     );
-    let [small, large] = [1, 10].map(|factor| {
-        let [partitions, megabytes] = [900, 2_000].map(|amount| settings.scaled(amount * factor));
-        tables.row(&format!("{partitions} | {megabytes}"), || {
-            let mut node = Node::start(settings);
-            let fill = format!("--keep-topic -p {partitions} --batch-size 64KiB --fetchers 0 --warm-up 0s --duration 1h --size {megabytes}MB");
-            let topic = node.perf(&fill, 180.0).topic();
-            let restarts = [(); 3].map(|()| node.restart(&topic));
-            let [ready, served] = [0, 1].map(|column| quantile(&restarts.map(|times| times[column]), 0.5));
-            vec![ready, served, restarts[0][0], node.peak_rss_mb()]
-        })
+    let [partitions, megabytes] = [1_000, 2_000].map(|amount| settings.scaled(amount));
+    tables.row(&format!("{partitions} | {megabytes}"), || {
+        let mut node = Node::start(settings);
+        let fill = format!("--keep-topic -p {partitions} --batch-size 64KiB --fetchers 0 --warm-up 0s --duration 1h --size {megabytes}MB");
+        let topic = node.perf(&fill, 180.0).topic();
+        let restarts = [(); RUNS].map(|()| node.restart(&topic));
+        let [ready, served] = [0, 1].map(|column| quantile(&restarts.map(|times| times[column]), 0.5));
+        vec![ready, served, restarts[0][0], node.peak_rss_mb()]
     });
-    tables.ratio("ratio |", &[large, small]);
 }
 
 /// 100,000 partitions, of which 1,000 are active.
 pub fn idle_partitions(settings: &Settings, tables: &mut Tables) {
     const IDLE_TOPICS: u64 = 11;
-    tables.begin("Idle partitions", &format!("Partitions | Active | {RESTART} | Peak RSS MB until then | MB/s | Peak RSS MB under load"));
+    tables.begin(
+        "Idle partitions",
+        &format!("Partitions | Active | {RESTART} | Peak RSS MB"),
+    );
     let (active, per_topic) = (settings.scaled(1_000), settings.scaled(9_000));
     tables.row(
         &format!("{} | {active}", active + IDLE_TOPICS * per_topic),
@@ -65,13 +65,9 @@ pub fn idle_partitions(settings: &Settings, tables: &mut Tables) {
                     45.0,
                 )
                 .topic();
-            let [ready, served] = node.restart(&topic);
-            let rss = node.peak_rss_mb();
-            let run = node.perf(
-                &format!("--existing-topic {topic} {}", settings.durations(0.5, 2.5)),
-                45.0,
-            );
-            vec![ready, served, rss, run.mb_per_second(), node.peak_rss_mb()]
+            let mut figures = medians(|| node.restart(&topic).to_vec());
+            figures.push(node.peak_rss_mb());
+            figures
         },
     );
 }

@@ -11,7 +11,7 @@ pub struct Settings {
     /// The tables to measure (default: all).
     #[arg(long, value_delimiter = ',')]
     tables: Vec<Subject>,
-    /// Only the rows with these partition counts. Three replicas skip those above 1,000.
+    /// Only the sustained rows with these partition counts.
     #[arg(long, value_delimiter = ',')]
     partitions: Vec<u64>,
     /// Only the sustained rows with these loads.
@@ -35,17 +35,13 @@ pub struct Settings {
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
+    Disk,
     Sustained,
-    SustainedReplicas,
-    Instructions,
-    Pipelined,
     Latency,
-    Cold,
-    OneReplica,
+    Instructions,
     Recovery,
     Idle,
-    Java,
-    ThreeReplicas,
+    SustainedReplicas,
 }
 
 impl Settings {
@@ -56,15 +52,6 @@ impl Settings {
     pub fn selects_row(&self, partitions: u64, load: Load) -> bool {
         (self.partitions.is_empty() || self.partitions.contains(&partitions))
             && (self.loads.is_empty() || self.loads.contains(&load))
-    }
-
-    /// The partition counts of the two matrices.
-    pub fn partitions(&self) -> &[u64] {
-        if self.partitions.is_empty() {
-            &[1, 100, 1_000, 10_000]
-        } else {
-            &self.partitions
-        }
     }
 
     pub fn duration(&self, seconds: f64) -> Duration {

@@ -3,16 +3,16 @@
 
 use trialog_tests::broker::Kind;
 
-use super::device;
+use super::device::{self, Syncs};
 use super::settings::Settings;
-use super::table::Tables;
+use super::table::{RUNS, Tables, medians};
 use super::target::{Listener, Target};
 use crate::generator::quantile;
 
 const COLUMNS: &str = "Partitions | Load | Broker | MB/s | Slowest run | Bytes written for each byte \
-    | Broker CPU s/GB | JIT CPU s/GB | % in `step` | Peak RSS MB";
-const RUNS: usize = 3;
+    | Machine CPU s/GB | Broker CPU s/GB | JIT CPU s/GB | % in `step` | Peak RSS MB";
 const RUN_SECONDS: f64 = 30.0;
+const DISK_SECONDS: f64 = 10.0;
 const WARM_UP_SECONDS: f64 = 10.0;
 const WARM_UPS_MAX: usize = 6;
 /// Kafka is warm when its JIT compiler takes at most this part of the broker's CPU time.
@@ -43,7 +43,7 @@ pub const ONE_REPLICA: &[(u64, Load)] = &[
     (100, Load::Lz4),
     (100, Load::Gzip),
 ];
-pub const THREE_REPLICAS: &[(u64, Load)] = &[(100, Load::Large), (1_000, Load::Small)];
+pub const THREE_REPLICAS: &[(u64, Load)] = &[(100, Load::Large)];
 
 struct Sample {
     mb_per_second: f64,
@@ -52,10 +52,16 @@ struct Sample {
 }
 
 pub fn disk(settings: &Settings, tables: &mut Tables) {
-    tables.begin("The disk", "Load | MB/s");
-    tables.row("Sequential direct writes", || {
-        vec![device::mb_per_second(settings.duration(RUN_SECONDS))]
-    });
+    tables.begin("The disk", "Direct writes of 4 MiB | MB/s");
+    for (label, syncs) in [
+        ("One sync at the end", Syncs::AtEnd),
+        ("A sync after each write", Syncs::EachWrite),
+    ] {
+        let duration = settings.duration(DISK_SECONDS);
+        tables.row(label, || {
+            medians(|| vec![device::mb_per_second(duration, syncs)])
+        });
+    }
 }
 
 pub fn table(
@@ -125,6 +131,7 @@ fn figures(samples: &[Sample]) -> Vec<f64> {
         of(0.5, |sample| sample.mb_per_second),
         of(0.0, |sample| sample.mb_per_second),
         of(0.5, |sample| sample.write_amplification),
+        of(0.5, |sample| sample.usage.machine_cpu),
         of(0.5, |sample| sample.usage.broker_cpu),
         of(0.5, |sample| sample.usage.jit_cpu),
         of(0.5, |sample| sample.usage.step_percent),

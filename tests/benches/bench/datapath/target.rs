@@ -13,7 +13,7 @@ use trialog_tests::tls;
 use super::perf::{Run, TOUCH};
 use super::settings::Settings;
 use crate::generator::{self, GIB};
-use crate::meter::{self, Meter};
+use crate::meter;
 use crate::replicas::DEFAULTS;
 
 /// Smaller segments stay cached, or the next append to each would first read its last page.
@@ -156,10 +156,6 @@ impl Target<'_> {
             &flags,
             self.settings.timeout(120.0),
         )
-    }
-
-    pub fn meter(&self) -> Meter<'_> {
-        Meter::start(&self.brokers(), &self.idle_pids)
     }
 
     /// Gives a saturating load the same start in every row: no writeback under way, and free memory that is mapped.
