@@ -17,7 +17,7 @@ use crate::api::delayed::{Key, Progress};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Commits {
     logs: Vec<LogId>,
-    /// The waiters for appends, and then for each log its fetches without a session.
+    /// For each log: the waiters for its appends, and then its fetches without a session.
     waiters: Vec<(LogId, Watch, Waiter)>,
 }
 
