@@ -14,6 +14,7 @@ mod keys;
 pub mod limits;
 pub mod listeners;
 pub mod log;
+pub mod memory;
 pub mod offset_reset;
 pub mod properties;
 pub mod quotas;
@@ -49,7 +50,7 @@ pub struct Config {
     set: BTreeMap<String, String>,
     /// Warnings for the operator: unknown properties, and combinations that Kafka warns about.
     notes: Vec<String>,
-    cache_bytes: u64,
+    cache_bytes: Option<u64>,
     node_id: i32,
     roles: Roles,
     listeners: Vec<Listener>,
@@ -120,7 +121,7 @@ impl Config {
             values,
             notes: without_effect(&set),
             set,
-            cache_bytes: cache::DEFAULT_BYTES,
+            cache_bytes: None,
             node_id: -1,
             roles: Roles::default(),
             listeners: Vec::new(),
@@ -217,7 +218,7 @@ impl Config {
     /// `trialog.cache.bytes`.
     #[must_use]
     pub fn cache_bytes(&self) -> u64 {
-        self.cache_bytes
+        self.budget(memory::Budget::Cache)
     }
 
     /// `node.id`.

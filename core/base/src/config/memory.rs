@@ -1,0 +1,138 @@
+//! The memory plan: every budget of a node is a fixed part of `trialog.memory.bytes`.
+//!
+//! This module only sizes the budgets. The component that allocates enforces its own. The parts add
+//! up to less than the total, because partitions, connections and the allocator need memory too.
+
+use std::time::Duration;
+
+use super::Config;
+use crate::time::Instant;
+
+/// The memory of a node that has no machine, as in a simulation. `trialog start` sets the property.
+const DEFAULT_BYTES: u64 = 16 << 30;
+/// The memory is divided into this many parts.
+const PARTS: u64 = 64;
+const MIB: u64 = 1 << 20;
+const UNLIMITED: u64 = u64::MAX;
+
+/// Declares each budget with its name, its parts of the memory, and its largest default.
+macro_rules! budgets {
+    ($($(#[$doc:meta])* $budget:ident($name:literal, $parts:literal, $bytes_max:expr),)*) => {
+        /// One use of a node's memory.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Budget {
+            $($(#[$doc])* $budget,)*
+        }
+
+        impl Budget {
+            /// Every budget, in the order of the discriminants.
+            pub const ALL: &[Budget] = &[$(Budget::$budget),*];
+
+            /// Its name in metrics, in `trialog status` and in the manual.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                [$($name),*][self as usize]
+            }
+
+            /// Its size on a node with `memory_bytes`, unless a property of its own is set.
+            #[must_use]
+            pub fn default_bytes(self, memory_bytes: u64) -> u64 {
+                let (parts, bytes_max) = [$(($parts, $bytes_max)),*][self as usize];
+                (memory_bytes / PARTS * parts).min(bytes_max)
+            }
+        }
+    };
+}
+
+budgets! {
+    /// The newest batches, and blocks that were read from disk.
+    Cache("cache", 8, super::cache::DEFAULT_BYTES),
+    /// Requests of clients that are still arriving.
+    Frames("frames", 4, 256 * MIB),
+    /// Messages of other nodes that are still arriving.
+    PeerFrames("peer_frames", 3, 256 * MIB),
+    /// Requests that are queued or running.
+    Requests("requests", 4, 256 * MIB),
+    /// Fetch responses to followers.
+    ReplicaFetches("replica_fetches", 3, UNLIMITED),
+    /// Fetch responses to consumers at the end of their logs.
+    TailFetches("tail_fetches", 2, UNLIMITED),
+    /// Fetch responses to consumers that read a backlog quickly.
+    BacklogFetches("backlog_fetches", 4, 256 * MIB),
+    /// Fetch responses to consumers that read a backlog slowly, or at a rate that is not yet known.
+    SlowFetches("slow_fetches", 2, UNLIMITED),
+    /// Responses to share consumers.
+    ShareFetches("share_fetches", 1, UNLIMITED),
+    /// All other responses to clients.
+    Responses("responses", 2, 256 * MIB),
+    /// Fetch sessions.
+    FetchSessions("fetch_sessions", 2, 256 * MIB),
+}
+
+/// The state of one budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BudgetUsage {
+    /// The budget.
+    pub budget: Budget,
+    /// Its size.
+    pub limit_bytes: u64,
+    /// The memory that is reserved or in use. One large item may take it above the limit.
+    pub used_bytes: u64,
+    /// The connections that wait for it.
+    pub waiting: usize,
+    /// When the first of them began to wait.
+    pub waiting_since: Option<Instant>,
+}
+
+impl Config {
+    /// The memory that the node may use.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.trialog_memory_bytes()
+            .map_or(DEFAULT_BYTES, i64::unsigned_abs)
+    }
+
+    /// The size of a budget: from its own property if that is set, and otherwise from the plan.
+    #[must_use]
+    pub fn budget(&self, budget: Budget) -> u64 {
+        let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        let explicit = match budget {
+            Budget::Cache => self.cache_bytes,
+            Budget::Requests => positive(self.queued_max_request_bytes()),
+            _ => None,
+        };
+        explicit.unwrap_or_else(|| budget.default_bytes(self.memory_bytes()))
+    }
+
+    /// How long a client may take to send one request or to read one response while others wait
+    /// for its memory.
+    #[must_use]
+    pub fn slow_client_timeout(&self) -> Duration {
+        Duration::from_millis(self.trialog_slow_client_timeout_ms().unsigned_abs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budgets_leave_an_eighth_of_any_memory() {
+        for memory_bytes in [64 * MIB, 512 * MIB, 4 << 30, 1 << 40] {
+            let budgets = Budget::ALL.iter();
+            let total: u64 = budgets.map(|each| each.default_bytes(memory_bytes)).sum();
+            assert!(total <= memory_bytes / 8 * 7, "{total} of {memory_bytes}");
+        }
+    }
+
+    #[test]
+    fn a_property_of_one_budget_overrides_the_plan() {
+        let properties = [
+            ("trialog.memory.bytes", "268435456"),
+            ("queued.max.request.bytes", "200000000"),
+        ];
+        let config = Config::single(1, &["/data"], &properties).unwrap();
+        assert_eq!(config.budget(Budget::Requests), 200_000_000);
+        assert_eq!(config.budget(Budget::Cache), 32 * MIB);
+    }
+}
