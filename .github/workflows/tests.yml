@@ -31,6 +31,10 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
+      # It installs the tools that build the manual's site.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: failure()

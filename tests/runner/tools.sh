@@ -30,6 +30,7 @@ needs python clients::{python::,state_limits::,transactions::kafka_python}
 needs python clusters::{chaos::python,cluster::,groups::,security::}
 needs python clusters::chaos_shapes::python
 needs seaweedfs tiered::lifecycle::a_cluster
+needs site site
 needs tmpfs storage::journal_damage::records_get_most tiered::full_disk::
 needs upstream sample upstream
 
@@ -109,6 +110,14 @@ install_go() {
   command -v go ||
     { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/go" -c conda-forge 'go-nocgo>=1.26'; } ||
     missing[go]="go is missing: put Go 1.26 or newer on the PATH, or install micromamba, which gets it from conda-forge"
+}
+
+# The generator of the manual's site, and its link checker.
+PATH=$PATH:$PWD/.cache/site/bin
+install_site() {
+  { command -v mdbook && command -v lychee; } ||
+    { command -v micromamba && micromamba create -y -q -p "$PWD/.cache/site" -c conda-forge mdbook=0.5 lychee=0.23; } ||
+    missing[site]="mdbook or lychee is missing: put both on the PATH, or install micromamba, which gets them from conda-forge"
 }
 
 # The S3 server of tiered storage. Only the full sizes use it.
