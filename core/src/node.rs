@@ -91,6 +91,7 @@ use std::collections::VecDeque;
 
 use trialog_base::acl::AclCache;
 use trialog_base::config::Config;
+use trialog_base::config::memory::BudgetUsage;
 use trialog_base::io::{Boot, Component, Cx, Effect, Effects, Halt, Input, Wake};
 use trialog_base::mutant::Mutants;
 use trialog_base::peer::PeerInput;
@@ -165,6 +166,8 @@ pub struct Node {
     producer: InternalProducer,
 
     conns: Connections,
+    /// The last [`Input::DriverMemory`].
+    driver_memory: Vec<BudgetUsage>,
     api: Handlers,
     delayed: DelayedOperations,
     /// Requests that wait until the local controller is free.
@@ -209,6 +212,7 @@ impl Clone for Node {
             outbound: self.outbound.clone(),
             producer: self.producer.clone(),
             conns: self.conns.clone(),
+            driver_memory: self.driver_memory.clone(),
             api: self.api.clone(),
             delayed: self.delayed.clone(),
             blocked_writes: self.blocked_writes.clone(),
@@ -272,6 +276,7 @@ impl Node {
             remote: RemoteStorage::new(&config),
             followers: Followers::new(&config),
             conns: Connections::new(&config),
+            driver_memory: Vec::new(),
             api: Handlers::new(&config),
             delayed: DelayedOperations::default(),
             blocked_writes: VecDeque::new(),
@@ -434,6 +439,7 @@ impl Node {
                     usable_bytes,
                 },
             ),
+            Input::DriverMemory { budgets } => self.driver_memory = budgets,
             Input::Wakeup => {
                 self.store.on_wakeup(cx);
                 self.fire_timers(cx);

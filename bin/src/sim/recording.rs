@@ -91,8 +91,9 @@ pub fn replay_file(
         .map(BufReader::new)
         .map_err(ReplayError::Io)?;
     replay(bytes, move |origin| {
+        let config = Config::from_recorded(origin.properties)?;
         Ok(TracedNode {
-            node: Node::new(Config::parse(&origin.properties)?, origin.seed, origin.boot),
+            node: Node::new(config, origin.seed, origin.boot),
             tracer: selection
                 .is_given()
                 .then(|| Tracer::of_recording(selection.rank())),

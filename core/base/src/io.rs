@@ -13,6 +13,9 @@
 //! sends, closes the connection, and delivers one [`Input::Closed`]. A connection that ends by itself also yields one `Closed`. No input of a
 //! connection follows its `Closed`.
 //!
+//! **Memory.** A driver may leave a large frame unread until it has memory for it, and a large
+//! Produce request until `Node::accepts_large_produce`. The core sees only a slow network.
+//!
 //! **Disk.** The core chooses the ids of files and directories. Every [`DiskOp`] completes with exactly one [`Input::Disk`] that carries its
 //! [`Token`], in any order; the core issues a dependent operation only after that completion. Operations on the entries of one directory take
 //! effect in the order of issue. An id follows its file through renames.
@@ -50,6 +53,7 @@ use trialog_sasl::{Mechanism, Outcome, Step};
 use trialog_wire::ids::{ConnId, DirId, FileId, ListenerId};
 
 use crate::config::Channel;
+use crate::config::memory::BudgetUsage;
 use crate::decision::Decisions;
 use crate::event::Event;
 use crate::mark::MarkId;
@@ -292,6 +296,12 @@ pub enum Input {
         total_bytes: u64,
         /// The free space that the node's user may fill.
         usable_bytes: u64,
+    },
+    /// The state of the memory budgets in the driver. The node only reports it to operators, so a
+    /// driver may send it rarely or never.
+    DriverMemory {
+        /// Replaces the previous list. Where the core has a part of the same budget, both add up.
+        budgets: Vec<BudgetUsage>,
     },
     /// The following inputs are ready together. It has no effects.
     BeginBatch,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use trialog_core::config::memory::{Budget, BudgetUsage};
 use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId};
 use trialog_core::io::{
     Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot,
@@ -13,7 +14,7 @@ use trialog_core::io::{
 };
 use trialog_core::object::{ObjectDone, ObjectError};
 use trialog_core::sasl::{Outcome, Secret};
-use trialog_core::time::WallMs;
+use trialog_core::time::{Instant, WallMs};
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
 use trialog_core::work::{
@@ -175,6 +176,15 @@ macro_rules! signed {
 }
 signed!(i8 i16 i32 i64);
 
+impl Item for usize {
+    fn put(&self, to: &mut Writer) {
+        to.number(*self as u64);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<usize, Torn> {
+        usize::try_from(from.number()?).map_err(|_| Torn)
+    }
+}
+
 impl Item for bool {
     fn put(&self, to: &mut Writer) {
         to.number(u64::from(*self));
@@ -212,6 +222,17 @@ impl Item for Name {
     }
     fn take(from: &mut Reader<'_>) -> Result<Name, Torn> {
         Name::new(String::take(from)?).ok_or(Torn)
+    }
+}
+
+impl Item for Budget {
+    fn put(&self, to: &mut Writer) {
+        to.raw(self.name().as_bytes());
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Budget, Torn> {
+        let name = String::take(from)?;
+        let budget = Budget::ALL.iter().find(|budget| budget.name() == name);
+        budget.copied().ok_or(Torn)
     }
 }
 
@@ -368,7 +389,7 @@ macro_rules! newtypes {
         }
     })* };
 }
-newtypes!(ConnId DirId LeaderEpoch ListenerId Offset ProducerId Secret WallMs);
+newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret WallMs);
 
 /// Structures, field by field.
 macro_rules! structures {
@@ -415,6 +436,7 @@ structures! {
     Boot { boot_id, log_dirs, listeners }
     LogDirBoot { dir, path, fingerprint, copied }
     ListenerBoot { name, host, port }
+    BudgetUsage { budget, limit_bytes, used_bytes, waiting, waiting_since }
     Token { component, slot, generation }
     Entry { name, dir, len, modified }
     ValidBatch { header, body, log_append_time, marker }
@@ -470,6 +492,7 @@ enums! {
         15 => BeginBatch {}
         16 => EndBatch {}
         17 => Object { token: token, result: result }
+        18 => DriverMemory { budgets: budgets }
     }
     ObjectDone {
         0 => Done {}

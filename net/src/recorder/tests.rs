@@ -173,6 +173,7 @@ impl Machine for Store {
             Input::Shutdown => out.push(Effect::Halt { halt: Halt::Clean }),
             Input::Disk { .. }
             | Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
             | Input::Object { .. }
             | Input::Produce { .. }
             | Input::BeginBatch

@@ -167,6 +167,7 @@ impl RollingHash {
                 self.shown(outcome);
             }
             Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
             | Input::Produce { .. }
             | Input::BeginBatch
             | Input::EndBatch => self.shown(input),

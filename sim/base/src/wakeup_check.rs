@@ -36,7 +36,11 @@ impl InputKind {
             Input::Closed { .. } | Input::ConnectFailed { .. } => 6,
             Input::Opened { .. } | Input::Connected { .. } => 7,
             Input::Certified { .. } | Input::Sasl { .. } => 8,
-            Input::Start | Input::Shutdown | Input::DiskUsage { .. } | Input::Object { .. } => 9,
+            Input::Start
+            | Input::Shutdown
+            | Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
+            | Input::Object { .. } => 9,
             Input::BeginBatch | Input::EndBatch => 10,
         })
     }

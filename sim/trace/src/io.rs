@@ -33,6 +33,7 @@ pub fn input(input: &Input) -> String {
         | Input::Sent { .. }
         | Input::Closed { .. }
         | Input::DiskUsage { .. }
+        | Input::DriverMemory { .. }
         | Input::Object { .. }
         | Input::BeginBatch
         | Input::EndBatch

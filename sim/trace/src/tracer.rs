@@ -194,6 +194,7 @@ impl Tracer {
             | Input::Sent { .. }
             | Input::Worked { .. }
             | Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
             | Input::Object { .. }
             | Input::BeginBatch
             | Input::EndBatch

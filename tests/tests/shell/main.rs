@@ -383,6 +383,7 @@ impl Machine for Script {
             Input::Worked { token, .. } => self.completed(now, token, out),
             Input::Wakeup
             | Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
             | Input::Object { .. }
             | Input::BeginBatch
             | Input::EndBatch => {}

@@ -5,6 +5,7 @@
 pub mod authorizer;
 pub mod cache;
 pub mod connections;
+mod detected_memory;
 mod directories;
 mod double;
 pub mod dynamic;

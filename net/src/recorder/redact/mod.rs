@@ -153,6 +153,7 @@ impl Redactor {
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }
             | Input::DiskUsage { .. }
+            | Input::DriverMemory { .. }
             | Input::BeginBatch
             | Input::EndBatch
             | Input::Wakeup
