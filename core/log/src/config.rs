@@ -1,5 +1,6 @@
 //! The parsed and resolved properties that the log uses.
 
+use trialog_base::config::memory::Budget;
 use trialog_base::config::tiering::{METADATA_TOPIC, Tiering};
 use trialog_base::work::TimestampType;
 use trialog_wire::batch::Compression;
@@ -196,7 +197,7 @@ impl From<&trialog_base::config::Config> for CleanerConfig {
         CleanerConfig {
             threads: threads as usize,
             backoff_ms: unsigned(config.log_cleaner_backoff_ms()).clamp(10, u32::MAX.into()),
-            map_bytes: unsigned(config.log_cleaner_dedupe_buffer_size()) / threads.max(1),
+            map_bytes: config.budget(Budget::Compaction) / threads.max(1),
             load_factor_ppm: load_factor.scaled(1_000_000).min(1_000_000) as u32,
             block_bytes: (unsigned(config.log_cleaner_io_buffer_size()) / threads.max(1) / 2)
                 .clamp(128, BATCH_MAX.into()) as u32,

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::config::memory::Budget;
 use trialog_base::event::{Event, Level};
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Name, Token};
@@ -150,7 +151,7 @@ impl Context<'_, '_, '_> {
     }
 
     pub fn cache_bytes(&self) -> u64 {
-        self.logs.config.trialog_remote_cache_bytes().unsigned_abs()
+        self.logs.config.budget(Budget::RemoteCache)
     }
 
     /// Requests another run at `at`.

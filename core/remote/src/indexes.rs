@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::object::{ObjectDone, ObjectError, ObjectOp};
 use trialog_base::time::Instant;
 use trialog_log::format::checkpoint::decode_epochs;
@@ -220,7 +221,9 @@ impl IndexCache {
 /// The memory for cached indexes.
 pub fn bytes_max(config: &Config) -> usize {
     let limit = config.remote_log_index_file_cache_total_size_bytes();
-    limit.min(config.trialog_remote_cache_bytes() / 4) as usize
+    limit
+        .unsigned_abs()
+        .min(config.budget(Budget::RemoteCache) / 4) as usize
 }
 
 fn evict(loaded: &mut BTreeMap<Uuid, Indexes>, bytes_max: usize) {

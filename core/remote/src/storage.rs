@@ -116,6 +116,12 @@ impl RemoteStorage {
         &mut self.work.consumer.peers
     }
 
+    /// The number of uploads in progress. Each holds about one part in memory.
+    #[must_use]
+    pub fn upload_count(&self) -> usize {
+        self.work.uploads.running_count()
+    }
+
     /// The values for metrics.
     #[must_use]
     pub fn gauges(&self) -> StoreGauges {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
+use trialog_base::config::memory::Budget;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::rng::Purpose;
@@ -66,6 +67,10 @@ pub struct Uploads {
 }
 
 impl Uploads {
+    pub fn running_count(&self) -> usize {
+        self.running.len()
+    }
+
     pub fn consider(&mut self, log: LogId) {
         self.candidates.push(log);
     }
@@ -109,7 +114,11 @@ impl Uploads {
     }
 
     fn fill_slots(&mut self, ctx: &mut Context) {
-        let slots = ctx.logs.config.remote_log_manager_copier_thread_pool_size() as usize;
+        let config = ctx.logs.config;
+        let parts = config.budget(Budget::RemoteUploads) as usize / ctx.part_bytes();
+        let slots = parts
+            .max(1)
+            .min(config.remote_log_manager_copier_thread_pool_size() as usize);
         let mut used = self
             .running
             .values()

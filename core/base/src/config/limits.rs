@@ -2,7 +2,15 @@
 //!
 //! A limit only rejects a request that would add state. Replication, recovery and coordinator loads ignore it, and nothing is evicted.
 
+use super::memory::Budget;
 use super::{BrokerKey, Config, broker_key};
+
+/// The memory of a producer id in one replica.
+pub const PRODUCER_ID_BYTES: usize = 400;
+/// The memory of a transactional id.
+pub const TRANSACTIONAL_ID_BYTES: usize = 1_000;
+/// The memory of a group with a few offsets of one topic.
+pub const GROUP_BYTES: usize = 6_000;
 
 /// One limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,9 +59,75 @@ impl Limit {
 }
 
 impl Config {
-    /// The value of a limit, at least 1.
+    /// The value of a limit, at least 1. Unless its property is set, the default is lowered to what
+    /// fits into the node's memory.
     #[must_use]
     pub fn limit(&self, limit: Limit) -> usize {
-        usize::try_from(self.get(limit.key())).unwrap_or(usize::MAX)
+        let value = usize::try_from(self.get(limit.key())).unwrap_or(usize::MAX);
+        if self.is_limit_set(limit) {
+            return value;
+        }
+        let id_bytes = self.budget(Budget::ClientIds) as usize;
+        value.min(match limit {
+            Limit::ProducerIds => id_bytes / PRODUCER_ID_BYTES,
+            // One partition leaves half to the others.
+            Limit::PartitionProducerIds => {
+                self.limit(Limit::ProducerIds)
+                    .max(id_bytes / PRODUCER_ID_BYTES)
+                    / 2
+            }
+            Limit::TransactionalIds => id_bytes / TRANSACTIONAL_ID_BYTES,
+            Limit::Groups => id_bytes / GROUP_BYTES,
+            // One wide group would fill its partition's part of a lower count. The coordinator
+            // limits the bytes of all its offsets instead.
+            Limit::CommittedOffsets => value,
+            Limit::CoordinatorBytes => self.budget(Budget::GroupState) as usize,
+        })
+    }
+
+    /// Whether the operator has set the property of a limit.
+    #[must_use]
+    pub fn is_limit_set(&self, limit: Limit) -> bool {
+        self.explicit(limit.key()).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limits(properties: &[(&str, &str)]) -> [usize; 6] {
+        let config = Config::single(1, &["/data"], properties).unwrap();
+        Limit::ALL.map(|limit| config.limit(limit))
+    }
+
+    #[test]
+    fn the_defaults_follow_the_memory_up_to_those_of_the_table() {
+        assert_eq!(
+            limits(&[("trialog.memory.bytes", "1073741824")]),
+            [251_658, 125_829, 100_663, 16_777, 20_000_000, 96 << 20]
+        );
+        assert_eq!(
+            limits(&[("trialog.memory.bytes", "1000000000000")]),
+            [
+                10_000_000,
+                1_000_000,
+                5_000_000,
+                500_000,
+                20_000_000,
+                1 << 30
+            ]
+        );
+    }
+
+    #[test]
+    fn a_limit_that_is_set_ignores_the_memory() {
+        for limit in Limit::ALL {
+            let properties = [
+                ("trialog.memory.bytes", "67108864"),
+                (limit.property(), "2000000000"),
+            ];
+            assert_eq!(limits(&properties)[limit as usize], 2_000_000_000);
+        }
     }
 }

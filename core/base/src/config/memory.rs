@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::Config;
+use super::{Config, broker_key};
 use crate::time::Instant;
 
 /// The memory of a node that has no machine, as in a simulation. `trialog start` sets the property.
@@ -67,6 +67,26 @@ budgets! {
     Responses("responses", 2, 256 * MIB),
     /// Fetch sessions.
     FetchSessions("fetch_sessions", 2, 256 * MIB),
+    /// Producer ids, transactional ids, and groups with their offsets. Each kind may fill it.
+    ClientIds("client_ids", 6, UNLIMITED),
+    /// The group coordinator's members, subscriptions, assignments and large offsets.
+    GroupState("group_state", 6, 1024 * MIB),
+    /// The partitions of large transactions.
+    TransactionState("transaction_state", 1, 1024 * MIB),
+    /// The share coordinator's share partitions.
+    ShareState("share_state", 1, 1024 * MIB),
+    /// Uncommitted records of the three coordinators, and the responses that wait for them.
+    CoordinatorWrites("coordinator_writes", 1, 192 * MIB),
+    /// The key maps of compaction.
+    Compaction("compaction", 1, 128 * MIB),
+    /// The records that concurrent jobs decompress.
+    Decompression("decompression", 1, 2048 * MIB),
+    /// Records that were read from the object store.
+    RemoteCache("remote_cache", 1, 128 * MIB),
+    /// The parts that are being uploaded to the object store.
+    RemoteUploads("remote_uploads", 1, UNLIMITED),
+    /// The batches that share partitions have read ahead.
+    ShareBuffers("share_buffers", 1, 64 * MIB),
 }
 
 /// The state of one budget.
@@ -96,9 +116,17 @@ impl Config {
     #[must_use]
     pub fn budget(&self, budget: Budget) -> u64 {
         let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        let set = |key| self.explicit(key).and_then(positive);
         let explicit = match budget {
             Budget::Cache => self.cache_bytes,
             Budget::Requests => positive(self.queued_max_request_bytes()),
+            Budget::GroupState | Budget::TransactionState | Budget::ShareState => {
+                set(broker_key::TRIALOG_MAX_COORDINATOR_BYTES)
+            }
+            Budget::Compaction => set(broker_key::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
+            Budget::RemoteCache => set(broker_key::TRIALOG_REMOTE_CACHE_BYTES),
+            Budget::RemoteUploads => set(broker_key::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE)
+                .map(|uploads| uploads * self.trialog_remote_part_bytes().unsigned_abs()),
             _ => None,
         };
         explicit.unwrap_or_else(|| budget.default_bytes(self.memory_bytes()))

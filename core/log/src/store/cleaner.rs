@@ -26,6 +26,10 @@ pub struct Cleaner {
 }
 
 impl Cleaner {
+    pub fn running_passes(&self) -> usize {
+        self.running.len()
+    }
+
     pub fn on_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         io.schedule
             .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);

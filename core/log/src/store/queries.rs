@@ -52,6 +52,18 @@ impl LogStore {
         self.logs.next_id()
     }
 
+    /// The memory that the running cleaning passes may use for their key maps.
+    #[must_use]
+    pub fn compaction_bytes(&self) -> u64 {
+        self.cleaner.running_passes() as u64 * self.io.config.cleaner.map_bytes
+    }
+
+    /// The memory of the records that were read from the object store.
+    #[must_use]
+    pub fn remote_cache_bytes(&self) -> u64 {
+        self.remote.bytes()
+    }
+
     /// The state of a log, unless it is deleted.
     #[must_use]
     #[inline]

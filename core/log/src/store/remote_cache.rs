@@ -108,12 +108,7 @@ impl RemoteCache {
         let Range { start, end } = block.offsets;
         self.blocks
             .retain(|key, old| key.0 != log || key.1 <= start || end <= old.block.offsets.start);
-        let mut bytes = block.memory()
-            + self
-                .blocks
-                .values()
-                .map(|old| old.block.memory())
-                .sum::<u64>();
+        let mut bytes = block.memory() + self.bytes();
         while bytes > bytes_max
             && let Some((&key, old)) = self
                 .blocks
@@ -131,6 +126,13 @@ impl RemoteCache {
                 is_unread: true,
             },
         );
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.blocks
+            .values()
+            .map(|cached| cached.block.memory())
+            .sum()
     }
 
     /// The memory of the blocks that wait for their readers.

@@ -11,9 +11,6 @@ use trialog_wire::share_fetch_response::AcquiredRecords;
 use super::LoadId;
 use crate::window::{Batch, batches_from};
 
-/// The size of all buffers of a broker. Beyond it the oldest are dropped, and read again if needed.
-pub const BYTES_MAX: usize = 64 << 20;
-
 /// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Source {
@@ -104,9 +101,15 @@ pub struct Buffers {
     buffers: BTreeMap<LoadId, Buffer>,
     by_age: BTreeSet<(Instant, LoadId)>,
     bytes: usize,
+    /// Beyond this size the oldest buffers are dropped, and read again if needed.
+    pub bytes_max: usize,
 }
 
 impl Buffers {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn get(&self, id: LoadId) -> Option<&Buffer> {
         self.buffers.get(&id)
     }
@@ -114,7 +117,7 @@ impl Buffers {
     pub fn insert(&mut self, id: LoadId, buffer: Buffer) {
         self.remove(id);
         self.bytes += buffer.size();
-        while self.bytes > BYTES_MAX
+        while self.bytes > self.bytes_max
             && let Some(&(_, oldest)) = self.by_age.first()
         {
             self.remove(oldest);

@@ -129,6 +129,12 @@ impl Leaders {
         self.partitions.len()
     }
 
+    /// The memory of the batches that were read ahead.
+    #[must_use]
+    pub fn buffer_bytes(&self) -> usize {
+        self.resources.buffers.bytes()
+    }
+
     /// Starts the due work of a bounded number of share partitions, and wakes their requests.
     pub fn advance(
         &mut self,

@@ -1,5 +1,6 @@
 //! Fills the buffer of a share partition: a read of the log, and then a job that finds the batch boundaries.
 
+use trialog_base::config::memory::Budget;
 use trialog_base::io::{Component, Cx, Effect};
 use trialog_base::time::Instant;
 use trialog_base::work::{BatchSpan, Job};
@@ -9,7 +10,7 @@ use trialog_partition::read::{Isolation, ReadRequest, read};
 use trialog_wire::ErrorCode;
 use trialog_wire::ids::Offset;
 
-use super::buffer::{self, Buffer, Source};
+use super::buffer::{Buffer, Source};
 use super::{Purpose, Resources, SharePartition};
 use crate::Mutant;
 use crate::window::Batch;
@@ -123,9 +124,10 @@ impl SharePartition {
             is_read_committed,
             requested_at,
         });
+        resources.buffers.bytes_max = logs.config.budget(Budget::ShareBuffers) as usize;
         let bytes = self.reading.record_bytes.unwrap_or(RECORD_BYTES) * READ_RECORDS;
         let bytes = bytes
-            .min(buffer::BYTES_MAX / loaded)
+            .min(resources.buffers.bytes_max / loaded)
             .clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.read(cx, logs, resources, Purpose::Delivery, from, bytes);
     }
