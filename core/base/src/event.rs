@@ -2,6 +2,7 @@
 
 mod cleaner;
 mod cluster;
+mod deletion;
 mod denial;
 mod groups;
 mod login;
@@ -18,6 +19,7 @@ use crate::config::quotas::QuotaKind;
 use crate::mark::MarkId;
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, FailoverReason, FailoverRole, PeerFailure};
+pub use deletion::{DeletionEvent, DeletionReason, Requester};
 pub use denial::Denial;
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use login::LoginEvent;
@@ -81,6 +83,8 @@ pub enum Event {
         /// The partition, the transactional id or the group id.
         resource: Str,
     },
+    /// Data is deleted.
+    Deletion(Box<DeletionEvent>),
     /// A change in the cluster.
     Cluster(ClusterEvent),
     /// A SASL login has ended.
@@ -171,6 +175,12 @@ pub enum Event {
     },
     /// The node is stopping.
     Stopping,
+}
+
+impl From<DeletionEvent> for Event {
+    fn from(event: DeletionEvent) -> Event {
+        Event::Deletion(Box::new(event))
+    }
 }
 
 /// Why the core closes a connection.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::collect::set_of;
 use trialog_base::config::{effective, flush};
-use trialog_base::event::{BrokerState, ClusterEvent, Event, Level};
+use trialog_base::event::{BrokerState, ClusterEvent, DeletionEvent, Event, Level};
 use trialog_base::io::Cx;
 use trialog_wire::ids::{NodeId, PartitionIndex};
 use trialog_wire::{MetadataRecord, RegisterBrokerRecord, Str};
@@ -43,6 +43,13 @@ impl ChangeReporter {
     pub fn report(&mut self, cx: &mut Cx, image: &Image, delta: &Delta) {
         for resource in &delta.configs {
             report_properties(cx, image, resource, |_| true);
+        }
+        for topic in &delta.topics_removed {
+            cx.out.event(Event::from(DeletionEvent::Topic {
+                topic: topic.name.clone(),
+                id: topic.id,
+                partitions: topic.partitions.len(),
+            }));
         }
         if !delta.cluster {
             return;

@@ -16,6 +16,7 @@ use trialog_base::config::tiering::{self, Tiering};
 use trialog_base::config::{Config, LogConfig, broker_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::event::DeletionEvent;
 use trialog_base::event::{ClusterEvent, Event};
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
@@ -286,6 +287,8 @@ impl Replicas {
                         isr = state.isr
                     );
                     store.delete_moved(cx, log);
+                    let name = format!("{}-{index}", topic.name);
+                    cx.out.event(DeletionEvent::Replica { log: name }.into());
                     self.opening.remove(&log);
                 }
                 self.remove(cx, store, partitions, (id, index), released);

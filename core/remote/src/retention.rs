@@ -3,8 +3,10 @@
 use std::ops::Range;
 
 use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::config::topic_key;
 use trialog_base::decision;
 use trialog_base::decision::Subject;
+use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -154,7 +156,20 @@ pub fn apply(ctx: &mut Context, catalog: &Catalog, log: LogId) -> Option<()> {
             retention_bytes = view.config.retention_bytes,
             retention_ms = ms
         );
+        let reason = if by_size > by_time {
+            DeletionReason::Retention(topic_key::RETENTION_BYTES.name, view.config.retention_bytes)
+        } else if by_time.is_some() {
+            DeletionReason::Retention(topic_key::RETENTION_MS.name, view.config.retention_ms)
+        } else {
+            DeletionReason::LogStart
+        };
+        let event = DeletionEvent::Tiered {
+            log: format!("{}-{}", view.topic, view.partition),
+            offsets: view.log_start..start,
+            reason,
+        };
         ctx.logs.store.delete_records(ctx.cx, log, start).ok()?;
+        ctx.cx.out.event(event.into());
     }
     Some(())
 }

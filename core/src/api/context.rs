@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trialog_base::acl::{Access, Acls};
 use trialog_base::config::Config;
+use trialog_base::event::Requester;
 use trialog_base::time::Instant;
 use trialog_base::work::RecordsSummary;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
@@ -32,6 +33,15 @@ pub struct Client {
 }
 
 impl Client {
+    /// Its identity, for the log of deletions.
+    pub fn requester(&self) -> Requester {
+        Requester {
+            user: self.principal.0.clone(),
+            client_id: self.id.clone(),
+            address: self.address.clone(),
+        }
+    }
+
     /// Its rights. `acls` is `None` until the node has loaded the metadata.
     pub fn access<'a>(&'a self, config: &Config, acls: Option<&'a Acls>) -> Access<'a> {
         Access::new(config, acls, &self.principal.0, &self.address)

@@ -20,6 +20,7 @@ macro_rules! log {
 }
 
 mod cluster;
+mod deletion;
 mod limiter;
 
 use std::fmt::Arguments;
@@ -185,6 +186,7 @@ impl EventLog {
                     address = denial.address.as_str(), api = denial.api.name(), operation, resource_type = denial.resource_type.name(),
                     resource = shorten(&denial.resource), "Denied a request: the ACLs do not allow the operation.");
             }
+            Event::Deletion(event) => deletion::log(&mut self.limiter, event),
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),
             Event::Share(event) => self.log_share(event),
@@ -288,7 +290,7 @@ impl EventLog {
             ),
             Event::LimitReached { property, resource } => {
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
-                    "Rejected a new producer id, transactional id, group or member. Stop the client that keeps creating them, or raise the property.");
+                    "Rejected a new producer id, transactional id, group, member or offset. Stop the client that keeps creating them, or raise the property or the memory.");
             }
             Event::DirectoryStalled {
                 path,

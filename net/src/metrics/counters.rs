@@ -7,8 +7,9 @@ use std::time::Duration;
 use trialog_core::acl::ResourceType;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
-    CleanerEvent, ClusterEvent, CompletedRequest, Delivery, Event, EvictionReason, FailoverReason,
-    FailoverRole, Flow, GroupEvent, LoginEvent, RebalanceReason, ShareEvent, StorageEvent,
+    CleanerEvent, ClusterEvent, CompletedRequest, DeletionEvent, Delivery, Event, EvictionReason,
+    FailoverReason, FailoverRole, Flow, GroupEvent, LoginEvent, RebalanceReason, ShareEvent,
+    StorageEvent,
 };
 use trialog_core::partition::throttle::Side;
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
@@ -172,6 +173,11 @@ impl Observer for SharedCounters {
                 counters.cleaned_bytes_after += bytes_after;
             }
             Event::Storage(StorageEvent::RepairStarted { .. }) => self.lock().repairs += 1,
+            Event::Deletion(deletion) => {
+                if let DeletionEvent::Topic { topic, .. } = &**deletion {
+                    self.remove_topic(topic);
+                }
+            }
             Event::Login(LoginEvent::Succeeded { .. }) => self.lock().logins += 1,
             Event::Login(LoginEvent::Failed { .. }) => self.lock().failed_logins += 1,
             Event::Denied(denial) => {

@@ -3,7 +3,9 @@
 //! Only the oldest segment is deleted, and only below the high watermark. Its removal is durable before the next one starts: otherwise a
 //! power loss could bring back an older segment alone.
 
+use trialog_base::config::topic_key;
 use trialog_base::decision;
+use trialog_base::event::{DeletionEvent, DeletionReason, Event};
 use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
@@ -25,11 +27,11 @@ pub enum Decision {
     Wait,
     /// It exceeds `retention.bytes` only if the newest records survive, so those must be synced.
     Sync,
-    Delete,
+    Delete(DeletionReason),
     /// It has expired locally, and is deleted once its copy up to this offset is found.
     FindCopy(Offset),
     /// It has expired before its upload. The start of a tiered log does not follow from its files, so that moves first.
-    AdvanceStart(Offset),
+    AdvanceStart(Offset, DeletionReason),
     /// It has expired but is active. It is deleted once it is sealed.
     Roll,
     /// Its maximum timestamp must first be read from its time index, or verified against its batches.
@@ -56,7 +58,7 @@ pub fn decide(
     };
     let config = log.config();
     if log.is_deleted_below(end) {
-        return Decision::Delete;
+        return Decision::Delete(DeletionReason::LogStart);
     }
     if log.tier().is_some_and(|tier| end <= tier.start) {
         return Decision::Wait;
@@ -67,18 +69,21 @@ pub fn decide(
     let tier = log.tier().filter(|_| config.tiering.is_some());
     let is_copied = tier.is_some_and(|tier| end <= tier.copied_end)
         && !mutants.has(Mutant::KeepUploadedSegments);
-    let mut decide = |limits, expired| expire(log, oldest, check, limits, expired, now_ms, mutants);
+    let mut decide = |limits, expired: &dyn Fn(DeletionReason) -> Decision| {
+        expire(log, oldest, check, limits, expired, now_ms, mutants)
+    };
     if tier.is_none_or(|tier| is_copied && tier.oldest_copy == OldestCopy::Found(end)) {
-        return decide(local_limits(config), Decision::Delete);
+        return decide(local_limits(config), &Decision::Delete);
     }
     let total = if config.delete && !log.starts_remotely() {
-        let limits = (config.retention_bytes, config.retention_ms);
-        decide(limits, Decision::AdvanceStart(end))
+        decide(total_limits(config), &|reason| {
+            Decision::AdvanceStart(end, reason)
+        })
     } else {
         Decision::Keep
     };
     match total {
-        Decision::Keep if is_copied => decide(local_limits(config), Decision::FindCopy(end)),
+        Decision::Keep if is_copied => decide(local_limits(config), &|_| Decision::FindCopy(end)),
         total => total,
     }
 }
@@ -88,8 +93,8 @@ fn expire(
     log: DurableLog<'_>,
     oldest: &Segment,
     check: Check,
-    (bytes_max, retention_ms): (i64, i64),
-    expired: Decision,
+    [(bytes_name, bytes_max), (ms_name, retention_ms)]: Limits,
+    expired: &dyn Fn(DeletionReason) -> Decision,
     now_ms: i64,
     mutants: &mut Mutants,
 ) -> Decision {
@@ -99,7 +104,9 @@ fn expire(
         excess > 0 && mutants.instead(Mutant::DeleteOneSegmentTooMany, leaves_enough, || true)
     };
     let otherwise = match log.size_bytes(check.size) {
-        Some(size) if is_excess(size) => return expired,
+        Some(size) if is_excess(size) => {
+            return expired(DeletionReason::Retention(bytes_name, bytes_max));
+        }
         None if is_excess(check.size.expected_bytes()) => Decision::Sync,
         Some(_) | None => Decision::Keep,
     };
@@ -114,7 +121,7 @@ fn expire(
         None => Decision::LoadTimestamp,
         Some(newest) if !is_old(newest) => otherwise,
         Some(_) if is_suspect && !mutants.has(Mutant::TrustTimeIndex) => Decision::LoadTimestamp,
-        Some(_) => expired,
+        Some(_) => expired(DeletionReason::Retention(ms_name, retention_ms)),
     }
 }
 
@@ -135,10 +142,10 @@ pub fn decide_active(
     if !check.is_some_and(|check| may_expire(config, &check, end, mutants)) {
         return Decision::Keep;
     }
-    match local_limits(config) {
-        (0, _) => Decision::Roll,
-        (_, ..0) => Decision::Keep,
-        (_, retention_ms) => match newest_ms(active, mutants) {
+    match local_limits(config).map(|(_, value)| value) {
+        [0, _] => Decision::Roll,
+        [_, ..0] => Decision::Keep,
+        [_, retention_ms] => match newest_ms(active, mutants) {
             None => Decision::LoadTimestamp,
             Some(newest) if now_ms.saturating_sub(newest) > retention_ms => Decision::Roll,
             Some(_) => Decision::Keep,
@@ -151,12 +158,28 @@ fn may_expire(config: &LogConfig, check: &Check, end: Offset, mutants: &mut Muta
         && (end <= check.high_watermark || mutants.has(Mutant::ExpireAtEveryRoll))
 }
 
-/// The limits of the local segments, in bytes and in ms.
-fn local_limits(config: &LogConfig) -> (i64, i64) {
+/// The limits in bytes and in ms, each with the name of its property.
+type Limits = [(&'static str, i64); 2];
+
+/// The limits of the local segments.
+fn local_limits(config: &LogConfig) -> Limits {
     match config.tiering {
-        Some(local) => (local.local_retention_bytes, local.local_retention_ms),
-        None => (config.retention_bytes, config.retention_ms),
+        Some(local) => [
+            (
+                topic_key::LOCAL_RETENTION_BYTES.name,
+                local.local_retention_bytes,
+            ),
+            (topic_key::LOCAL_RETENTION_MS.name, local.local_retention_ms),
+        ],
+        None => total_limits(config),
     }
+}
+
+fn total_limits(config: &LogConfig) -> Limits {
+    [
+        (topic_key::RETENTION_BYTES.name, config.retention_bytes),
+        (topic_key::RETENTION_MS.name, config.retention_ms),
+    ]
 }
 
 fn newest_ms(segment: &Segment, mutants: &mut Mutants) -> Option<i64> {
@@ -171,11 +194,11 @@ pub fn report(cx: &mut Cx<'_>, data: &Contents, decision: &Decision, check: Opti
         return;
     };
     let (action, reason) = match decision {
-        Decision::Delete if next.base <= data.offsets.start => {
+        Decision::Delete(_) if next.base <= data.offsets.start => {
             ("deletes a segment", "it is below the log start")
         }
-        Decision::Delete => ("deletes a segment", "it exceeds the retention"),
-        Decision::AdvanceStart(_) => ("expires a segment", "it exceeds the total retention"),
+        Decision::Delete(_) => ("deletes a segment", "it exceeds the retention"),
+        Decision::AdvanceStart(..) => ("expires a segment", "it exceeds the total retention"),
         Decision::Keep if check.is_some() => ("keeps its oldest segment", "it has not expired"),
         _ => return,
     };
@@ -202,7 +225,7 @@ pub fn report(cx: &mut Cx<'_>, data: &Contents, decision: &Decision, check: Opti
 }
 
 /// Removes the oldest segment, which is not active. Its files are renamed now, and unlinked after `file.delete.delay.ms`.
-pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: DeletionReason) {
     let segment = data.segments.remove(0);
     let (folder, base, next) = (data.folder(), segment.base, data.oldest_base());
     invariant!(
@@ -233,6 +256,12 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
         .truncate_start(if data.tier.is_some() { base } else { next });
     data.snapshots.remove(&base);
     cx.out.mark(Mark::RetentionDeletedSegment);
+    cx.out.event(Event::from(DeletionEvent::Segment {
+        log: data.identity.name(),
+        offsets: base..next,
+        bytes: segment.size.into(),
+        reason,
+    }));
     io.blocks.invalidate(data.id(), base..=base);
     if let Some(file) = segment.file {
         io.close_segment(cx, folder.dir, file);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use trialog_base::config::tiering::METADATA_TOPIC;
+use trialog_base::event::{DeletionEvent, Event};
 use trialog_base::io::Cx;
 use trialog_controller::is_internal_topic;
 use trialog_partition::{LocalLogs, Watch};
@@ -15,7 +16,7 @@ use trialog_wire::ids::{LogId, Offset, PartitionIndex};
 use trialog_wire::{DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Str};
 
 use super::sync_wait::{AfterSync, Deferred};
-use crate::api::context::RequestContext;
+use crate::api::context::{Client, RequestContext};
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
 use crate::instrumentation::Mutant;
@@ -74,7 +75,7 @@ impl AfterSync for DeleteRecordsRequest {
             for (index, offset) in offsets {
                 let deletion = match logs.log_of(&topic, index) {
                     Ok(log) if let Some(error) = ready.errors.get(&log) => Err(*error),
-                    Ok(log) => advance_start(cx, logs, &topic, log, offset),
+                    Ok(log) => advance_start(cx, logs, &wait.ctx.client, &topic, log, offset),
                     Err(error) => Err(error),
                 };
                 let (low_watermark, error_code) = match deletion {
@@ -160,6 +161,7 @@ fn last_mentions(request: DeleteRecordsRequest) -> BTreeMap<Str, BTreeMap<Partit
 fn advance_start(
     cx: &mut Cx,
     logs: &mut LocalLogs,
+    client: &Client,
     topic: &Str,
     log: LogId,
     offset: i64,
@@ -167,7 +169,8 @@ fn advance_start(
     if is_internal_topic(topic) || *topic == METADATA_TOPIC {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    let config = logs.view(log)?.config;
+    let view = logs.view(log)?;
+    let (config, index, start) = (view.config, view.partition, view.log_start);
     let policy = config.compact && !config.delete;
     let partition = logs.partitions.of_mut(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -201,5 +204,12 @@ fn advance_start(
     }
     let started = logs.store.delete_records(cx, log, to);
     started.map_err(|error| ErrorCode(error.code()))?;
+    if start < to {
+        cx.out.event(Event::from(DeletionEvent::Records {
+            log: format!("{topic}-{index}"),
+            offsets: start..to,
+            by: client.requester(),
+        }));
+    }
     Ok(Deletion::Later(log, to))
 }

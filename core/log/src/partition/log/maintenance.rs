@@ -2,6 +2,7 @@
 
 use trialog_base::decision;
 use trialog_base::event::Level;
+use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_wire::ids::Offset;
@@ -290,9 +291,20 @@ impl Log {
                 self.schedule_sync(cx, io);
             }
             // If that fails, the next check tries again.
-            Decision::AdvanceStart(to) => {
+            Decision::AdvanceStart(to, reason) => {
                 retention::report(cx, &self.data, &decision, check);
-                _ = self.delete_records(cx, io, to);
+                let offsets = self.data.log_start()..to;
+                if self.delete_records(cx, io, to).is_ok() {
+                    let log = self.data.identity.name();
+                    cx.out.event(
+                        DeletionEvent::Tiered {
+                            log,
+                            offsets,
+                            reason,
+                        }
+                        .into(),
+                    );
+                }
             }
             Decision::LoadTimestamp => {
                 if self.reads.for_retention().is_none() {
@@ -302,25 +314,25 @@ impl Log {
             }
             // The end of the rollback, or of the read, repeats the decision.
             Decision::Roll if self.writer.disk_full().is_some() => {}
-            Decision::Delete if self.reads.use_segments_up_to(oldest) => {}
+            Decision::Delete(_) if self.reads.use_segments_up_to(oldest) => {}
             Decision::Roll => {
                 rolling::roll_in_memory(cx, io, &mut self.data);
                 self.request_roll(cx, io);
             }
-            Decision::Delete => {
+            Decision::Delete(reason) => {
                 retention::report(cx, &self.data, &decision, check);
-                self.delete_oldest_segment(cx, io);
+                self.delete_oldest_segment(cx, io, reason);
             }
         }
         true
     }
 
-    fn delete_oldest_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+    fn delete_oldest_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, reason: DeletionReason) {
         self.begin_change(Change::Deletion(self.data.oldest_base()));
         if let Cleanup::Expired(check) = &mut self.cleanup {
             check.size.note_deleted(self.data.segments[0].size);
         }
-        retention::delete_oldest(cx, io, &mut self.data);
+        retention::delete_oldest(cx, io, &mut self.data, reason);
         let (start, pending) = (DurableLog::of(&self.data).start(), self.data.log_start());
         let start = start.unless(Mutant::TrimEpochsBeforeDeletion, cx.mutants, pending);
         self.trim_epochs(cx, io, start);
