@@ -134,6 +134,11 @@ impl<K: Bucket, V> IndexedMap<K, V> {
         self.positions.keys()
     }
 
+    /// The keys from `first` on, in order.
+    pub fn keys_from(&self, first: K) -> impl Iterator<Item = &K> {
+        self.positions.range(first..).map(|(key, _)| key)
+    }
+
     /// The entries, in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let positions = self.positions.iter();

@@ -13,6 +13,7 @@ pub mod indexed_map;
 mod instrumentation;
 pub mod io;
 pub mod keyring;
+pub mod log_counts;
 pub mod log_set;
 pub mod mark;
 pub mod metadata_log;

@@ -17,6 +17,8 @@ use crate::types::{Read, Records};
 pub struct TailBudget {
     /// Total size of the batches.
     pub bytes: u64,
+    /// Their number.
+    pub batches: u64,
     /// Batches appended since startup. The count at its append is a batch's sequence number.
     pub appended: u64,
     /// Logs whose oldest cached batch is durable, by that batch's sequence number.

@@ -202,6 +202,10 @@ impl Followers {
                 },
             })
         });
+        if partitions.of(log).is_none() {
+            self.mid_batch_starts.remove(&log);
+            self.guard.forget(log);
+        }
         let current = self.replicas.get(&log).copied();
         match (current, assigned) {
             (Some(current), Some(assigned))

@@ -39,10 +39,7 @@ pub use watchers::{Waiter, Wakeups, Watch, Watchers};
 /// Every partition that this node has a replica of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partitions {
-    /// Indexed by [`LogId`], because a request looks up each of its partitions several times.
-    by_log: Vec<Option<Box<Partition>>>,
-    /// The number of partitions in `by_log`.
-    len: usize,
+    by_log: IndexedMap<LogId, Box<Partition>>,
     by_topic: IndexedMap<(Uuid, PartitionIndex), LogId>,
     /// Partitions whose leader, epoch, ISR or log has changed since the last [`Partitions::take_reassigned`].
     reassigned: BTreeSet<LogId>,
@@ -67,11 +64,7 @@ impl Partitions {
         let log = partition.log;
         self.by_topic.insert(key, log);
         self.without_log.remove(&key);
-        let slot = log.0 as usize;
-        if slot >= self.by_log.len() {
-            self.by_log.resize(slot + 1, None);
-        }
-        self.len += usize::from(self.by_log[slot].replace(Box::new(partition)).is_none());
+        self.by_log.insert(log, Box::new(partition));
         self.review(log);
     }
 
@@ -79,8 +72,7 @@ impl Partitions {
     pub fn remove(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<Partition> {
         self.without_log.remove(&(topic_id, index));
         let log = self.by_topic.remove(&(topic_id, index))?;
-        let partition = self.by_log[log.0 as usize].take();
-        self.len -= usize::from(partition.is_some());
+        let partition = self.by_log.remove(&log);
         self.review(log);
         partition.map(|partition| *partition)
     }
@@ -93,8 +85,8 @@ impl Partitions {
         }
         let led = self
             .by_log
-            .get(log.0 as usize)
-            .and_then(Option::as_deref)
+            .get(&log)
+            .map(Box::as_ref)
             .filter(|partition| partition.leads());
         if led.is_some_and(Partition::awaits_followers) {
             self.waits_to_review.insert(log);
@@ -130,8 +122,9 @@ impl Partitions {
     pub fn schedule_expand_checks(&mut self) {
         self.isr_checks.extend(&self.under_replicated);
         let waits = |log: &&LogId| {
-            self.by_log[log.0 as usize]
-                .as_deref()
+            self.by_log
+                .get(log)
+                .map(Box::as_ref)
                 .is_some_and(Partition::awaits_followers)
         };
         self.waits_to_review
@@ -182,12 +175,12 @@ impl Partitions {
     /// The partition of a log.
     #[must_use]
     pub fn of(&self, log: LogId) -> Option<&Partition> {
-        self.by_log.get(log.0 as usize)?.as_deref()
+        self.by_log.get(&log).map(Box::as_ref)
     }
 
     /// The partition of a log.
     pub fn of_mut(&mut self, log: LogId) -> Option<&mut Partition> {
-        self.by_log.get_mut(log.0 as usize)?.as_deref_mut()
+        self.by_log.get_mut(&log).map(Box::as_mut)
     }
 
     /// Looks up a partition by topic id and index.
@@ -203,18 +196,18 @@ impl Partitions {
 
     /// All partitions, ordered by log id.
     pub fn iter(&self) -> impl Iterator<Item = &Partition> {
-        self.by_log.iter().filter_map(Option::as_deref)
+        self.by_log.iter().map(|(_, partition)| partition.as_ref())
     }
 
     /// The number of partitions.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.len
+        self.by_log.len()
     }
 
     /// True if there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.by_log.is_empty()
     }
 }

@@ -437,7 +437,7 @@ impl Work {
                         self.abandoned.review(ctx, &self.consumer.catalog, log);
                     }
                     self.audits.review(ctx, log);
-                    Check::Local(LogId(log.0 + 1))
+                    Check::Local(ctx.logs.store.log_after(log))
                 }
                 Check::Unknown(last) => match self
                     .consumer

@@ -18,6 +18,8 @@ pub struct IndexIntervals {
     /// The overrides of the topics that have had a log here since startup.
     current: BTreeMap<String, u32>,
     is_dirty: bool,
+    /// The file has a deleted topic, whose override must not apply to a new one of the same name.
+    has_outdated_file: bool,
     pub(super) is_writing: bool,
 }
 
@@ -43,10 +45,15 @@ impl IndexIntervals {
         } else {
             self.current.insert(topic.clone(), interval) != Some(interval)
         };
-        if changed {
+        if std::mem::take(&mut self.has_outdated_file) || changed {
             self.is_dirty = true;
             io.schedule.resume(Task::WriteIndexIntervals(log.dir()));
         }
+    }
+
+    /// Drops the override of a deleted topic. The next write removes it from the file.
+    pub fn forget(&mut self, topic: &str) {
+        self.has_outdated_file |= self.current.remove(topic).is_some();
     }
 
     pub fn write(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize) {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::invariant;
 use trialog_base::io::{Cx, Name};
 use trialog_wire::ids::{DirId, LogId};
@@ -24,10 +25,7 @@ pub struct Markers {
     dir: usize,
     /// The journal of this incarnation.
     pub(super) journal: JournalId,
-    /// By log id.
-    markers: Vec<Option<Marker>>,
-    /// The number of `markers`.
-    count: usize,
+    markers: IndexedMap<LogId, Marker>,
     /// The markers of earlier journals, for each log whose directory startup has listed.
     pub inherited: BTreeMap<LogId, Vec<JournalId>>,
     /// The logs whose marker is to be created or removed.
@@ -67,7 +65,7 @@ impl Markers {
 
     /// Whether any log may need the journal.
     pub(super) fn is_any_marked(&self) -> bool {
-        self.count > 0
+        !self.markers.is_empty()
     }
 
     /// Whether the journal may take the log's batches. If not, requests its marker.
@@ -109,12 +107,13 @@ impl Markers {
 
     /// Queues the removal of the markers whose logs have had no batch since the previous call.
     pub fn expire(&mut self, logs: &Logs) {
-        for (slot, id) in self.markers.iter_mut().zip((0..).map(LogId)) {
-            let Some(marker) = slot else { continue };
+        for id in Vec::from_iter(self.markers.keys().copied()) {
+            let Some(marker) = self.markers.get_mut(&id) else {
+                continue;
+            };
             let folder = logs.get(id).map(|log| log.identity().folder.handle);
             if folder != Some(marker.folder) {
-                *slot = None;
-                self.count -= 1;
+                self.markers.remove(&id);
             } else if marker.state == State::Used {
                 marker.state = State::Idle;
             } else if matches!(marker.state, State::Idle | State::Failed) {
@@ -237,19 +236,16 @@ impl Markers {
 
     fn state(&self, log: &Log) -> Option<State> {
         let identity = log.identity();
-        let marker = (*self.markers.get(identity.id.0 as usize)?)?;
+        let marker = self.markers.get(&identity.id)?;
         (marker.folder == identity.folder.handle).then_some(marker.state)
     }
 
     fn set(&mut self, log: &Log, state: Option<State>) {
-        let index = log.identity().id.0 as usize;
-        if self.markers.len() <= index {
-            self.markers.resize(index + 1, None);
+        let (id, folder) = (log.identity().id, log.identity().folder.handle);
+        match state {
+            Some(state) => _ = self.markers.insert(id, Marker { folder, state }),
+            None => _ = self.markers.remove(&id),
         }
-        let folder = log.identity().folder.handle;
-        let marker = state.map(|state| Marker { folder, state });
-        let previous = std::mem::replace(&mut self.markers[index], marker);
-        self.count = self.count + usize::from(marker.is_some()) - usize::from(previous.is_some());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Disk operations and jobs in flight, and the ids of files and directories.
 
 use trialog_base::io::{Boot, Component, Cx, DiskOp, Effect, Token};
+use trialog_base::log_counts::LogCounts;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::work::Job;
@@ -32,7 +33,7 @@ pub struct Operations {
     /// The number of changes in `pending`, and since when it has been above 0.
     changes: (usize, Instant),
     /// Per log id, the operations that use its files: in flight, or waiting for disk space. Sync rounds do not count.
-    users: Vec<u32>,
+    users: LogCounts,
     last_id: u64,
     last_handle: u64,
 }
@@ -43,7 +44,7 @@ impl Operations {
         Operations {
             pending: Pending::new(Component::Log),
             changes: (0, Instant(0)),
-            users: Vec::new(),
+            users: LogCounts::default(),
             last_id: 0,
             last_handle: handles.max().unwrap_or(0),
         }
@@ -142,23 +143,18 @@ impl Operations {
 
     /// Whether any operation but a sync round uses the log's files.
     pub fn is_busy(&self, id: LogId) -> bool {
-        self.users
-            .get(id.0 as usize)
-            .is_some_and(|users| *users > 0)
+        self.users.get(id) > 0
     }
 
     pub(super) fn acquire(&mut self, log: Option<LogId>) {
-        if let Some(index) = log.map(|id| id.0 as usize) {
-            if self.users.len() <= index {
-                self.users.resize(index + 1, 0);
-            }
-            self.users[index] += 1;
+        if let Some(id) = log {
+            self.users.increment(id);
         }
     }
 
     pub(super) fn release(&mut self, log: Option<LogId>, count: u32) {
-        if let Some(users) = log.and_then(|id| self.users.get_mut(id.0 as usize)) {
-            *users -= count;
+        if let Some(id) = log {
+            self.users.subtract(id, count);
         }
     }
 }

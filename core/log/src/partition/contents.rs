@@ -403,6 +403,16 @@ impl Contents {
         })
     }
 
+    /// Nodes read each metadata record once, so older batches would only fill the cache.
+    pub fn trim_metadata_tail(&mut self, io: &mut Io) {
+        const BATCHES_MAX: usize = 512;
+        while self.identity.is_metadata()
+            && self.tail.exceeds(BATCHES_MAX, self.offsets.evictable_end())
+        {
+            self.evict_oldest(io);
+        }
+    }
+
     pub fn allow_eviction(&self, io: &mut Io) {
         self.tail
             .allow_eviction(&mut io.tails, self.id(), self.offsets.evictable_end());

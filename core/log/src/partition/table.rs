@@ -15,11 +15,16 @@ use crate::types::ReadId;
 /// Limits the work of one step.
 const EVICTIONS_MAX: usize = 1000;
 const FILE_CLOSES_MAX: usize = 16;
+/// A cached batch takes about 300 bytes beside its own, so the budget limits their number too.
+const BYTES_PER_BATCH: u64 = 512;
+/// The number of batches that any budget allows.
+const BATCHES_MIN: u64 = 4_096;
 
 #[derive(Clone, Debug)]
 pub struct Logs {
+    by_id: IndexedMap<LogId, Box<Log>>,
     /// Ids are never reused.
-    by_id: Vec<Option<Box<Log>>>,
+    next_id: LogId,
     by_partition: IndexedMap<LogKey, LogId>,
     by_directory: Vec<BTreeSet<LogId>>,
     /// The truncation counts of deleted logs whose partitions may come back to this node.
@@ -32,7 +37,8 @@ impl Logs {
 
     pub fn new(directories: usize) -> Logs {
         Logs {
-            by_id: Vec::new(),
+            by_id: IndexedMap::default(),
+            next_id: LogId(0),
             by_partition: IndexedMap::default(),
             by_directory: vec![BTreeSet::new(); directories],
             departed: BTreeMap::new(),
@@ -41,16 +47,27 @@ impl Logs {
 
     #[inline]
     pub fn get(&self, id: LogId) -> Option<&Log> {
-        self.by_id.get(id.0 as usize)?.as_deref()
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     #[inline]
     pub fn get_mut(&mut self, id: LogId) -> Option<&mut Log> {
-        self.by_id.get_mut(id.0 as usize)?.as_deref_mut()
+        self.by_id.get_mut(&id).map(Box::as_mut)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Log> {
-        self.by_id.iter().filter_map(Option::as_deref)
+        self.by_id.iter().map(|(_, log)| log.as_ref())
+    }
+
+    /// The lowest id of a log that is not below `from`.
+    pub fn first_from(&self, from: LogId) -> Option<LogId> {
+        self.by_id.keys_from(from).next().copied()
+    }
+
+    /// The ids of a chunk of logs from `from` on, and the start of the next chunk.
+    pub fn chunk_from(&self, from: LogId) -> (Vec<LogId>, Option<LogId>) {
+        let mut ids = self.by_id.keys_from(from).copied();
+        (ids.by_ref().take(Logs::CHUNK).collect(), ids.next())
     }
 
     pub fn find(&self, key: LogKey) -> Option<LogId> {
@@ -69,17 +86,19 @@ impl Logs {
     }
 
     pub fn next_id(&self) -> LogId {
-        LogId(u32::try_from(self.by_id.len()).expect("fewer than 2^32 logs since startup"))
+        self.next_id
     }
 
     /// Adds a log whose id is [`next_id`](Logs::next_id).
     pub fn insert(&mut self, log: Log) {
         self.by_directory[log.dir()].insert(log.identity().id);
-        self.by_id.push(Some(Box::new(log)));
+        self.by_id.insert(self.next_id, Box::new(log));
+        let next = self.next_id.0.checked_add(1);
+        self.next_id = LogId(next.expect("fewer than 2^32 logs since startup"));
     }
 
     pub fn remove(&mut self, io: &mut Io, id: LogId) {
-        if let Some(log) = self.by_id[id.0 as usize].take() {
+        if let Some(log) = self.by_id.remove(&id) {
             self.by_directory[log.dir()].remove(&id);
             log.cancel_timers(io);
         }
@@ -95,7 +114,7 @@ impl Logs {
         files: Vec<(Offset, FileId)>,
         entries: Checkpointed,
     ) {
-        if let Some(log) = self.by_id[id.0 as usize].as_deref_mut() {
+        if let Some(log) = self.by_id.get_mut(&id) {
             self.by_directory[log.dir()].remove(&id);
             self.by_directory[folder.dir].insert(id);
             log.relocate(cx, io, folder, files, entries);
@@ -135,6 +154,11 @@ impl Logs {
         *known = truncations.max(*known);
     }
 
+    /// The partition's topic is deleted, so it cannot come back.
+    pub fn forget_departed(&mut self, key: LogKey) {
+        self.departed.remove(&key);
+    }
+
     /// The truncation count for a new log, which voids the journal entries of a departed one.
     pub fn take_initial_truncations(&mut self, key: LogKey) -> u32 {
         self.departed
@@ -144,8 +168,9 @@ impl Logs {
 
     /// Drops the oldest durable batches from memory, until the rest fits the budget.
     pub fn evict_batches(&mut self, io: &mut Io) {
+        let batches_max = (io.config.hot_bytes / BYTES_PER_BATCH).max(BATCHES_MIN);
         for _ in 0..EVICTIONS_MAX {
-            if io.tails.bytes <= io.config.hot_bytes {
+            if io.tails.bytes <= io.config.hot_bytes && io.tails.batches <= batches_max {
                 return;
             }
             let Some((_, id)) = io.tails.evictable.pop_first() else {

@@ -51,6 +51,11 @@ impl Tail {
         self.0.range(first..)
     }
 
+    /// Whether it has more than `count` batches, of which the oldest is below `end`.
+    pub fn exceeds(&self, count: usize, end: Offset) -> bool {
+        self.0.len() > count && self.0[0].last < end
+    }
+
     pub fn covers(&self, offset: Offset) -> bool {
         self.0.front().is_some_and(|oldest| oldest.start <= offset)
     }
@@ -83,6 +88,7 @@ impl Tail {
         parts: Parts,
     ) {
         budget.appended += 1;
+        budget.batches += 1;
         budget.bytes += parts.len() as u64;
         self.0.push_back(CachedBatch {
             sequence: budget.appended,
@@ -111,12 +117,18 @@ impl Tail {
             budget.evictable.remove(&key);
         }
         budget.bytes -= oldest.parts.len() as u64;
+        budget.batches -= 1;
+        // Otherwise each log would keep the space of its largest burst.
+        if self.0.capacity() > 4 * self.0.len() + 64 {
+            self.0.shrink_to(2 * self.0.len());
+        }
         Some(oldest)
     }
 
     pub fn truncate(&mut self, budget: &mut TailBudget, end: Offset) {
         while let Some(batch) = self.0.pop_back_if(|batch| batch.base >= end) {
             budget.bytes -= batch.parts.len() as u64;
+            budget.batches -= 1;
         }
     }
 

@@ -68,8 +68,8 @@ impl Cleaner {
             self.cursor = Some(LogId(0));
         }
         if let Some(from) = self.cursor {
-            let mut ids = (from.0..logs.next_id().0).map(LogId);
-            for id in ids.by_ref().take(Logs::CHUNK) {
+            let (ids, next) = logs.chunk_from(from);
+            for id in ids {
                 // A pass needs space for a new segment.
                 let log = logs
                     .get(id)
@@ -77,7 +77,7 @@ impl Cleaner {
                 let ratio = log.and_then(|log| log.dirty_ratio(cx, io));
                 self.queue.extend(ratio.map(|ratio| (ratio, id)));
             }
-            self.cursor = ids.next();
+            self.cursor = next;
         }
         if self.cursor.is_some() {
             io.schedule.resume(Task::Clean);

@@ -10,6 +10,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 use super::state::LogStore;
 use crate::config::{CleanerConfig, LogConfig};
 use crate::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
+use crate::format::frontier::LogKey;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
 use crate::partition::{Disposal, ReadInput};
@@ -161,6 +162,14 @@ impl LogStore {
     pub fn delete(&mut self, cx: &mut Cx<'_>, id: LogId) {
         self.cancel_repair(cx, id);
         self.retire(cx, id, Disposal::Remove);
+    }
+
+    /// Drops what the store remembers about a partition of a deleted topic, with or without a log.
+    pub fn forget_partition(&mut self, topic: &str, key: LogKey) {
+        self.logs.forget_departed(key);
+        for directory in &mut self.dirs {
+            directory.index_intervals.forget(topic);
+        }
     }
 
     /// Deletes the log of a partition that has moved to other brokers, and may come back.

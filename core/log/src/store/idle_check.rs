@@ -21,8 +21,9 @@ pub fn schedule(cx: &Cx<'_>, io: &mut Io) {
 /// Checks the chunk of logs that begins at `from`.
 pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
     let mut snapshots = 0;
-    for (visited, id) in (from.0..logs.next_id().0).map(LogId).enumerate() {
-        if visited == Logs::CHUNK || snapshots == SNAPSHOTS_MAX {
+    let (ids, next) = logs.chunk_from(from);
+    for id in ids.into_iter().chain(next) {
+        if Some(id) == next || snapshots == SNAPSHOTS_MAX {
             io.schedule
                 .after(cx, CHUNK_INTERVAL_MS, Timer::IdleLogs(id));
             return;

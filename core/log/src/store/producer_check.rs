@@ -24,13 +24,13 @@ pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
     if io.stopping {
         return;
     }
-    let mut ids = (from.0..logs.next_id().0).map(LogId);
-    for id in ids.by_ref().take(Logs::CHUNK) {
+    let (ids, next) = logs.chunk_from(from);
+    for id in ids {
         if let Some(log) = logs.get_mut(id) {
             log.expire_producers(cx, io);
         }
     }
-    match ids.next() {
+    match next {
         Some(next) => io.schedule.resume(Task::ExpireProducers(next)),
         None => schedule(cx, io),
     }

@@ -46,6 +46,14 @@ impl LogStore {
             .map(|log| log.identity().id)
     }
 
+    /// The id of the first log after `id`, or else [`LogStore::next_log`].
+    #[must_use]
+    pub fn log_after(&self, id: LogId) -> LogId {
+        self.logs
+            .first_from(LogId(id.0 + 1))
+            .unwrap_or(self.next_log())
+    }
+
     /// The id that the next log will get. All existing ids are lower.
     #[must_use]
     pub fn next_log(&self) -> LogId {

@@ -46,18 +46,20 @@ impl RetentionCheck {
             return;
         };
         self.slow_reads.retain(|_, read| logs.has_read(*read));
-        let mut ids = (from.0..logs.next_id().0).map(LogId);
-        for id in ids.by_ref().take(Logs::CHUNK) {
-            if let Some(log) = logs.get_mut(id) {
-                if !self.slow_reads.contains_key(&log.dir()) && !log.check_retention(cx, io) {
-                    self.cursor = Some(id);
-                    return;
-                }
-            } else if cx.mutants.has(Mutant::StopRetentionAtDeletedLog) {
+        let (ids, next) = logs.chunk_from(from);
+        for (id, consecutive) in ids.into_iter().zip(from.0..) {
+            if id.0 > consecutive && cx.mutants.has(Mutant::StopRetentionAtDeletedLog) {
+                return;
+            }
+            if let Some(log) = logs.get_mut(id)
+                && !self.slow_reads.contains_key(&log.dir())
+                && !log.check_retention(cx, io)
+            {
+                self.cursor = Some(id);
                 return;
             }
         }
-        self.cursor = ids.next();
+        self.cursor = next;
         if self.cursor.is_some() {
             io.schedule.resume(Task::Retention);
         }

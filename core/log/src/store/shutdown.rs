@@ -137,9 +137,9 @@ impl Shutdown {
             if self.closing >= io.config.concurrency.max(1) {
                 return false;
             }
-            let id = if self.next < logs.next_id().0 {
-                self.next += 1;
-                LogId(self.next - 1)
+            let id = if let Some(id) = logs.first_from(LogId(self.next)) {
+                self.next = id.0 + 1;
+                id
             } else if found_busy < self.busy.len()
                 && let Some(id) = self.busy.pop_front()
             {
@@ -169,7 +169,7 @@ impl Shutdown {
                 Closing::Unnecessary => {}
             }
         }
-        if self.next < logs.next_id().0 || found_busy < LOGS_PER_STEP {
+        if logs.first_from(LogId(self.next)).is_some() || found_busy < LOGS_PER_STEP {
             io.schedule.resume(Task::CloseLogs);
         }
         false

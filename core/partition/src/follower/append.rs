@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_base::invariant;
 use trialog_base::io::{Component, Cx, Effect, Token};
+use trialog_base::log_counts::LogCounts;
 use trialog_base::mutant::Mutants;
 use trialog_base::pending::Pending;
 use trialog_base::work::{Job, Scanned, ScannedBatch, ValidBatch};
@@ -32,8 +33,8 @@ pub(super) struct Checks {
     /// The checks for the next job, and the bytes of their blocks.
     next: Vec<Check>,
     next_bytes: usize,
-    /// The number of checks, indexed by [`LogId`].
-    counts: Vec<u32>,
+    /// The number of checks of each log.
+    counts: LogCounts,
 }
 
 impl Checks {
@@ -42,15 +43,13 @@ impl Checks {
             pending: Pending::new(Component::Follow),
             next: Vec::new(),
             next_bytes: 0,
-            counts: Vec::new(),
+            counts: LogCounts::default(),
         }
     }
 
     /// Call [`Checks::submit`] after the last partition of a response.
     pub(super) fn add(&mut self, cx: &mut Cx, check: Check) {
-        let index = check.log.0 as usize;
-        self.counts.resize(self.counts.len().max(index + 1), 0);
-        self.counts[index] += 1;
+        self.counts.increment(check.log);
         self.next_bytes += check.block.len();
         self.next.push(check);
         if self.next_bytes >= JOB_BYTES {
@@ -71,13 +70,13 @@ impl Checks {
     pub(super) fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Vec<Check> {
         let checks = self.pending.complete(token, mutants).unwrap_or_default();
         for check in &checks {
-            self.counts[check.log.0 as usize] -= 1;
+            self.counts.subtract(check.log, 1);
         }
         checks
     }
 
     pub(super) fn contains(&self, log: LogId) -> bool {
-        self.counts.get(log.0 as usize) > Some(&0)
+        self.counts.get(log) > 0
     }
 }
 

@@ -115,6 +115,11 @@ impl TruncationGuard {
         }
     }
 
+    /// The replica of `log` has left this broker.
+    pub(super) fn forget(&mut self, log: LogId) {
+        self.reported.remove(&log);
+    }
+
     /// Decides about the records of `partition` from offset `to` on. Reports committed ones once
     /// per leader epoch.
     pub(super) fn decide(

@@ -134,6 +134,7 @@ impl Log {
             }
         }
         self.data.allow_eviction(io);
+        self.data.trim_metadata_tail(io);
         self.schedule_sync(cx, io);
     }
 
