@@ -76,6 +76,7 @@ mod inspect;
 mod lifecycle;
 mod log_events;
 mod lost_wakeups;
+mod memory;
 mod metadata;
 mod pipeline;
 mod quotas;
@@ -290,6 +291,9 @@ impl Node {
     #[must_use]
     pub fn with_sizes(mut self, sizes: Sizes) -> Node {
         self.store.resize(sizes);
+        if let Some(bytes) = sizes.response_bytes {
+            self.conns.memory.resize(bytes);
+        }
         self.controller.resize(sizes.metadata_records);
         self.api.produce.appends_per_step = sizes.appends;
         let epochs = i16::try_from(sizes.producer_epochs).unwrap_or(i16::MAX);

@@ -102,6 +102,7 @@ impl<M: Machine> Coordinator<M> {
             last_epoch: None,
             isolation: Isolation::HighWatermark,
             any_replica: false,
+            block_bytes_max: u32::MAX,
         };
         let found = read(cx, world.store, world.partitions, shard.log, request);
         match found.map(|found| (found.outcome, found.high_watermark)) {

@@ -12,6 +12,25 @@ use trialog_wire::ids::{LogId, Offset};
 use crate::format::index::SegmentIndex;
 use crate::types::{Read, Records};
 
+/// Memory that records keep alive, also after the cache has dropped it. Equal values are the same
+/// memory, so a budget counts it once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Buffer {
+    pub(crate) source: Source,
+    /// Its size.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// Recent batches, by the sequence number of the first.
+    Tail(u64),
+    /// By [`Block::id`].
+    Block(u64),
+    /// A block from the object store, by its end.
+    Remote(LogId, Offset),
+}
+
 /// Accounts for the recent batches that the logs keep in memory.
 #[derive(Clone, Debug, Default)]
 pub struct TailBudget {
@@ -42,6 +61,8 @@ pub struct BlockCache {
 /// Consecutive batches of a segment whose CRCs were verified.
 #[derive(Clone, Debug)]
 pub struct Block {
+    /// Unique until the node restarts.
+    pub id: u64,
     pub log: LogId,
     pub segment: Offset,
     pub data: Bytes,
@@ -59,6 +80,7 @@ struct Extent {
     positions: Range<u64>,
 }
 
+pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
 /// The size of the largest block, unless a single batch is larger.
 pub const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// After this time, the reader of a block that was read ahead is assumed to have stopped.
@@ -89,6 +111,10 @@ pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
 }
 
 impl BlockCache {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub fn read(&self, log: LogId, read: Read) -> Option<Records> {
         let block = self.block_of(log, read.from)?;
         let skipped = block
@@ -108,6 +134,11 @@ impl BlockCache {
             records.first = first.base;
             records.parts =
                 Parts::from(part_of(&block.data, begin..begin + len, READ_AHEAD_FACTOR));
+            let is_slice = len >= block.data.len() / READ_AHEAD_FACTOR;
+            records.buffer = is_slice.then_some(Buffer {
+                source: Source::Block(block.id),
+                bytes: block.data.len() as u64,
+            });
         }
         Some(records)
     }

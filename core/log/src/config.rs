@@ -150,6 +150,8 @@ pub struct Sizes {
     pub appends: usize,
     /// The epochs that a new transactional id can use before it needs another producer id.
     pub producer_epochs: usize,
+    /// The size of each budget for responses, in place of the memory plan's.
+    pub response_bytes: Option<u64>,
 }
 
 impl Default for Sizes {
@@ -166,6 +168,7 @@ impl Default for Sizes {
             metadata_records: trialog_base::metadata_log::DEFAULT_BATCH_RECORDS,
             appends: 500,
             producer_epochs: i16::MAX as usize,
+            response_bytes: None,
         }
     }
 }

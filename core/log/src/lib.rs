@@ -65,6 +65,7 @@ mod partition;
 mod store;
 mod types;
 
+pub use cache::Buffer;
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;

@@ -9,6 +9,7 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 
 use super::config::LogConfig;
+use crate::cache::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Buffer, READ_AHEAD_FACTOR};
 
 /// The error message for a log that no longer exists.
 pub(super) const DELETED: &str = "the log was deleted";
@@ -185,6 +186,9 @@ pub struct Read {
     /// Leading batches without records are omitted, if another batch follows. A consumer's `poll` would return nothing for them, which
     /// many applications take for the end of the log.
     pub skips_empty: bool,
+    /// The most bytes to load from disk at once. A larger batch is a [`ReadError::LargeBatch`].
+    /// With zero, records that are not cached are left out.
+    pub block_bytes_max: u32,
     /// The module that waits for the result.
     pub component: Component,
 }
@@ -193,6 +197,12 @@ pub struct Read {
 const SEGMENTS_PER_READ: usize = 32;
 
 impl Read {
+    /// The size of the block that a read of `max_bytes` loads, unless `block_bytes_max` is lower.
+    #[must_use]
+    pub fn block_bytes(max_bytes: u32) -> u64 {
+        (u64::from(max_bytes) * READ_AHEAD_FACTOR as u64).clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
+    }
+
     /// The read that a sequential reader makes after this one has returned `records`.
     pub(super) fn after(self, records: &Records) -> Option<Read> {
         let from = records.next;
@@ -241,6 +251,8 @@ pub struct Records {
     pub first: Offset,
     /// The offset at which to continue. Without batches, the requested offset.
     pub next: Offset,
+    /// The memory that they share with the cache, and so with other reads.
+    pub buffer: Option<Buffer>,
 }
 
 impl Records {
@@ -249,6 +261,7 @@ impl Records {
             parts: Parts::new(),
             first: from,
             next: from,
+            buffer: None,
         }
     }
 
@@ -257,6 +270,7 @@ impl Records {
         if !more.parts.is_empty() {
             self.parts.append(more.parts);
             self.next = more.next;
+            self.buffer = None;
         }
     }
 }
@@ -301,6 +315,8 @@ pub enum ReadError {
     Damaged(String),
     /// The records are only in the object store, which has not delivered them: `REQUEST_TIMED_OUT`.
     Remote,
+    /// The read has to load a batch of this size, above its [`Read::block_bytes_max`].
+    LargeBatch(u32),
 }
 
 impl ReadError {
@@ -310,7 +326,7 @@ impl ReadError {
         match self {
             ReadError::OutOfRange { .. } => 1,
             ReadError::NotCommitted => 78,
-            ReadError::Remote => 7,
+            ReadError::Remote | ReadError::LargeBatch(_) => 7,
             ReadError::Offline(_) | ReadError::Stopping | ReadError::Damaged(_) => 56,
         }
     }

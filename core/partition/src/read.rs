@@ -34,6 +34,8 @@ pub struct ReadRequest {
     pub max_bytes: i64,
     /// Return the first batch even if it exceeds `max_bytes`. KIP-74.
     pub at_least_one: bool,
+    /// See [`Read::block_bytes_max`].
+    pub block_bytes_max: u32,
     /// The reader's current leader epoch. KIP-320.
     pub current_epoch: Option<LeaderEpoch>,
     /// The epoch of the reader's last record, used to detect that its log has diverged. KIP-595.
@@ -137,6 +139,7 @@ pub fn read(
         max_bytes: u32::try_from(request.max_bytes.max(0)).unwrap_or(u32::MAX),
         below,
         at_least_one: request.at_least_one,
+        block_bytes_max: request.block_bytes_max,
         skips_empty: request.isolation != Isolation::LogEnd
             && !(view.config.compact && cx.mutants.has(Mutant::ServeOnlyEmptyBatches)),
         component: request.component,

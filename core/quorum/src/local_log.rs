@@ -221,5 +221,6 @@ pub(super) fn chunk_read(from: Offset, below: Offset, max_bytes: u32) -> Read {
         at_least_one: true,
         skips_empty: false,
         component: Component::Quorum,
+        block_bytes_max: u32::MAX,
     }
 }

@@ -134,6 +134,7 @@ impl Quorum {
             at_least_one: true,
             skips_empty: false,
             component: Component::Api,
+            block_bytes_max: u32::MAX,
         };
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) if records.parts.is_empty() => {

@@ -248,6 +248,7 @@ impl Fake {
             .position(|end| *end > read.from.0)
             .expect("within bounds");
         Records {
+            buffer: None,
             parts: Parts::from(self.batches[at].clone()),
             first: read.from,
             next: Offset(self.ends[at]),

@@ -314,6 +314,7 @@ impl Context<'_, '_, '_> {
             at_least_one: true,
             skips_empty: false,
             component: Component::Remote,
+            block_bytes_max: u32::MAX,
         };
         if self.logs.store.is_remote(log, read.from) {
             return self.completed(Completion::Records(None));

@@ -6,7 +6,7 @@
 
 mod access;
 mod completion;
-mod large_responses;
+mod queries;
 mod throttle_time;
 mod throttling;
 
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::config::quotas::QuotaKind;
 use trialog_base::event::Event;
 use trialog_base::io::{CloseWhy, Cx, Effect, Effects};
@@ -24,22 +25,18 @@ use trialog_base::work::Received;
 use trialog_wire::ids::{ConnId, ListenerId, RequestId};
 use trialog_wire::{ApiKey, Reader, RequestHeader, Str};
 
-use large_responses::{Kind, LargeResponses, SMALL_BYTES_MAX};
+use queries::Query;
 use throttling::Throttles;
 
 use super::connection_quotas::{Admission, ConnectionQuotas};
 use super::context::{Client, Incoming, Principal, RequestContext};
+use super::response_memory::{Charge, ResponseMemory, SMALL_BYTES_MAX};
 use crate::instrumentation::Mark;
 
 pub use access::Access;
 pub use completion::Response;
 pub use throttling::FetchAllowance;
 
-/// The budget for pending requests if `queued.max.request.bytes` is not set.
-const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;
-/// The budget for unsent responses. Above it, a fetch returns only one batch, and
-/// `large_responses` applies.
-const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 /// A connection with this many pending requests is paused.
 const PIPELINED_MAX: usize = 256;
 /// The same before a login, so that strangers cannot use up the request budget.
@@ -78,6 +75,9 @@ struct Running {
     bytes: u64,
     /// Set once it has completed and waits for earlier requests.
     response: Option<Response>,
+    /// The memory of that response, unless it is small.
+    charge: Option<Box<Charge>>,
+    query: Option<Box<Query>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +133,9 @@ pub struct Connections {
     held: u64,
     /// Bytes of unsent responses.
     unsent: u64,
-    large_responses: LargeResponses,
+    /// The part of `held` for running Produce requests.
+    produce_bytes: u64,
+    pub memory: ResponseMemory,
     /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
@@ -154,8 +156,7 @@ impl Connections {
     pub fn new(config: &Config) -> Connections {
         let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
         let limits = Limits {
-            request_bytes: positive(config.queued_max_request_bytes())
-                .unwrap_or(REQUEST_BYTES_DEFAULT),
+            request_bytes: config.budget(Budget::Requests),
             idle: positive(config.connections_max_idle_ms())
                 .map_or(Duration::MAX, Duration::from_millis),
             frame_bytes: config.socket_request_max_bytes(),
@@ -168,7 +169,8 @@ impl Connections {
             next_request: 0,
             held: 0,
             unsent: 0,
-            large_responses: LargeResponses::default(),
+            produce_bytes: 0,
+            memory: ResponseMemory::new(config),
             waiting: 0,
             quotas: ConnectionQuotas::new(config),
             throttles: Throttles::new(config),
@@ -345,13 +347,14 @@ impl Connections {
         connection.unsent -= bytes;
         connection.active = now;
         self.unsent -= bytes;
-        self.large_responses.release(now, conn, bytes);
+        self.memory.on_sent(now, conn, bytes);
         self.ready.insert(conn);
         self.update_pause(conn, out);
     }
 
     /// The connection has ended. Returns its started requests, except those that completed without a response.
     pub fn closed(&mut self, now: Instant, conn: ConnId, out: &mut Effects) -> Vec<RequestId> {
+        self.requeue_postponed(conn);
         let Some(connection) = self.connections.get_mut(&conn) else {
             return Vec::new();
         };
@@ -362,7 +365,7 @@ impl Connections {
         }
         self.unadmitted.remove(&(connection.listener, conn));
         self.throttles.release(conn);
-        self.large_responses.release(now, conn, connection.unsent);
+        self.memory.forget(conn);
         self.unsent -= std::mem::take(&mut connection.unsent);
         self.starved.remove(&conn);
         let started = connection
@@ -389,9 +392,14 @@ impl Connections {
             .is_none_or(|connection| connection.gone)
     }
 
-    /// The bytes left in the budget for responses.
-    pub fn free_response_bytes(&self) -> u64 {
-        RESPONSE_BYTES_MAX.saturating_sub(self.unsent.max(self.large_responses.total()))
+    /// The bytes of queued and running requests.
+    pub fn request_bytes(&self) -> u64 {
+        self.held
+    }
+
+    /// Only running Produce requests count, because they complete whatever any client does.
+    pub fn accepts_large_produce(&self) -> bool {
+        self.produce_bytes <= self.limits.request_bytes
     }
 
     /// The bytes left in the budget for requests.
@@ -403,6 +411,9 @@ impl Connections {
     pub fn reserve(&mut self, ctx: &RequestContext, bytes: u64) {
         if let Some(running) = self.running(ctx.conn, ctx.id) {
             running.bytes += bytes;
+            if running.produce {
+                self.produce_bytes += bytes;
+            }
             self.held += bytes;
         }
     }
@@ -441,7 +452,7 @@ impl Connections {
     fn start_on(&mut self, cx: &mut Cx, conn: ConnId) -> Option<Incoming> {
         let connection = self.connections.get_mut(&conn)?;
         let is_throttled = self.throttles.holds(conn, connection.queued.len());
-        let unsent_max = if self.unsent < RESPONSE_BYTES_MAX {
+        let unsent_max = if self.unsent < self.memory.limit_bytes(Budget::Responses) {
             UNSENT_MAX
         } else {
             SMALL_BYTES_MAX
@@ -475,7 +486,12 @@ impl Connections {
             produce,
             bytes: frame.len() as u64,
             response: None,
+            charge: None,
+            query: None,
         });
+        if produce {
+            self.produce_bytes += frame.len() as u64;
+        }
         let (mut body, mut decoded, mut records) = (Reader::new(Bytes::new()), None, None);
         let header = if let Some((header, request, summary)) = prepared {
             (decoded, records) = (Some(request), summary);
@@ -499,7 +515,7 @@ impl Connections {
         let header = match header {
             Ok(header) => header,
             Err(response) => {
-                self.finish(cx, conn, id, Kind::Other, response);
+                self.finish(cx, conn, id, response, None);
                 return None;
             }
         };
@@ -524,6 +540,9 @@ impl Connections {
             denied: None,
             records,
         };
+        if let Some(running) = connection.running.back_mut() {
+            running.query = Query::of(&ctx, &frame).map(Box::new);
+        }
         self.charge_start(cx, &ctx);
         Some(Incoming {
             ctx,
@@ -595,7 +614,7 @@ impl Connections {
     /// Closes connections without traffic for `connections.max.idle.ms`. As in Kafka, a pending request is no excuse: a paused
     /// connection is not read, so its end would go unnoticed.
     pub fn check_idle(&mut self, now: Instant, out: &mut Effects) {
-        for conn in self.large_responses.find_stalled(now) {
+        while let Some(conn) = self.memory.take_overdue(now) {
             self.close(conn, CloseWhy::Stalled, out);
         }
         for _ in 0..IDLE_CHECKS_PER_STEP {
@@ -632,9 +651,7 @@ impl Connections {
     #[must_use]
     pub fn next_check(&self) -> Option<Instant> {
         let idle = self.checks.first().map(|(due, _)| *due);
-        idle.into_iter()
-            .chain(self.large_responses.next_check())
-            .min()
+        idle.into_iter().chain(self.memory.next_deadline()).min()
     }
 
     /// Whether a starved connection can be resumed. [`Connections::check_idle`] does that, also while no listener is served.
@@ -670,6 +687,7 @@ impl Connections {
         if done && let Some(connection) = self.connections.remove(&conn) {
             self.checks.remove(&(connection.check_at, conn));
             self.starved.remove(&conn);
+            self.memory.forget(conn);
         }
     }
 
@@ -698,7 +716,15 @@ impl Connections {
         );
         let unsent: u64 = self.connections.values().map(|c| c.unsent).sum();
         assert_eq!(unsent, self.unsent, "bytes of unsent responses");
-        self.large_responses
-            .check(|conn| self.connections.get(&conn).map_or(0, |c| c.unsent));
+        let running = self.connections.values().flat_map(|c| &c.running);
+        let produce_bytes: u64 = running.filter(|r| r.produce).map(|r| r.bytes).sum();
+        assert_eq!(
+            produce_bytes, self.produce_bytes,
+            "bytes of Produce requests"
+        );
+        self.memory.check(|conn| {
+            let c = &self.connections[&conn];
+            (c.closing || c.queued.len() + c.running.len() > 0, c.unsent)
+        });
     }
 }

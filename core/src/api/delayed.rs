@@ -67,6 +67,8 @@ pub enum Progress<'a> {
     Verified(&'a Rejections),
     /// The controller has resigned, so [`Key::Metadata`] may be reached without the expected records.
     Resigned,
+    /// It has waited for the memory of its response, and has its turn now.
+    Memory,
 }
 
 /// A request that waits. It is plain data, so a node can be cloned.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use trialog_base::acl::{Access, Operation, ResourceType};
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
 use trialog_wire::{DescribeConfigsRequest, MetadataRequest};
@@ -94,7 +95,11 @@ impl Listings {
             _ if conns.is_gone(&ctx) => Ok(Some(Response::None)),
             Source::Topics(topics) => topics.resume(cx, &ctx, view, creation, &mut chunks),
             Source::Configs(configs) => {
-                let free_bytes = conns.free_response_bytes().saturating_sub(self.bytes);
+                let limit_bytes = view
+                    .config
+                    .budget(Budget::Responses)
+                    .max(INTERLEAVED_BYTES_MAX);
+                let free_bytes = limit_bytes.saturating_sub(self.bytes);
                 configs.resume(&ctx, (file, view.image), &mut chunks, free_bytes)
             }
         };

@@ -19,6 +19,7 @@ pub(crate) mod groups;
 mod listings;
 pub(crate) mod quorum;
 pub(crate) mod records;
+mod response_memory;
 pub(crate) mod sasl;
 pub(crate) mod share;
 pub(crate) mod transactions;

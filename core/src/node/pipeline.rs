@@ -27,6 +27,7 @@ const REQUESTS_PER_ROUND: usize = 64;
 impl Node {
     /// Starts a bounded number of requests. True if there may be more.
     pub(super) fn start_requests(&mut self, cx: &mut Cx) -> bool {
+        let has_more_turns = self.resume_memory_waits(cx);
         let mut started = 0;
         while self.conns.serving != Serving::Nothing && started < REQUESTS_PER_ROUND {
             let blocked = self
@@ -42,7 +43,7 @@ impl Node {
                 return true;
             }
         }
-        started == REQUESTS_PER_ROUND
+        has_more_turns || started == REQUESTS_PER_ROUND
     }
 
     /// A request that the listener does not serve closes its connection. ApiVersions instead gets the supported versions, in version 0,

@@ -18,6 +18,7 @@ mod offline;
 mod offsets;
 mod quotas;
 mod replication;
+mod response_memory;
 mod strays;
 mod wide_produce;
 mod world;

@@ -208,6 +208,7 @@ impl Node {
         let (conns, logs, delayed) = (&mut self.conns, &mut logs!(self), &mut self.delayed);
         let started = conns.closed(cx.now.mono, conn, cx.out);
         self.api.logins.closed(cx, conns, conn);
+        self.api.fetch.on_disconnect(conn);
         self.api.share.on_disconnect(cx, conn);
         self.monitor.on_disconnect(cx, conn);
         (self.api.produce).on_disconnect(cx, conns, logs, delayed, conn, &started);

@@ -290,6 +290,7 @@ impl MetadataLog for MemoryLog {
         }
         let batches = self.batches_from(read.from);
         let mut records = Records {
+            buffer: None,
             first: batches.first().map_or(read.from, |batch| batch.base),
             next: read.from,
             ..Records::default()

@@ -125,6 +125,7 @@ impl World {
             at_least_one: true,
             skips_empty: false,
             component: Component::Api,
+            block_bytes_max: u32::MAX,
         };
         match self.process.call(|store, cx| store.read(cx, id, read))? {
             Ok(ReadOutcome::Ready(records)) => self.check_records(index, read, &records),
@@ -155,7 +156,7 @@ impl World {
             ReadError::Damaged(_) => partition.may_be_rejected() || self.process.has_failed,
             // The event that takes a log offline is checked by itself.
             ReadError::Offline(_) | ReadError::Stopping => true,
-            ReadError::Remote => false,
+            ReadError::Remote | ReadError::LargeBatch(_) => false,
             ReadError::NotCommitted => self
                 .serving(index)
                 .is_none_or(|(_, view)| view.high_watermark < view.end),

@@ -1,18 +1,24 @@
 //! The most recent batches of a log, in memory.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use trialog_wire::Parts;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
-use crate::cache::TailBudget;
+use crate::cache::{Buffer, Source, TailBudget};
 use crate::types::{Read, Records};
+
+/// A response may copy a smaller batch instead of sharing it.
+const SHARED_BYTES_MIN: usize = 2048;
 
 #[derive(Clone, Debug)]
 pub struct CachedBatch {
     /// See [`TailBudget::appended`].
     sequence: u64,
+    /// The bytes that were added to the tail before it, since the tail was last empty.
+    position: u64,
     /// The log end before the batch. A replicated batch may start above it.
     pub start: Offset,
     pub base: Offset,
@@ -74,10 +80,29 @@ impl Tail {
                 records.first = batch.base;
                 read = read.starting_at(batch.base);
             }
+            if batch.parts.len() >= SHARED_BYTES_MIN {
+                let source = Source::Tail(batch.sequence);
+                let buffer = records.buffer.get_or_insert(Buffer { source, bytes: 0 });
+                buffer.bytes += batch.parts.len() as u64;
+            }
             batch.add_to(&mut records.parts);
             records.next = batch.last.next();
         }
         Some(records)
+    }
+
+    /// The size of the batches that end within `offsets`, whose start the tail covers.
+    pub fn bytes_between(&self, offsets: Range<Offset>) -> u64 {
+        let position = |offset| match self.iter_from(offset).next() {
+            Some(batch) => batch.position,
+            None => self.end_position(),
+        };
+        position(offsets.end) - position(offsets.start)
+    }
+
+    fn end_position(&self) -> u64 {
+        let newest = self.0.back();
+        newest.map_or(0, |batch| batch.position + batch.parts.len() as u64)
     }
 
     pub fn push(
@@ -92,6 +117,7 @@ impl Tail {
         budget.bytes += parts.len() as u64;
         self.0.push_back(CachedBatch {
             sequence: budget.appended,
+            position: self.end_position(),
             start,
             base: header.base_offset,
             last: header.last_offset(),

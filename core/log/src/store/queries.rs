@@ -90,6 +90,21 @@ impl LogStore {
             .is_some_and(|log| log.is_in_memory(&self.io, offset) || log.is_remote(offset))
     }
 
+    /// An upper bound of the size of the batches in `offsets`, found without the disk. It is exact
+    /// for recent batches, and `u64::MAX` if nothing is known.
+    #[must_use]
+    pub fn bytes_between(&self, id: LogId, offsets: std::ops::Range<Offset>) -> u64 {
+        self.logs
+            .get(id)
+            .map_or(0, |log| log.bytes_between(offsets))
+    }
+
+    /// The memory of recent batches, and of the blocks and indexes that were read from disk.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        self.io.tails.bytes + self.io.blocks.bytes()
+    }
+
     /// The greatest known leader epoch up to `epoch`, and its end offset; (-1, -1) if unknown. KIP-101.
     #[must_use]
     pub fn epoch_end_offset(&self, id: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {

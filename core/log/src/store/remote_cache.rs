@@ -12,6 +12,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 
+use crate::cache::{Buffer, Source};
 use crate::format::transaction_index::Aborted;
 use crate::types::{Read, ReadId, Records, TimestampQuery};
 
@@ -215,6 +216,10 @@ impl RemoteCache {
             records
                 .parts
                 .push(cached.block.bytes.slice(*start..bytes.end));
+            records.buffer = Some(Buffer {
+                source: Source::Remote(log, cached.block.offsets.end),
+                bytes: cached.block.bytes.len() as u64,
+            });
         }
         cached.used = cx.now.mono;
         cached.is_unread = records.next < cached.block.offsets.end;

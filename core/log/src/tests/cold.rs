@@ -19,6 +19,7 @@ fn nothing_is_read_for_a_fetch_that_is_full() {
         at_least_one: false,
         skips_empty: false,
         component: trialog_base::io::Component::Api,
+        block_bytes_max: u32::MAX,
     };
     let outcome = world.call(|store, cx| store.read(cx, id, read));
     let Ok(ReadOutcome::Ready(records)) = outcome else {

@@ -204,6 +204,7 @@ fn a_log_may_be_deleted_at_any_moment() {
                     at_least_one: true,
                     skips_empty: false,
                     component: trialog_base::io::Component::Api,
+                    block_bytes_max: u32::MAX,
                 };
                 let _ = world.call(|store, cx| store.read(cx, id, read));
             }

@@ -132,6 +132,7 @@ fn retention_comes_back_when_the_oldest_segment_is_read_no_more() {
                 at_least_one: true,
                 skips_empty: false,
                 component: trialog_base::io::Component::Api,
+                block_bytes_max: u32::MAX,
             };
             world.call(|store, cx| store.read(cx, id, read))
         };

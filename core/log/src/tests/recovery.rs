@@ -350,6 +350,7 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         at_least_one: true,
         skips_empty: false,
         component: trialog_base::io::Component::Api,
+        block_bytes_max: u32::MAX,
     };
     let query = TimestampQuery {
         target: TimestampTarget::AtLeast(0),

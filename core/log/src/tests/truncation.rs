@@ -169,6 +169,7 @@ fn reads_wait_for_the_end_of_a_truncation() {
             at_least_one: true,
             skips_empty: false,
             component: trialog_base::io::Component::Api,
+            block_bytes_max: u32::MAX,
         };
         let mut reads = Vec::new();
         start_truncation(&mut world, id, Truncation::To(40));

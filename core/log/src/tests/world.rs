@@ -278,6 +278,7 @@ impl World {
             at_least_one: true,
             skips_empty,
             component: trialog_base::io::Component::Api,
+            block_bytes_max: u32::MAX,
         };
         match self.call(|store, cx| store.read(cx, id, read))? {
             ReadOutcome::Ready(records) => Ok(records),

@@ -19,7 +19,7 @@ use trialog_metadata::Topics;
 use trialog_wire::ids::{PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Str};
 
-use capacity::{BYTES_MAX, bytes_of, bytes_of_all};
+use capacity::{bytes_of, bytes_of_all};
 use partitions::SessionPartitions;
 
 use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
@@ -126,12 +126,13 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// An empty cache for at most `slots` sessions.
+    /// An empty cache for at most `slots` sessions of `bytes_max` together. Kafka counts only
+    /// sessions, each of any size.
     #[must_use]
-    pub fn new(slots: usize) -> Sessions {
+    pub fn new(slots: usize, bytes_max: usize) -> Sessions {
         Sessions {
             slots,
-            bytes_max: BYTES_MAX,
+            bytes_max,
             held_bytes: 0,
             sessions: BTreeMap::new(),
             by_use: BTreeSet::new(),
@@ -143,6 +144,12 @@ impl Sessions {
             ids_generated: 0,
             generation: 0,
         }
+    }
+
+    /// The estimated memory of all sessions.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.held_bytes
     }
 
     /// Applies a request to its session, and returns the partitions to read, in serving order. Partitions of a session must be returned to it

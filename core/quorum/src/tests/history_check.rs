@@ -23,6 +23,7 @@ fn rejects_leader(leader_batch: &Bytes, mutants: Mutants) -> bool {
     let log = bytes(LOG);
     let views = Vec::from_iter(batches(&log).map(|view| view.expect("a batch")));
     let chunk = |nth: usize| Records {
+        buffer: None,
         parts: Parts::from(views[nth].bytes.clone()),
         first: views[nth].header.base_offset,
         next: views[nth].header.last_offset().next(),

@@ -143,6 +143,7 @@ impl SharePartition {
         bytes: usize,
     ) {
         let request = ReadRequest {
+            block_bytes_max: u32::MAX,
             component: Component::Share,
             from: Offset(from),
             max_bytes: bytes as i64,

@@ -9,8 +9,10 @@ use trialog_wire::{
     counted_response_frame, response_frame,
 };
 
-use super::{Connections, Kind};
+use super::Connections;
+use super::queries::is_query;
 use crate::api::context::RequestContext;
+use crate::api::response_memory::{Charge, Payload};
 use crate::instrumentation::Mark;
 
 /// How a request ends.
@@ -102,9 +104,56 @@ impl Connections {
     }
 
     /// Completes a request. Must be called exactly once for each, even if its client has disconnected.
-    pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, mut response: Response) {
-        if let Response::Frame(frame, _) = &response
-            && !self.large_responses.admits(ctx, frame.len() as u64)
+    pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, response: Response) {
+        let Response::Frame(frame, _) = &response else {
+            return self.complete_charged(cx, ctx, response, None);
+        };
+        let frame_bytes = frame.len() as u64;
+        if ctx.on_controller_listener || ctx.from_replica {
+            // The quorum and the heartbeats never depend on a budget that clients use.
+            self.complete_charged(cx, ctx, response, None);
+        } else if is_query(ctx.api) {
+            let charge = Charge::of_query(frame_bytes);
+            if self.memory.counts(&charge)
+                && self.memory.grant(ctx.conn, charge.budget).is_none()
+                && !self.is_gone(ctx)
+            {
+                self.postpone(cx, ctx, &charge);
+            } else {
+                self.complete_charged(cx, ctx, response, Some(charge));
+            }
+        } else {
+            self.complete_charged(cx, ctx, response, Some(Charge::of_change(frame_bytes)));
+        }
+    }
+
+    /// Completes a fetch, whose handler has kept `payload` within its grant.
+    pub fn respond_with_records<M: Message + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        message: &M,
+        payload: Payload,
+    ) {
+        let response = Response::encode(cx, ctx, message);
+        let charge = match &response {
+            Response::Frame(frame, _) => Some(Charge::of_fetch(frame.len() as u64, payload)),
+            Response::None | Response::Close(_) => None,
+        };
+        self.complete_charged(cx, ctx, response, charge);
+    }
+
+    fn complete_charged(
+        &mut self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        mut response: Response,
+        charge: Option<Charge>,
+    ) {
+        let charge = charge.filter(|charge| self.memory.counts(charge));
+        if charge
+            .as_ref()
+            .is_some_and(|charge| self.memory.must_drop(charge))
         {
             response = Response::Close(CloseWhy::ResponseBudget);
         }
@@ -125,36 +174,44 @@ impl Connections {
             latency: cx.now.mono.since(ctx.received_at),
             errors,
         }));
-        self.finish(cx, ctx.conn, ctx.id, Kind::of(ctx.api), response);
+        self.finish(cx, ctx.conn, ctx.id, response, charge);
     }
 
     /// Stores a response, and sends those that no earlier request holds back. Only a frame without a valid header, which has no
-    /// context, comes here directly. Only Produce requests overlap, so `kind` applies to all of them.
+    /// context, comes here directly.
     pub(super) fn finish(
         &mut self,
         cx: &mut Cx,
         conn: ConnId,
         id: RequestId,
-        kind: Kind,
         response: Response,
+        charge: Option<Charge>,
     ) {
+        self.memory.release(cx, conn);
         let running = self
             .running(conn, id)
             .filter(|running| running.response.is_none());
-        running.expect("a request completes once").response = Some(response);
+        let running = running.expect("a request completes once");
+        running.response = Some(response);
+        running.charge = charge.map(Box::new);
         while let Some(connection) = self.connections.get_mut(&conn)
             && let Some(first) = connection
                 .running
                 .pop_front_if(|first| first.response.is_some())
         {
             self.held -= first.bytes;
+            if first.produce {
+                self.produce_bytes -= first.bytes;
+            }
             match first.response {
                 Some(Response::Frame(parts, _)) if !connection.gone && !connection.closing => {
                     let bytes = parts.len() as u64;
-                    self.large_responses
-                        .charge(cx.now.mono, conn, kind, bytes, connection.unsent);
                     connection.unsent += bytes;
                     self.unsent += bytes;
+                    if let Some(charge) = first.charge {
+                        let holder = (cx.now.mono, conn, first.id);
+                        self.memory.charge(holder, *charge, connection.unsent);
+                    }
                     cx.out.push(Effect::Send { conn, parts });
                 }
                 // As in Kafka, a disconnected client is served up to the first response that cannot be sent.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_base::acl::Operation::Read;
+use trialog_base::config::memory::Budget;
 use trialog_base::event::{Event, Flow};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -27,6 +28,7 @@ use crate::api::connection::{FetchAllowance, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
+use crate::api::response_memory::FETCH_WAIT;
 
 /// How long a response waits for its acknowledgements to be committed. They may still be committed afterwards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,6 +49,8 @@ struct PendingFetch {
     acknowledged: Vec<(ShareKey, Result<Receipt, ErrorCode>)>,
     /// In the order in which they get to fill the response.
     slots: Vec<Slot>,
+    /// The size of the records that the last poll found.
+    ready_bytes: u64,
 }
 
 /// A partition to fetch.
@@ -135,6 +139,7 @@ fn handle(
         },
         acknowledged: Vec::new(),
         slots: Vec::new(),
+        ready_bytes: 0,
     });
     if ctx.api == ApiKey::ShareAcknowledge || request.has_acknowledgements() {
         pending.acknowledge(cx, env, &mut gate, request);
@@ -267,13 +272,31 @@ impl PendingFetch {
             .iter()
             .any(|(_, result)| result.is_ok_and(|receipt| leaders.outcome(receipt).is_none()));
         let for_commit = is_writing.then(|| self.started_at + COMMIT_TIMEOUT);
-        for_records
-            .max(for_commit)
-            .filter(|deadline| *deadline > cx.now.mono)
+        let deadline = for_records.max(for_commit);
+        if deadline > Some(cx.now.mono) {
+            env.conns.memory.release(cx, self.ctx.conn);
+            return deadline;
+        }
+        self.poll_memory(cx, env)
+    }
+
+    /// Queues a fetch that is otherwise complete, if its records need a grant and get none.
+    fn poll_memory(&self, cx: &mut Cx, env: &mut Env) -> Option<Instant> {
+        let (memory, budget) = (&mut env.conns.memory, Budget::ShareFetches);
+        let deadline = self.started_at + self.limits.max_wait + FETCH_WAIT;
+        if self.ready_bytes <= memory.small_bytes(budget)
+            || memory.grant(self.ctx.conn, budget).is_some()
+            || deadline <= cx.now.mono
+        {
+            return None;
+        }
+        memory.wait(cx, &self.ctx, budget, self.ready_bytes);
+        Some(deadline)
     }
 
     fn poll_records(&mut self, cx: &mut Cx, env: &mut Env) -> Option<Instant> {
         let share = &mut env.handlers.share;
+        self.ready_bytes = 0;
         if !share.sessions.is_current(&self.member, self.ctx.id) {
             return None;
         }
@@ -308,6 +331,7 @@ impl PendingFetch {
         if self.slots.iter().all(|slot| slot.error.is_some()) {
             return None;
         }
+        self.ready_bytes = bytes as u64;
         let deadline = self.started_at + max_wait;
         let for_busy = busy_since.map(|since: Instant| {
             since.min(deadline) + if bytes > 0 { self.grace } else { BUSY_TIMEOUT }
@@ -347,9 +371,10 @@ impl PendingFetch {
     fn acquire(&self, cx: &mut Cx, env: &mut Env) -> BTreeMap<TopicPartition, PartitionData> {
         let (share, mut demand, mut results) =
             (&mut env.handlers.share, self.limits.demand, BTreeMap::new());
-        demand.bytes = demand
-            .bytes
-            .min(usize::try_from(env.conns.free_response_bytes()).unwrap_or(usize::MAX));
+        let grant = env.conns.memory.grant(self.ctx.conn, Budget::ShareFetches);
+        let small_bytes = env.conns.memory.small_bytes(Budget::ShareFetches);
+        demand.bytes = demand.bytes.min(grant.unwrap_or(small_bytes) as usize);
+        demand.at_least_one &= grant.is_some() || self.ready_bytes <= small_bytes;
         for Slot { key, error, .. } in &self.slots {
             let mut result = PartitionData::default();
             match error.map_or_else(

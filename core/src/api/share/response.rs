@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::memory::Budget;
 use trialog_base::io::Cx;
 use trialog_metadata::ShareSettings;
 use trialog_share::{TopicPartition, by_topic};
@@ -17,6 +18,7 @@ use trialog_wire::{
 use crate::api::cluster::leader::{Endpoint, Leader};
 use crate::api::context::RequestContext;
 use crate::api::env::Env;
+use crate::api::response_memory::Payload;
 
 pub fn reject(cx: &mut Cx, env: &mut Env, ctx: &RequestContext, error_code: ErrorCode) {
     send(
@@ -90,7 +92,17 @@ pub fn respond(
 
 fn send(cx: &mut Cx, env: &mut Env, ctx: &RequestContext, response: ShareFetchResponse) {
     match ctx.api {
-        ApiKey::ShareFetch => env.conns.respond(cx, ctx, &response),
+        ApiKey::ShareFetch => {
+            let mut payload = Payload::new(Budget::ShareFetches, None);
+            for partition in response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+            {
+                payload.add(partition.records.len() as u64, None);
+            }
+            env.conns.respond_with_records(cx, ctx, &response, payload);
+        }
         _ => env.conns.respond(cx, ctx, &acknowledgements_of(response)),
     }
 }

@@ -73,6 +73,8 @@ struct SizesFormat {
     metadata_records: usize,
     appends: usize,
     producer_epochs: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    response_bytes: Option<u64>,
 }
 
 fn deployed_bypass_bytes() -> u64 {

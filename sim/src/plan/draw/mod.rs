@@ -238,6 +238,7 @@ fn sizes(mut draws: Draws) -> Sizes {
         recovery_snapshot_bytes: draws.pick(&[deployed.recovery_snapshot_bytes, 4000, 1000]),
         producer_epochs: draws.pick(&[deployed.producer_epochs, 2, 5, 20]),
         journal_bypass_bytes: draws.pick(&[deployed.journal_bypass_bytes, 2000, 400, 0]),
+        response_bytes: None,
     }
 }
 

@@ -200,6 +200,7 @@ fn start() -> (tempfile::TempDir, Broker, Uuid) {
         ("auto.create.topics.enable", "false"),
         ("message.max.bytes", "16000000"),
         ("offset.metadata.max.bytes", "32000"),
+        ("trialog.slow.client.timeout.ms", "1000"),
         ("offsets.topic.num.partitions", "1"),
         ("share.coordinator.state.topic.num.partitions", "1"),
         ("group.consumer.session.timeout.ms", SESSION_MS),

@@ -1,13 +1,19 @@
 //! Serves reads from memory, and passes the others to the disk reader.
 
+use std::ops::Range;
+
 use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
+use crate::cache::BLOCK_BYTES_MAX;
 use crate::disk::{Io, Signal};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
 use crate::types::{LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery};
+
+/// [`Log::bytes_between`] adds up at most this many segments.
+const SUMMED_SEGMENTS_MAX: usize = 32;
 
 impl Log {
     fn check_readable(&self, io: &Io) -> Result<(), ReadError> {
@@ -63,7 +69,7 @@ impl Log {
             }
         }
         // A fetch that has reached its byte limit still reads its remaining partitions.
-        if read.max_bytes == 0 && !read.at_least_one {
+        if (read.max_bytes == 0 && !read.at_least_one) || read.block_bytes_max == 0 {
             return nothing();
         }
         if io.stopping && !self.is_recovering() {
@@ -107,6 +113,7 @@ impl Log {
             // It stays at its offset, so that the request finds it.
             let read = Read {
                 skips_empty: false,
+                block_bytes_max: BLOCK_BYTES_MAX as u32,
                 ..next
             };
             let id = self
@@ -144,6 +151,28 @@ impl Log {
         !self.is_recovering()
             && (self.data.tail.covers(offset)
                 || io.blocks.block_of(self.data.id(), offset).is_some())
+    }
+
+    /// See [`LogStore::bytes_between`](crate::LogStore::bytes_between).
+    pub fn bytes_between(&self, offsets: Range<Offset>) -> u64 {
+        let (data, from) = (&self.data, offsets.start);
+        if offsets.is_empty() {
+            return 0;
+        } else if self.is_recovering() || data.is_remote(from) {
+            return u64::MAX;
+        } else if from >= data.offsets.end {
+            return 0;
+        } else if data.tail.covers(from) {
+            return data.tail.bytes_between(offsets);
+        }
+        let segments = &data.segments[data.segment_at(from).unwrap_or(0)..];
+        if segments.len() > SUMMED_SEGMENTS_MAX {
+            return u64::MAX;
+        }
+        let entry =
+            (segments.first()).and_then(|first| first.index.as_ref()?.entry(first.base, from));
+        let total: u64 = segments.iter().map(|segment| u64::from(segment.size)).sum();
+        total.saturating_sub(entry.map_or(0, |(_, position)| position.into()))
     }
 
     pub(super) fn start_read(

@@ -10,7 +10,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lookup::Search;
 use super::rebuild::Rebuild;
-use crate::cache::{BLOCK_BYTES_MAX, Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
+use crate::cache::{BLOCK_BYTES_MIN, Block, BlockBatch, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
@@ -18,8 +18,6 @@ use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
-
-const BLOCK_BYTES_MIN: u64 = 256 * 1024;
 
 #[derive(Clone, Debug)]
 pub enum Goal {
@@ -76,6 +74,8 @@ pub(super) struct Cursor {
     indexed_offset: Option<Offset>,
     /// The offset in that index entry. It is in a batch, and never in a gap between two.
     entry_offset: Option<Offset>,
+    /// The offset after the last batch that was verified since then, possibly in an earlier block.
+    verified_end: Option<Offset>,
     /// No request waits for the records yet: the read only fills the cache.
     pub(super) is_ahead: bool,
     pub(super) job: Option<Token>,
@@ -100,6 +100,7 @@ impl Cursor {
             used_omitted_entries: false,
             indexed_offset: None,
             entry_offset: None,
+            verified_end: None,
             is_ahead: false,
             job: None,
             parked,
@@ -152,6 +153,7 @@ impl Cursor {
     pub(super) fn seek(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         (self.indexed_offset, self.used_omitted_entries) = (None, false);
         self.entry_offset = None;
+        self.verified_end = None;
         match self.goal {
             Goal::Records(read) => {
                 match io.blocks.position_after(data.id(), self.segment, read.from) {
@@ -357,16 +359,16 @@ impl Cursor {
                 .issue_for_log(cx, data.id(), LogOp::OpenSegment(self.id, new_file), open);
             return Status::Waiting;
         };
-        let read_ahead = if let Goal::Records(read) = self.goal {
-            u64::from(read.max_bytes) * READ_AHEAD_FACTOR as u64
-        } else {
-            0
+        let block_bytes = match self.goal {
+            Goal::Records(read) if len_min > read.block_bytes_max.into() => {
+                return Status::Records(Err(ReadError::LargeBatch(len_min as u32)));
+            }
+            Goal::Records(read) => {
+                Read::block_bytes(read.max_bytes).min(read.block_bytes_max.into())
+            }
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => BLOCK_BYTES_MIN,
         };
-        self.requested = remaining.min(
-            read_ahead
-                .clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
-                .max(len_min),
-        );
+        self.requested = remaining.min(block_bytes.max(len_min));
         let op = DiskOp::Read {
             file,
             at: position,
@@ -416,6 +418,7 @@ impl Cursor {
                 return Status::Waiting;
             }
             (self.segment, self.used_omitted_entries) = (next, false);
+            self.verified_end = None;
             self.read_block(cx, io, data, 0, 0)
         })
     }
@@ -616,10 +619,11 @@ impl Cursor {
                     "the batch does not have the expected offset",
                 ));
             }
-            // No predecessor shows that the offset of the block's first batch is too low.
-            let gap = allowed.start..batch.header.base_offset;
-            if batch.at > 0
-                && self.entry_offset.is_some_and(|entry| gap.contains(&entry))
+            // No predecessor shows that the offset of the first batch is too low.
+            let base = batch.header.base_offset;
+            let previous_end = self.verified_end.replace(batch.header.next_offset());
+            let gap = previous_end.unwrap_or(base)..base;
+            if self.entry_offset.is_some_and(|entry| gap.contains(&entry))
                 && !cx.mutants.has(Mutant::SkipShiftedBatch)
             {
                 return Err((
@@ -662,6 +666,7 @@ impl Cursor {
                 is_empty: batch.header.count == 0,
             });
         let block = Block {
+            id: io.ops.new_id(),
             log: data.id(),
             segment: self.segment,
             data: part_of(block, 0..len, 2),

@@ -15,8 +15,6 @@ use crate::fetch::{FetchKey, TopicRef};
 
 /// Kafka's `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`.
 const EVICTION: Duration = Duration::from_mins(2);
-/// The memory of all sessions together. Kafka counts only sessions, each of any size.
-pub(super) const BYTES_MAX: usize = 256 << 20;
 /// An upper estimate of the memory for one partition of a session, without its topic's name.
 pub(super) const PARTITION_BYTES: usize = 448;
 /// No topic has a longer name.

@@ -82,7 +82,7 @@ fn full_as(
 
 #[test]
 fn an_incremental_response_has_only_changes() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 3);
     assert_ne!(id, NO_SESSION);
     let (context, positions) = sessions
@@ -135,7 +135,7 @@ fn an_incremental_response_has_only_changes() {
 
 #[test]
 fn a_diverged_follower_receives_the_offsets_again() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     let diverged = Some((trialog_wire::ids::LeaderEpoch(0), Offset(5)));
     for (epoch, diverging, expected) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
@@ -159,7 +159,7 @@ fn a_diverged_follower_receives_the_offsets_again() {
 
 #[test]
 fn a_request_reads_only_due_partitions_up_to_the_limit() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1500);
     let mut counts = Vec::new();
     for epoch in 1..=3 {
@@ -209,7 +209,7 @@ fn a_request_reads_only_due_partitions_up_to_the_limit() {
 
 #[test]
 fn an_epoch_is_valid_once() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     assert_eq!(
         sessions.open(now, request(id + 1, 1, &[], &[]), &mut Mutants::default()),
@@ -241,7 +241,7 @@ fn an_epoch_is_valid_once() {
 
 #[test]
 fn a_session_without_partitions_ends() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     let (context, positions) = sessions
         .open(now, request(id, 1, &[], &[0]), &mut Mutants::default())
@@ -257,7 +257,7 @@ fn a_session_without_partitions_ends() {
 
 #[test]
 fn stale_and_smaller_sessions_are_evicted() {
-    let (mut sessions, rng) = (Sessions::new(2), Rng::new([1; 32]));
+    let (mut sessions, rng) = (Sessions::new(2, 256 << 20), Rng::new([1; 32]));
     let small = full(&mut sessions, &rng, Instant(0), 1);
     let large = full(&mut sessions, &rng, Instant(1), 3);
     assert_eq!(
@@ -288,7 +288,7 @@ fn stale_and_smaller_sessions_are_evicted() {
 
 #[test]
 fn sessions_share_a_memory_limit() {
-    let (mut sessions, rng, now) = (Sessions::new(100), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(100, 256 << 20), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * PARTITION_BYTES;
     assert_eq!(full(&mut sessions, &rng, now, 11), NO_SESSION);
     let first = full(&mut sessions, &rng, now, 6);
@@ -338,7 +338,7 @@ fn ids(sessions: &Sessions) -> BTreeSet<i32> {
 
 #[test]
 fn a_follower_takes_the_slot_of_a_consumer_and_never_the_reverse() {
-    let (mut sessions, rng, now) = (Sessions::new(2), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(2, 256 << 20), Rng::new([1; 32]), Instant(0));
     full(&mut sessions, &rng, now, 5);
     let large = full(&mut sessions, &rng, now, 9);
     let first = follow(&mut sessions, &rng, now, 1);
@@ -363,7 +363,7 @@ fn a_follower_takes_the_slot_of_a_consumer_and_never_the_reverse() {
 
 #[test]
 fn a_follower_takes_the_bytes_of_consumers_to_open_and_to_grow() {
-    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(9, 256 << 20), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * PARTITION_BYTES;
     let [small, medium, _] = [1, 3, 6].map(|size| full(&mut sessions, &rng, now, size));
     let follower = follow(&mut sessions, &rng, now, 6);
@@ -381,7 +381,7 @@ fn a_follower_takes_the_bytes_of_consumers_to_open_and_to_grow() {
 
 #[test]
 fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
-    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(9, 256 << 20), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * (PARTITION_BYTES + 249);
     let open = |sessions: &mut Sessions, request| {
         let (context, positions) = sessions
@@ -411,7 +411,7 @@ fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
 
 #[test]
 fn partitions_share_the_name_of_their_topic() {
-    let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(1, 256 << 20), Rng::new([1; 32]), Instant(0));
     let opening = by_name(0, 0, 1000, 0);
     let request_name = name(&opening.positions[0].0);
     let (context, positions) = sessions
@@ -444,7 +444,7 @@ fn name(key: &FetchKey) -> *const u8 {
 
 #[test]
 fn forgetting_an_unknown_partition_drops_nothing() {
-    let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(1, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 2);
     let forgets: Vec<i32> = (1..1000).chain(1..1000).collect();
     sessions
@@ -457,7 +457,7 @@ fn forgetting_an_unknown_partition_drops_nothing() {
 
 #[test]
 fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
-    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(9, 256 << 20), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * PARTITION_BYTES;
     for _ in 0..2 {
         let id = full(&mut sessions, &rng, now, 5);
@@ -483,7 +483,7 @@ fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
 
 #[test]
 fn a_partition_listed_twice_is_read_once() {
-    let mut sessions = Sessions::new(1);
+    let mut sessions = Sessions::new(1, 256 << 20);
     let (_, positions) = sessions
         .open(
             Instant(0),
@@ -499,7 +499,7 @@ fn a_partition_listed_twice_is_read_once() {
 
 #[test]
 fn a_consumer_at_the_end_needs_no_read_unless_the_partition_has_changed() {
-    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let (mut sessions, rng, now) = (Sessions::new(10, 256 << 20), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 6);
     let open = |sessions: &mut Sessions, epoch, positions: &[(i32, i64)]| {
         let request = SessionRequest {

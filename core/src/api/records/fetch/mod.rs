@@ -1,11 +1,14 @@
 //! Fetch, versions 4 to 18, for consumers and followers.
 //!
-//! A fetch with too little data waits, and is woken only by its own partitions. It uses what is left of the response budget, and at least
-//! one batch, so it never waits for memory while it holds some. A fetch of many partitions waits only if the request budget covers it.
+//! A fetch with too little data waits, and is woken only by its own partitions. One without memory
+//! for its records waits its turn, in `reading`. Neither holds records meanwhile. A fetch of many
+//! partitions waits only if the request budget covers it.
 
+mod allowance;
 mod operation;
 mod permission;
 mod reader;
+mod reading;
 mod request;
 mod response;
 mod slot;
@@ -16,18 +19,19 @@ use std::collections::BTreeMap;
 
 use trialog_base::acl::{AclCache, Operation};
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::io::{Cx, Wake};
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::{FetchContext, NO_SESSION, Sessions};
 use trialog_partition::fetch::{FetchKey, FetchResult};
-use trialog_partition::selector::{Location, preferred_read_replica};
 use trialog_partition::{LocalLogs, Waiter, Watch};
 use trialog_wire::FetchRequest;
-use trialog_wire::ids::RequestId;
+use trialog_wire::ids::{ConnId, RequestId};
 
 use permission::ReadPermission;
 use reader::Reader;
+use reading::Hints;
 use slot::Slot;
 use throttling::LeaderThrottle;
 
@@ -49,6 +53,8 @@ pub struct Fetches {
     satisfied: Vec<RequestId>,
     /// The sessions of the last [`Fetches::mark_sessions`], each with its key of the partition.
     marked: Vec<(i32, FetchKey)>,
+    /// Only for open connections whose last fetch has left any.
+    hints: BTreeMap<ConnId, Hints>,
     throttling: LeaderThrottle,
     acl_cache: AclCache,
     /// Consumers are sent to followers in their rack, so followers must learn each new high watermark at once.
@@ -59,10 +65,14 @@ impl Fetches {
     pub fn new(config: &Config) -> Fetches {
         let slots = config.max_incremental_fetch_session_cache_slots();
         Fetches {
-            sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
+            sessions: Sessions::new(
+                usize::try_from(slots).unwrap_or(0),
+                config.budget(Budget::FetchSessions) as usize,
+            ),
             session_waits: BTreeMap::new(),
             satisfied: Vec::new(),
             marked: Vec::new(),
+            hints: BTreeMap::new(),
             throttling: LeaderThrottle::new(config),
             acl_cache: AclCache::default(),
             selects_by_rack: config.selects_replicas_by_rack(),
@@ -194,6 +204,7 @@ impl Fetches {
             .session()
             .map_or((0, 0), |id| self.sessions.partitions_of(id));
         fetch.may_wait &= (has_partitions || all > fetch.slots.len()) && due == 0;
+        self.plan_memory(conns, logs, &mut fetch);
         self.read_all(cx, conns, logs, &mut fetch, false);
         if due == 0 {
             fetch.allow_remote_wait(cx.now.mono, logs);
@@ -221,8 +232,7 @@ impl Fetches {
             && !fetch.is_satisfied()
             && !self.owes_high_watermark(&fetch)
             && !self.throttling.holds_in_vain(cx, logs, &fetch)
-            && !conns.is_gone(&fetch.ctx)
-            && fetch.waiting_bytes() <= conns.free_request_bytes()
+            && fetch.can_wait(conns)
         {
             self.await_data(cx, conns, logs, delayed, fetch);
         } else {
@@ -241,65 +251,6 @@ impl Fetches {
             }
     }
 
-    /// Reads every partition, within the limits of the request, the response budget and the replication throttle. `is_recorded`: the leader
-    /// has recorded the fetch as its follower's progress.
-    fn read_all(
-        &mut self,
-        cx: &mut Cx,
-        conns: &Connections,
-        logs: &mut LocalLogs,
-        fetch: &mut PendingFetch,
-        is_recorded: bool,
-    ) {
-        let budget = i64::try_from(conns.free_response_bytes()).unwrap_or(i64::MAX);
-        let mut left = fetch.max_bytes.min(budget);
-        let mut at_least_one = true;
-        let (reader, fetcher) = (fetch.reader, fetch.fetcher());
-        let location = fetch.rack.as_deref().map(|rack| Location {
-            rack,
-            listener: fetch.ctx.listener_name(logs.config),
-        });
-        for (index, slot) in fetch.slots.iter_mut().enumerate() {
-            let Some(log) = slot.log else {
-                continue;
-            };
-            let preferred = location.and_then(|location| {
-                let partition = logs.partitions.of(log)?;
-                preferred_read_replica(
-                    logs.image,
-                    partition,
-                    location,
-                    slot.result.position.offset,
-                    cx.mutants,
-                )
-            });
-            match self.throttling.limit(cx, logs, reader, slot, is_recorded) {
-                _ if preferred.is_some() => {
-                    slot.read_offsets(cx, logs, log, reader);
-                    slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());
-                }
-                Some(0) => {
-                    slot.read_offsets(cx, logs, log, reader);
-                    self.throttling.hold(cx, slot, reader, fetcher);
-                }
-                Some(limit) => {
-                    let limit = left.min(i64::try_from(limit).unwrap_or(i64::MAX));
-                    slot.reading = slot.read(cx, logs, log, reader, limit, at_least_one);
-                    self.throttling.reserve(cx.now.mono, slot);
-                }
-                None => slot.reading = slot.read(cx, logs, log, reader, left, at_least_one),
-            }
-            if let Some(read) = slot.reading {
-                fetch.reads.insert(read, index);
-            }
-            let unspent = left.saturating_sub_unsigned(slot.bytes).max(0);
-            left = cx
-                .mutants
-                .instead(Mutant::ForgetSpentBytes, unspent, || left);
-            at_least_one &= slot.bytes == 0;
-        }
-    }
-
     fn respond_after_reads(
         &mut self,
         cx: &mut Cx,
@@ -312,12 +263,17 @@ impl Fetches {
         if !fetch.reads.is_empty() {
             return delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), None);
         }
+        if fetch.needs_turn() && fetch.can_wait(conns) {
+            return self.await_turn(cx, conns, logs, delayed, fetch);
+        }
         fetch
             .slots
             .iter_mut()
             .for_each(|slot| slot.report_remote_failure(logs));
         self.throttling.settle(cx, logs, &mut fetch);
         self.throttling.forget_request(&fetch);
+        self.save_hints(conns, &fetch);
+        let payload = fetch.payload();
         let ctx = fetch.ctx;
         let all = fetch.slots.len();
         let mut results: Vec<FetchResult> =
@@ -349,7 +305,7 @@ impl Fetches {
             cx.out.mark(Mark::IncrementalFetch);
         }
         let response = response::build(cx, logs, &ctx, fetch.reader, session_id, results);
-        conns.respond(cx, &ctx, &response);
+        conns.respond_with_records(cx, &ctx, &response, payload);
     }
 
     /// Each session checks all its partitions in its next fetch, including those without new records.
@@ -360,6 +316,10 @@ impl Fetches {
     /// When [`Fetches::resume_held`] is due.
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         Some((self.throttling.next_wakeup()?, Wake::DelayedOperation))
+    }
+
+    pub fn session_bytes(&self) -> u64 {
+        self.sessions.bytes() as u64
     }
 
     pub fn check(&self) {

@@ -1,4 +1,5 @@
-//! A Fetch request as a delayed operation. It waits for records in the long poll, and then for its disk reads.
+//! A Fetch request as a delayed operation. It waits for records in the long poll, then for memory,
+//! and then for its disk reads.
 
 use trialog_base::io::Cx;
 use trialog_base::trigger::Trigger;
@@ -6,6 +7,7 @@ use trialog_log::ReadError;
 use trialog_partition::Watch;
 use trialog_wire::ErrorCode;
 
+use super::reading::Stage;
 use super::request::PendingFetch;
 use crate::api::connection::Response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
@@ -38,25 +40,38 @@ impl DelayedOperation for PendingFetch {
                     Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
                     // The segment has left the disk meanwhile. The next fetch reads its copy.
                     Err(ReadError::Remote) => {}
+                    Err(ReadError::LargeBatch(bytes)) => self.memory.on_large_batch(bytes),
                     Err(error) => slot.fail(ErrorCode(error.code())),
                 }
                 self.reads.is_empty()
             }
+            Progress::Memory => true,
             _ => false,
         }
     }
 
-    fn complete(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    fn complete(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         let (fetches, logs) = (&mut env.handlers.fetch, &mut env.logs);
-        match self.long_poll {
-            Some(_) => fetches.end_wait(cx, env.conns, logs, delayed, *self),
-            None => fetches.respond_after_reads(cx, env.conns, logs, delayed, *self),
+        match self.memory.stage {
+            Stage::Read | Stage::TimedOut if self.long_poll.is_none() => {
+                return fetches.respond_after_reads(cx, env.conns, logs, delayed, *self);
+            }
+            Stage::Underestimated => {
+                fetches.drop_records(cx, &mut self);
+                env.conns.memory.release(cx, self.ctx.conn);
+            }
+            Stage::Read | Stage::Queued | Stage::TimedOut => {}
         }
+        self.memory.stage = Stage::Read;
+        fetches.end_wait(cx, env.conns, logs, delayed, *self);
     }
 
-    fn expire(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
+    fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         cx.out.mark(Mark::FetchTimedOut);
-        self.complete(cx, env, delayed);
+        if self.memory.stage == Stage::Queued {
+            self.memory.stage = Stage::TimedOut;
+        }
+        (env.handlers.fetch).end_wait(cx, env.conns, &mut env.logs, delayed, *self);
     }
 
     fn is_cancellable(&self) -> bool {

@@ -13,8 +13,10 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, FetchRequest, Str};
 
 use super::reader::Reader;
+use super::reading::FetchMemory;
 use super::slot::Slot;
 use super::throttling::Fetcher;
+use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
 use crate::instrumentation::Mutant;
@@ -39,6 +41,7 @@ pub struct PendingFetch {
     pub(super) slots: Vec<Slot>,
     /// The slot of each disk read in flight.
     pub(super) reads: BTreeMap<ReadId, usize>,
+    pub(super) memory: FetchMemory,
     /// Set during the long poll.
     pub(super) long_poll: Option<LongPoll>,
     /// The follower's progress has moved a high watermark.
@@ -82,6 +85,7 @@ impl PendingFetch {
             may_wait: request.max_wait_ms > 0,
             slots: Vec::new(),
             reads: BTreeMap::new(),
+            memory: FetchMemory::default(),
             long_poll: None,
             has_committed: false,
             has_regressed: false,
@@ -157,10 +161,15 @@ impl PendingFetch {
         self.slots.iter().map(|slot| &slot.result.key)
     }
 
-    /// True if the fetch has `min_bytes`, or a result that must not wait.
+    /// True if the fetch has `min_bytes`, more records than memory, or a result that must not wait.
     pub(super) fn is_satisfied(&self) -> bool {
         let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
-        readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent)
+        readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent) || self.is_shortened()
+    }
+
+    /// Whether its client is connected, and the budget for requests covers a wait.
+    pub(super) fn can_wait(&self, conns: &Connections) -> bool {
+        !conns.is_gone(&self.ctx) && self.waiting_bytes() <= conns.free_request_bytes()
     }
 
     /// The memory that it needs while waiting, if significant. A fetch in a session is always small.

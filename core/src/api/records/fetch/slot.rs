@@ -1,16 +1,38 @@
 //! One partition of a fetch: finding its log, and reading it.
 
 use trialog_base::io::{Component, Cx};
-use trialog_log::{ReadId, ReadOutcome, Records};
+use trialog_log::{Buffer, ReadId, ReadOutcome, Records};
 use trialog_partition::LocalLogs;
 use trialog_partition::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
 use trialog_partition::read::{Isolation, ReadRequest, read};
 use trialog_partition::throttle::Reservation;
-use trialog_wire::ids::{LogId, PartitionIndex, Uuid};
+use trialog_wire::ids::{LogId, Offset, PartitionIndex, Uuid};
 use trialog_wire::{ErrorCode, Parts, Str};
 
 use super::reader::Reader;
 use crate::instrumentation::Mutant;
+
+/// The limits of one read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Limits {
+    /// If negative, reading a partition that has records fails.
+    pub max_bytes: i64,
+    /// The first batch comes even if it exceeds `max_bytes`.
+    pub at_least_one: bool,
+    /// The memory for a read from disk. With zero, only cached records are read.
+    pub block_bytes: u32,
+}
+
+impl Limits {
+    pub fn at_most(self, bytes: i64) -> Limits {
+        let max_bytes = self.max_bytes.min(bytes);
+        Limits { max_bytes, ..self }
+    }
+
+    pub fn admits_records(self) -> bool {
+        self.max_bytes > 0 || self.at_least_one
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
@@ -23,6 +45,10 @@ pub(super) struct Slot {
     pub reading: Option<ReadId>,
     /// The leader's throttle kept the last read from returning records.
     pub is_held: bool,
+    /// The last read would have returned more records if the fetch had more memory.
+    pub is_shortened: bool,
+    /// The shared memory of the records.
+    pub buffer: Option<Buffer>,
     /// The bytes that the throttle has charged in advance.
     pub reserved: Reservation,
     pub result: FetchResult,
@@ -37,6 +63,8 @@ impl Slot {
             readable: 0,
             reading: None,
             is_held: false,
+            is_shortened: false,
+            buffer: None,
             reserved: Reservation::default(),
             result: FetchResult::failed(key, position, error),
         }
@@ -64,6 +92,34 @@ impl Slot {
         let (key, position) = (self.result.key.clone(), self.result.position);
         self.result = FetchResult::failed(key, position, error);
         (self.bytes, self.readable) = (0, 0);
+        self.is_shortened = false;
+        self.buffer = None;
+    }
+
+    pub fn drop_records(&mut self) {
+        self.result.records = Parts::new();
+        self.buffer = None;
+    }
+
+    /// The memory that its records keep alive.
+    pub fn memory_bytes(&self) -> u64 {
+        let shared = self.buffer.map_or(0, |buffer| buffer.bytes);
+        shared.max(self.result.records.len() as u64)
+    }
+
+    /// An upper bound of all that `reader` may read from its position on.
+    pub fn unread_bytes(&self, logs: &LocalLogs, reader: Reader) -> u64 {
+        let Some(partition) = self.log.and_then(|log| logs.partitions.of(log)) else {
+            return 0;
+        };
+        let (log, committed) = (partition.log, partition.high_watermark());
+        let below = match reader.isolation() {
+            Isolation::LogEnd => Offset(i64::MAX),
+            Isolation::HighWatermark => committed,
+            Isolation::LastStableOffset => logs.store.last_stable_offset(log, committed),
+        };
+        logs.store
+            .bytes_between(log, self.result.position.offset..below)
     }
 
     pub fn awaits_remote(&self, logs: &LocalLogs) -> bool {
@@ -98,6 +154,7 @@ impl Slot {
             self.result.aborted = aborted.collect();
         }
         self.result.records = records.parts;
+        self.buffer = records.buffer;
     }
 
     /// Updates `readable` for a waiting fetch, without reading the disk. Records that are not cached count as the requested maximum.
@@ -111,22 +168,24 @@ impl Slot {
     ) {
         let position = self.result.position;
         let in_memory = logs.store.is_in_memory(log, position.offset);
-        let left = if in_memory { limit } else { limit.min(0) };
-        let later = self.read(cx, logs, log, reader, left, in_memory);
-        debug_assert_eq!(later, None, "a read of no bytes needs no disk");
+        let limits = Limits {
+            max_bytes: if in_memory { limit } else { limit.min(0) },
+            at_least_one: in_memory,
+            block_bytes: 0,
+        };
+        self.read(cx, logs, log, reader, limits);
         if !in_memory && self.result.more {
             self.readable = limit
                 .min(i64::from(position.max_bytes))
                 .max(1)
                 .unsigned_abs();
         }
-        self.result.records = Parts::new();
+        self.drop_records();
     }
 
     /// Reads the partition's offsets and errors, but no records.
     pub fn read_offsets(&mut self, cx: &mut Cx, logs: &mut LocalLogs, log: LogId, reader: Reader) {
-        let later = self.read(cx, logs, log, reader, 0, false);
-        debug_assert_eq!(later, None, "a read of no bytes needs no disk");
+        self.read(cx, logs, log, reader, Limits::default());
     }
 
     /// A transaction may have begun since an earlier read of the same fetch found none, so only a mutant trusts that read (KAFKA-9807).
@@ -138,27 +197,28 @@ impl Slot {
             && cx.mutants.has(Mutant::TrustEarlierStability)
     }
 
-    /// Reads the partition. Returns the disk read that must complete first, if any.
+    /// Reads the partition. Sets `reading` if a disk read must complete first.
     pub fn read(
         &mut self,
         cx: &mut Cx,
         logs: &mut LocalLogs,
         log: LogId,
         reader: Reader,
-        left: i64,
-        at_least_one: bool,
-    ) -> Option<ReadId> {
+        limits: Limits,
+    ) {
         let position = self.result.position;
-        let max_bytes = left.min(i64::from(position.max_bytes));
+        let max_bytes = limits.max_bytes.min(i64::from(position.max_bytes));
         let requested_bytes = u64::try_from(max_bytes).unwrap_or(0);
         (self.bytes, self.readable) = (0, 0);
         (self.is_held, self.result.preferred_replica) = (false, None);
+        self.is_shortened = false;
         let is_stable = self.trusts_stability(cx, reader);
         let query = ReadRequest {
             component: Component::Api,
             from: position.offset,
             max_bytes: max_bytes.min(reader.bytes_max(logs, log)),
-            at_least_one,
+            at_least_one: limits.at_least_one,
+            block_bytes_max: limits.block_bytes,
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,
             isolation: match is_stable {
@@ -168,10 +228,7 @@ impl Slot {
             any_replica: reader.takes_any_replica() || reader.is_elected_for(logs, log),
         };
         match read(cx, logs.store, logs.partitions, log, query) {
-            Err(error) => {
-                self.fail(error);
-                None
-            }
+            Err(error) => self.fail(error),
             Ok(found) => {
                 self.result.error = ErrorCode::NONE;
                 let committed = found.high_watermark;
@@ -184,7 +241,7 @@ impl Slot {
                 };
                 self.result.log_start = found.log_start;
                 self.result.diverging = found.diverging;
-                self.result.records = Parts::new();
+                self.drop_records();
                 self.result.aborted = Vec::new();
                 self.result.more = false;
                 match found.outcome {
@@ -202,13 +259,12 @@ impl Slot {
                             self.bytes
                         };
                         self.set_records(cx, logs, reader, records);
-                        None
                     }
                     ReadOutcome::Later(read) => {
                         self.result.more = true;
                         self.bytes = requested_bytes.max(1);
                         self.readable = self.bytes;
-                        Some(read)
+                        self.reading = Some(read);
                     }
                 }
             }

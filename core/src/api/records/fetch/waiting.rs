@@ -5,8 +5,8 @@ use trialog_base::trigger::Trigger;
 use trialog_partition::fetch::session::PARTITIONS_PER_FETCH;
 use trialog_partition::fetch::{FetchKey, TopicRef};
 use trialog_partition::{LocalLogs, Watch};
+use trialog_wire::Str;
 use trialog_wire::ids::{LogId, PartitionIndex, RequestId, Uuid};
-use trialog_wire::{Parts, Str};
 
 use super::Fetches;
 use super::permission::ReadPermission;
@@ -37,12 +37,8 @@ impl Fetches {
                 .filter_map(|(slot, index)| Some((slot.log?, index)))
                 .collect();
         }
-        for slot in &mut fetch.slots {
-            // A waiting fetch holds no records. It reads them again when it completes.
-            slot.result.records = Parts::new();
-            self.throttling.refund(slot);
-            long_poll.readable += slot.readable;
-        }
+        self.drop_records(cx, &mut fetch);
+        long_poll.readable = fetch.slots.iter().map(|slot| slot.readable).sum();
         fetch.long_poll = Some(long_poll);
         let deadline = fetch.deadline;
         delayed.insert(

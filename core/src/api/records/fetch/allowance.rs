@@ -1,0 +1,122 @@
+//! Divides the memory of one fetch among its partitions.
+//!
+//! Partitions are read until they have used the fetch's grant. The last one is not truncated to the
+//! remainder, because a partition that always came last would get only scraps. Beyond the grant, or
+//! without one, a partition is served only if that costs next to nothing. So a follower that copies
+//! a backlog still gets the few new records of its other partitions in every response.
+
+use trialog_base::config::memory::Budget;
+use trialog_base::io::Cx;
+use trialog_log::Read;
+use trialog_partition::LocalLogs;
+use trialog_wire::ids::LogId;
+
+use super::reader::Reader;
+use super::slot::{Limits, Slot};
+use crate::api::response_memory::ResponseMemory;
+
+pub(super) struct Allowance<'a> {
+    memory: &'a ResponseMemory,
+    budget: Budget,
+    reader: Reader,
+    /// Zero without a grant.
+    granted_bytes: u64,
+    /// The memory of the records so far, and of the disk reads in flight.
+    pub used_bytes: u64,
+    /// What is left for partitions beyond the grant.
+    spare_bytes: u64,
+    /// Each disk read must be able to load a batch of this size.
+    batch_bytes: u32,
+}
+
+impl<'a> Allowance<'a> {
+    pub fn new(
+        memory: &'a ResponseMemory,
+        budget: Budget,
+        grant: Option<u64>,
+        reader: Reader,
+        batch_bytes: u32,
+    ) -> Allowance<'a> {
+        Allowance {
+            memory,
+            budget,
+            reader,
+            granted_bytes: grant.unwrap_or(0),
+            used_bytes: 0,
+            spare_bytes: memory.small_bytes(budget),
+            batch_bytes,
+        }
+    }
+
+    /// Reads as much of `requested` as the memory allows.
+    pub fn read(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        slot: &mut Slot,
+        log: LogId,
+        requested: Limits,
+    ) {
+        let requested = requested.at_most(slot.result.position.max_bytes.into());
+        if self.used_bytes < self.granted_bytes {
+            self.read_within_grant(cx, logs, slot, log, requested);
+        } else {
+            self.read_beyond_grant(cx, logs, slot, log, requested);
+        }
+    }
+
+    fn read_within_grant(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        slot: &mut Slot,
+        log: LogId,
+        requested: Limits,
+    ) {
+        let allowed = requested.at_most(signed(self.granted_bytes));
+        slot.read(cx, logs, log, self.reader, allowed);
+        let mut is_shortened = allowed != requested && slot.result.more;
+        if slot.bytes == 0 && slot.result.more && allowed.admits_records() {
+            let unread_bytes = slot.unread_bytes(logs, self.reader).max(1);
+            let max_bytes = u32::try_from(allowed.max_bytes).unwrap_or(0);
+            let block_bytes = Read::block_bytes(max_bytes).min(self.granted_bytes) as u32;
+            let block_bytes = block_bytes.max(self.batch_bytes);
+            let from_disk = Limits {
+                block_bytes,
+                ..allowed.at_most(signed(unread_bytes))
+            };
+            slot.read(cx, logs, log, self.reader, from_disk);
+            if slot.reading.is_some() {
+                self.used_bytes += unread_bytes.min(slot.bytes.max(block_bytes.into()));
+            }
+            is_shortened &= signed(unread_bytes) > allowed.max_bytes;
+        }
+        self.used_bytes += slot.memory_bytes();
+        slot.is_shortened = is_shortened && !slot.awaits_remote(logs);
+    }
+
+    fn read_beyond_grant(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        slot: &mut Slot,
+        log: LogId,
+        requested: Limits,
+    ) {
+        slot.read(cx, logs, log, self.reader, requested.at_most(0));
+        if slot.bytes == 0 && !(slot.result.more && requested.admits_records()) {
+            return;
+        }
+        if slot.unread_bytes(logs, self.reader) <= self.spare_bytes {
+            slot.read(cx, logs, log, self.reader, requested);
+            self.spare_bytes = self.spare_bytes.saturating_sub(slot.memory_bytes());
+        } else if !(slot.buffer).is_some_and(|buffer| self.memory.holds(self.budget, buffer)) {
+            slot.read_offsets(cx, logs, log, self.reader);
+        }
+        slot.is_shortened = slot.result.more;
+    }
+}
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}

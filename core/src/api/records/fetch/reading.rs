@@ -1,0 +1,259 @@
+//! Reads the partitions of a fetch within its memory, or queues the fetch for that memory.
+
+use trialog_base::config::memory::Budget;
+use trialog_base::io::Cx;
+use trialog_base::rng::keyed;
+use trialog_base::trigger::Trigger;
+use trialog_partition::LocalLogs;
+use trialog_partition::selector::{Location, preferred_read_replica};
+use trialog_wire::ids::{ConnId, LogId};
+
+use super::Fetches;
+use super::allowance::Allowance;
+use super::request::PendingFetch;
+use super::slot::Limits;
+use crate::api::connection::Connections;
+use crate::api::delayed::DelayedOperations;
+use crate::api::response_memory::{FETCH_WAIT, Payload, ResponseMemory};
+use crate::instrumentation::Mutant;
+
+/// A consumer is at the end of its logs while it lags by at most this fraction of that budget.
+const TAIL_DIVISOR: u64 = 16;
+const TAIL_BYTES_MAX: u64 = 4 << 20;
+
+/// What a fetch passes on to the next one of its connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Hints {
+    /// The first partition that the memory did not cover. A session rotates its partitions itself.
+    resume_at: Option<LogId>,
+    /// The size of a batch on disk that did not fit into an ordinary block.
+    batch_bytes: u32,
+}
+
+/// The memory of one fetch.
+#[derive(Clone, Debug)]
+pub(super) struct FetchMemory {
+    budget: Budget,
+    pub stage: Stage,
+    hints: Hints,
+    /// The grant of the last read.
+    grant: Option<u64>,
+    /// The slot that it began with.
+    first_slot: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The slots have their records, or their disk reads.
+    Read,
+    /// A disk read has found a batch that exceeds its reservation, so all slots are read again.
+    Underestimated,
+    /// It waits its turn.
+    Queued,
+    /// That wait has timed out, so it responds with what needs no grant.
+    TimedOut,
+}
+
+impl Default for FetchMemory {
+    fn default() -> FetchMemory {
+        FetchMemory {
+            budget: Budget::TailFetches,
+            stage: Stage::Read,
+            hints: Hints::default(),
+            grant: None,
+            first_slot: 0,
+        }
+    }
+}
+
+impl FetchMemory {
+    pub fn on_large_batch(&mut self, bytes: u32) {
+        self.stage = Stage::Underestimated;
+        self.hints.batch_bytes = self.hints.batch_bytes.max(with_margin(bytes));
+    }
+}
+
+impl PendingFetch {
+    /// Whether it has records to return, but no grant for them.
+    pub(super) fn needs_turn(&self) -> bool {
+        self.memory.grant.is_none() && self.memory.stage != Stage::TimedOut && self.is_shortened()
+    }
+
+    pub(super) fn is_shortened(&self) -> bool {
+        self.slots.iter().any(|slot| slot.is_shortened)
+    }
+
+    pub(super) fn payload(&self) -> Payload {
+        let shortened_to = self.memory.grant.filter(|_| self.is_shortened());
+        let mut payload = Payload::new(self.memory.budget, shortened_to);
+        for slot in &self.slots {
+            payload.add(slot.result.records.len() as u64, slot.buffer);
+        }
+        payload
+    }
+
+    fn choose_budget(&self, memory: &ResponseMemory, logs: &LocalLogs) -> Budget {
+        if self.ctx.from_replica {
+            return Budget::ReplicaFetches;
+        }
+        let lag_max = (memory.limit_bytes(Budget::TailFetches) / TAIL_DIVISOR).min(TAIL_BYTES_MAX);
+        let mut lags = (self.slots.iter()).map(|slot| slot.unread_bytes(logs, self.reader));
+        match lags.try_fold(lag_max, u64::checked_sub) {
+            Some(_) => Budget::TailFetches,
+            None => memory.backlog_budget(self.ctx.conn),
+        }
+    }
+
+    /// A client may list its partitions in the same order every time, which would starve the last
+    /// ones. The response keeps the order of the request.
+    fn choose_first_slot(&self) -> usize {
+        let resume_at = self.memory.hints.resume_at;
+        if resume_at.is_none() || self.session.session().is_some() {
+            return 0;
+        }
+        let listed = self.slots.iter().position(|slot| slot.log == resume_at);
+        // The client alternates between lists, so chance has to be fair.
+        listed.unwrap_or_else(|| {
+            (keyed(self.ctx.id.0, 0, [0; 4]) % self.slots.len().max(1) as u64) as usize
+        })
+    }
+
+    fn reading_order(&self) -> impl Iterator<Item = usize> + use<> {
+        (self.memory.first_slot..self.slots.len()).chain(0..self.memory.first_slot)
+    }
+}
+
+impl Fetches {
+    /// Chooses the budget of a new fetch, which keeps it to its end.
+    pub(super) fn plan_memory(
+        &self,
+        conns: &Connections,
+        logs: &LocalLogs,
+        fetch: &mut PendingFetch,
+    ) {
+        fetch.memory.budget = fetch.choose_budget(&conns.memory, logs);
+        fetch.memory.hints = self.hints.get(&fetch.ctx.conn).copied().unwrap_or_default();
+        fetch.memory.first_slot = fetch.choose_first_slot();
+    }
+
+    /// Reads every partition, within the limits of the request, its memory and the replication
+    /// throttle. `is_recorded`: the leader has recorded the fetch as its follower's progress.
+    pub(super) fn read_all(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        fetch: &mut PendingFetch,
+        is_recorded: bool,
+    ) {
+        let (reader, fetcher) = (fetch.reader, fetch.fetcher());
+        let FetchMemory { budget, hints, .. } = fetch.memory;
+        let grant = conns.memory.grant(fetch.ctx.conn, budget);
+        fetch.memory.grant = grant;
+        let mut allowance = Allowance::new(&conns.memory, budget, grant, reader, hints.batch_bytes);
+        let mut left = Limits {
+            max_bytes: fetch.max_bytes,
+            at_least_one: true,
+            block_bytes: 0,
+        };
+        let location = fetch.rack.as_deref().map(|rack| Location {
+            rack,
+            listener: fetch.ctx.listener_name(logs.config),
+        });
+        for index in fetch.reading_order() {
+            let slot = &mut fetch.slots[index];
+            let Some(log) = slot.log else {
+                continue;
+            };
+            let preferred = location.and_then(|location| {
+                let (partition, offset) = (logs.partitions.of(log)?, slot.result.position.offset);
+                preferred_read_replica(logs.image, partition, location, offset, cx.mutants)
+            });
+            match self.throttling.limit(cx, logs, reader, slot, is_recorded) {
+                _ if preferred.is_some() => {
+                    slot.read_offsets(cx, logs, log, reader);
+                    slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());
+                }
+                Some(0) => {
+                    slot.read_offsets(cx, logs, log, reader);
+                    self.throttling.hold(cx, slot, reader, fetcher);
+                }
+                Some(limit) => {
+                    let limits = left.at_most(i64::try_from(limit).unwrap_or(i64::MAX));
+                    allowance.read(cx, logs, slot, log, limits);
+                    self.throttling.reserve(cx.now.mono, slot);
+                }
+                None => allowance.read(cx, logs, slot, log, left),
+            }
+            if let Some(read) = slot.reading {
+                fetch.reads.insert(read, index);
+            }
+            let unspent = left.max_bytes.saturating_sub_unsigned(slot.bytes).max(0);
+            left.max_bytes =
+                (cx.mutants).instead(Mutant::ForgetSpentBytes, unspent, || left.max_bytes);
+            left.at_least_one &= slot.bytes == 0;
+        }
+        let used_bytes = allowance.used_bytes;
+        if !fetch.reads.is_empty() {
+            conns.memory.reserve(cx, fetch.ctx.conn, budget, used_bytes);
+        }
+    }
+
+    pub(super) fn await_turn(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        delayed: &mut DelayedOperations,
+        mut fetch: PendingFetch,
+    ) {
+        self.drop_records(cx, &mut fetch);
+        conns.reserve(&fetch.ctx, fetch.waiting_bytes());
+        // It reads as soon as it gets its turn, and reserves the exact size then.
+        conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
+        fetch.memory.stage = Stage::Queued;
+        let deadline = Some(fetch.deadline.max(cx.now.mono + FETCH_WAIT));
+        delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), deadline);
+    }
+
+    /// A waiting fetch holds no records. It reads them again when it completes.
+    pub(super) fn drop_records(&mut self, cx: &mut Cx, fetch: &mut PendingFetch) {
+        for slot in &mut fetch.slots {
+            slot.drop_records();
+            self.throttling.refund(slot);
+        }
+        cx.wake(Trigger::Fetches);
+    }
+
+    /// Keeps what the next fetch of the connection should know of this one, which is complete.
+    pub(super) fn save_hints(&mut self, conns: &Connections, fetch: &PendingFetch) {
+        let mut hints = fetch.memory.hints;
+        let mut slots = fetch.reading_order().map(|index| &fetch.slots[index]);
+        let unserved = slots.find(|slot| slot.is_shortened && slot.result.records.is_empty());
+        hints.resume_at = unserved.and_then(|slot| slot.log);
+        if hints.batch_bytes > 0 && fetch.memory.grant.is_some() {
+            let largest = fetch
+                .slots
+                .iter()
+                .map(|slot| slot.result.records.len())
+                .max();
+            hints.batch_bytes = hints
+                .batch_bytes
+                .min(with_margin(largest.unwrap_or(0) as u32));
+        }
+        if hints == Hints::default() {
+            self.hints.remove(&fetch.ctx.conn);
+        } else if !conns.is_gone(&fetch.ctx) {
+            self.hints.insert(fetch.ctx.conn, hints);
+        }
+    }
+
+    pub fn on_disconnect(&mut self, conn: ConnId) {
+        self.hints.remove(&conn);
+    }
+}
+
+/// The batches of one producer differ a little in size.
+fn with_margin(batch_bytes: u32) -> u32 {
+    batch_bytes.saturating_add(batch_bytes / 8)
+}

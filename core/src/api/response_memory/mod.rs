@@ -1,0 +1,337 @@
+//! The memory of responses, from before their records are read until their last byte is sent.
+//!
+//! Each kind of reader has its own budget, so followers never wait for consumers, nor fast
+//! consumers for slow ones. All budgets follow the same rules:
+//!
+//! 1. A request proceeds while its budget has space and no earlier request waits. A budget is
+//!    therefore exceeded by at most one response.
+//! 2. Otherwise the request waits its turn, and holds no memory meanwhile. A small response never
+//!    waits.
+//! 3. While a request waits, a connection is closed if it has left a response of that budget unread
+//!    for `trialog.slow.client.timeout.ms`.
+//!
+//! The state is kept for each connection, because only Produce requests overlap, and they neither
+//! reserve nor wait. This module never reads a log or sends a byte.
+
+mod charge;
+mod pool;
+mod window;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use trialog_base::config::Config;
+use trialog_base::config::memory::{Budget, BudgetUsage};
+use trialog_base::io::Cx;
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
+use trialog_log::Buffer;
+use trialog_wire::ids::{ConnId, RequestId};
+
+use super::context::RequestContext;
+use pool::{Holder, Pool};
+use window::Window;
+
+pub use charge::{Charge, Payload};
+
+/// A response up to this size never waits. The socket's buffer usually takes all of it at once.
+pub const SMALL_BYTES_MAX: u64 = 64 << 10;
+/// How long a fetch waits for memory before it responds without the records, so that its client
+/// does not time out. A longer `max_wait_ms` takes precedence.
+pub const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// The next fetch of such a client keeps its position in the queue if it comes within this time.
+const TICKET_LIFETIME: Duration = Duration::from_secs(5);
+
+const BUDGETS: [Budget; 6] = [
+    Budget::ReplicaFetches,
+    Budget::TailFetches,
+    Budget::BacklogFetches,
+    Budget::SlowFetches,
+    Budget::ShareFetches,
+    Budget::Responses,
+];
+
+/// All budgets for responses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResponseMemory {
+    /// In the order of [`BUDGETS`].
+    pools: [Pool; BUDGETS.len()],
+    /// The connections that have used a budget.
+    accounts: BTreeMap<ConnId, Account>,
+    /// See [`ResponseMemory::must_drop`].
+    unplanned_bytes_max: u64,
+    slow_client_timeout: Duration,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Account {
+    /// `None` until a fetch response has been timed.
+    window: Option<Window>,
+    claim: Claim,
+    /// When the last wait began and when it ended, if it ended without a turn.
+    unserved: Option<(Instant, Instant)>,
+    /// Oldest first.
+    unsent: VecDeque<Unsent>,
+}
+
+/// The state of a connection's running request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Claim {
+    #[default]
+    None,
+    Waiting(Budget, Instant),
+    Reserved(Budget, u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Unsent {
+    holder: Holder,
+    charge: Charge,
+    /// The connection's unsent bytes up to the end of this response: at first, and now.
+    queued_bytes: u64,
+    remaining_bytes: u64,
+}
+
+impl ResponseMemory {
+    pub fn new(config: &Config) -> ResponseMemory {
+        ResponseMemory {
+            pools: BUDGETS.map(|budget| Pool::new(config.budget(budget))),
+            accounts: BTreeMap::new(),
+            unplanned_bytes_max: (config.memory_bytes() / 4).min(256 << 20),
+            slow_client_timeout: config.slow_client_timeout(),
+        }
+    }
+
+    /// Gives each budget this size. For the simulator, before the first step.
+    pub fn resize(&mut self, limit_bytes: u64) {
+        self.pools = BUDGETS.map(|_| Pool::new(limit_bytes));
+    }
+
+    pub fn limit_bytes(&self, budget: Budget) -> u64 {
+        self.pools[index(budget)].limit_bytes
+    }
+
+    /// The size up to which a response needs no grant.
+    pub fn small_bytes(&self, budget: Budget) -> u64 {
+        self.pools[index(budget)].small_bytes()
+    }
+
+    /// Whether `budget` pays for `buffer` already.
+    pub fn holds(&self, budget: Budget, buffer: Buffer) -> bool {
+        self.pools[index(budget)].holds(buffer)
+    }
+
+    /// The budget from which a consumer reads a backlog. It must prove that it is fast, so neither
+    /// slow nor stalled newcomers take the memory of those that are.
+    pub fn backlog_budget(&self, conn: ConnId) -> Budget {
+        let window = self.accounts.get(&conn).and_then(|account| account.window);
+        if window > Some(self.first_window()) {
+            Budget::BacklogFetches
+        } else {
+            Budget::SlowFetches
+        }
+    }
+
+    /// The size that a response of `conn` should aim at; `None` if the request must wait its turn.
+    /// The caller reserves or charges what it uses before any other request runs.
+    pub fn grant(&self, conn: ConnId, budget: Budget) -> Option<u64> {
+        let pool = &self.pools[index(budget)];
+        let account = self.accounts.get(&conn);
+        let claim = account.map(|account| account.claim);
+        let has_turn = matches!(claim, Some(Claim::Reserved(reserved, _)) if reserved == budget);
+        let is_open = pool.has_space() && pool.queue.is_empty();
+        let window = account.and_then(|account| account.window);
+        let Window(bytes) = window.unwrap_or(self.first_window());
+        (has_turn || is_open).then(|| bytes.max(pool.small_bytes()).clamp(1, pool.fair_bytes()))
+    }
+
+    /// Sets the reservation of a request that has a grant. It ends with the request.
+    pub fn reserve(&mut self, cx: &mut Cx, conn: ConnId, budget: Budget, bytes: u64) {
+        self.release(cx, conn);
+        self.pools[index(budget)].reserve(bytes);
+        self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
+    }
+
+    /// Queues a request that has no grant. At its turn, `bytes` are reserved for it.
+    pub fn wait(&mut self, cx: &mut Cx, ctx: &RequestContext, budget: Budget, bytes: u64) {
+        self.release(cx, ctx.conn);
+        let now = cx.now.mono;
+        let account = self.accounts.entry(ctx.conn).or_default();
+        let since = match account.unserved.take() {
+            Some((since, until)) if now.since(until) <= TICKET_LIFETIME => since,
+            Some(_) | None => now,
+        };
+        account.claim = Claim::Waiting(budget, since);
+        let queue = &mut self.pools[index(budget)].queue;
+        queue.insert((since, ctx.conn), (ctx.id, bytes));
+        cx.wake(Trigger::Requests);
+    }
+
+    /// Ends the reservation or the wait of a connection's running request.
+    pub fn release(&mut self, cx: &mut Cx, conn: ConnId) {
+        if let Some(account) = self.accounts.get_mut(&conn)
+            && account.claim != Claim::None
+        {
+            if let Claim::Waiting(_, since) = account.claim {
+                account.unserved = Some((since, cx.now.mono));
+            }
+            std::mem::take(&mut account.claim).end(&mut self.pools, conn);
+            cx.wake(Trigger::Requests);
+        }
+    }
+
+    /// Reserves the memory for the next request whose budget has space, and returns that request.
+    pub fn next_turn(&mut self) -> Option<(ConnId, RequestId)> {
+        let mut pools = self.pools.iter_mut().zip(BUDGETS);
+        let (pool, budget) = pools.find(|(pool, _)| !pool.queue.is_empty() && pool.has_space())?;
+        let ((_, conn), (id, bytes)) = pool.queue.pop_first()?;
+        pool.reserve(bytes);
+        self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
+        Some((conn, id))
+    }
+
+    /// Whether a response is large, or has to be timed for its connection's window.
+    pub fn counts(&self, charge: &Charge) -> bool {
+        charge.bytes() > self.small_bytes(charge.budget) || charge.shortened_to.is_some()
+    }
+
+    /// The last resort for large responses that cannot wait, such as a JoinGroup's: clients have
+    /// left so many of them unread that this one would endanger the node.
+    pub fn must_drop(&self, charge: &Charge) -> bool {
+        charge.unplanned_bytes > 0 && self.is_overflowing()
+    }
+
+    /// Charges a response until the next `queued_bytes` of its connection are sent.
+    pub fn charge(&mut self, holder: Holder, charge: Charge, queued_bytes: u64) {
+        let (_, conn, _) = holder;
+        self.pools[index(charge.budget)].add(holder, &charge);
+        let account = self.accounts.entry(conn).or_default();
+        account.unsent.push_back(Unsent {
+            holder,
+            charge,
+            queued_bytes,
+            remaining_bytes: queued_bytes,
+        });
+    }
+
+    /// The next `bytes` of a connection have reached the operating system.
+    pub fn on_sent(&mut self, now: Instant, conn: ConnId, bytes: u64) {
+        let first_window = self.first_window();
+        let Some(account) = self.accounts.get_mut(&conn) else {
+            return;
+        };
+        for response in &mut account.unsent {
+            response.remaining_bytes = response.remaining_bytes.saturating_sub(bytes);
+        }
+        while let Some(sent) = (account.unsent).pop_front_if(|first| first.remaining_bytes == 0) {
+            self.pools[index(sent.charge.budget)].remove(sent.holder, &sent.charge);
+            let (ready_at, ..) = sent.holder;
+            let tried_bytes = sent.queued_bytes.max(sent.charge.shortened_to.unwrap_or(0));
+            let window = account.window.unwrap_or(first_window);
+            account.window =
+                Some(window.after(sent.queued_bytes, tried_bytes, now.since(ready_at)));
+        }
+    }
+
+    /// Returns all memory of a connection that has ended.
+    pub fn forget(&mut self, conn: ConnId) {
+        if let Some(account) = self.accounts.remove(&conn) {
+            account.claim.end(&mut self.pools, conn);
+            for response in account.unsent {
+                self.pools[index(response.charge.budget)].remove(response.holder, &response.charge);
+            }
+        }
+    }
+
+    /// When to call [`ResponseMemory::take_overdue`].
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.oldest_obstacle().map(|(deadline, _)| deadline)
+    }
+
+    /// The next connection to close. Its memory returns when it has ended.
+    pub fn take_overdue(&mut self, now: Instant) -> Option<ConnId> {
+        let (_, index) = self.oldest_obstacle().filter(|(due, _)| *due <= now)?;
+        let (_, conn, _) = self.pools[index].holders.pop_first()?;
+        Some(conn)
+    }
+
+    pub fn usage(&self) -> impl Iterator<Item = BudgetUsage> {
+        let pools = self.pools.iter().zip(BUDGETS);
+        pools.map(|(pool, budget)| BudgetUsage {
+            budget,
+            limit_bytes: pool.limit_bytes,
+            used_bytes: pool.used_bytes(),
+            waiting: pool.queue.len(),
+            waiting_since: pool.queue.keys().next().map(|(since, _)| *since),
+        })
+    }
+
+    /// Asserts that all memory in use belongs to a pending request or to unsent bytes. `connection`
+    /// returns whether a connection has such a request, and its unsent bytes.
+    pub fn check(&self, connection: impl Fn(ConnId) -> (bool, u64)) {
+        let mut expected = BUDGETS.map(|_| (Pool::default(), 0));
+        for (conn, account) in &self.accounts {
+            let (is_pending, unsent_bytes) = connection(*conn);
+            assert!(
+                is_pending || account.claim == Claim::None,
+                "{:?} has outlived its request",
+                account.claim
+            );
+            match account.claim {
+                Claim::None => {}
+                Claim::Waiting(budget, _) => expected[index(budget)].1 += 1,
+                Claim::Reserved(budget, bytes) => expected[index(budget)].0.reserve(bytes),
+            }
+            for response in &account.unsent {
+                assert!(
+                    response.remaining_bytes <= unsent_bytes,
+                    "a sent response is still charged"
+                );
+                let (pool, _) = &mut expected[index(response.charge.budget)];
+                pool.add(response.holder, &response.charge);
+            }
+        }
+        for (pool, (expected, waiting)) in self.pools.iter().zip(expected) {
+            assert_eq!(pool.used_bytes(), expected.used_bytes(), "response bytes");
+            assert_eq!(pool.queue.len(), waiting, "requests that wait for memory");
+        }
+    }
+
+    fn first_window(&self) -> Window {
+        Window(self.pools[index(Budget::SlowFetches)].unit_bytes())
+    }
+
+    fn is_overflowing(&self) -> bool {
+        self.pools.iter().map(Pool::unplanned_bytes).sum::<u64>() >= self.unplanned_bytes_max
+    }
+
+    /// The deadline of the oldest response whose memory others need, and the index of its pool.
+    fn oldest_obstacle(&self) -> Option<(Instant, usize)> {
+        let is_needed = |pool: &Pool| {
+            !pool.queue.is_empty() || (pool.unplanned_bytes() > 0 && self.is_overflowing())
+        };
+        let needed = self
+            .pools
+            .iter()
+            .zip(0..)
+            .filter(|(pool, _)| is_needed(pool));
+        let oldest = needed.filter_map(|(pool, index)| Some((pool.holders.first()?.0, index)));
+        let (ready_at, index) = oldest.min()?;
+        Some((ready_at + self.slow_client_timeout, index))
+    }
+}
+
+impl Claim {
+    fn end(self, pools: &mut [Pool], conn: ConnId) {
+        match self {
+            Claim::None => {}
+            Claim::Waiting(budget, since) => _ = pools[index(budget)].queue.remove(&(since, conn)),
+            Claim::Reserved(budget, bytes) => pools[index(budget)].release(bytes),
+        }
+    }
+}
+
+fn index(budget: Budget) -> usize {
+    let index = BUDGETS.iter().position(|each| *each == budget);
+    index.expect("the budget is for responses")
+}
