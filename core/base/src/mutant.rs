@@ -29,7 +29,7 @@ pub struct Mutants {
 }
 
 /// The size of the set of reached mutants, which limits their numbers.
-const WORDS: usize = 10;
+const WORDS: usize = 11;
 
 impl Mutants {
     /// No mutant is active, as in every deployed node.
