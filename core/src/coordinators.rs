@@ -3,9 +3,10 @@
 //! Each has a [`Component`] of its own, which marks its reads, jobs and appends. The match over those is exhaustive, so a new coordinator
 //! does not compile until it is routed.
 
+use trialog_base::config::Config;
 use trialog_base::io::{Component, Cx, Token};
 use trialog_base::work::JobResult;
-use trialog_coordinator::Coordinator;
+use trialog_coordinator::{Coordinator, Usage};
 use trialog_group::Groups;
 use trialog_log::{LogStore, ReadError, ReadId, Records};
 use trialog_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
@@ -102,9 +103,11 @@ impl Coordinators {
         each!(self.has_response_backlog()).contains(&true)
     }
 
-    /// The estimated memory of the state of the fullest coordinator.
-    pub fn state_bytes_max(&self) -> usize {
-        each!(self.state_bytes()).into_iter().fold(0, usize::max)
+    /// The estimated memory of the state of the fullest coordinator, and its limit.
+    pub fn fullest_state(&self, config: &Config) -> Usage {
+        let all = each!(self.state_usage(config)).into_iter().rev();
+        let fullest = all.max_by_key(|usage| ((usage.used as u128) << 64) / usage.capacity as u128);
+        fullest.unwrap_or_default()
     }
 
     pub fn stop(&mut self, cx: &mut Cx, logs: &mut LocalLogs) {

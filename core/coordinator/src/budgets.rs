@@ -1,11 +1,12 @@
-//! The memory budgets of a coordinator: for its state, for what waits for a commit, and for the
-//! responses that the node has yet to take.
+//! The memory budgets of a coordinator: for what waits for a commit, and for the responses that the
+//! node has yet to take. `state_limit` has the one for its state.
 //!
-//! A request is checked before its machine sees it, so a rejection changes nothing. Loads are never
-//! limited. Each partition has a reserve beyond the first two budgets, so that neither a large
-//! group nor a stalled partition affects the other partitions.
+//! A request is checked before its machine sees it, so a rejection changes nothing. Each partition
+//! has a reserve beyond the budget, so that a stalled partition does not affect the others.
 
+use trialog_base::config::Config;
 use trialog_base::config::limits::Limit;
+use trialog_base::config::memory::Budget;
 use trialog_base::event::Event;
 use trialog_base::io::Cx;
 use trialog_partition::LocalLogs;
@@ -14,18 +15,18 @@ use trialog_wire::ids::PartitionIndex;
 
 use super::{Committed, Coordinator, Machine, Shard, Waiter};
 
-/// The budget for uncommitted records, and for the responses that wait for them.
-const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+/// The coordinators that divide [`Budget::CoordinatorWrites`] equally.
+const COORDINATORS: u64 = 3;
 /// The size of ready responses above which no further request should start.
 const READY_BYTES_MAX: usize = 8 << 20;
 /// The reserves of all partitions together are a budget divided by this.
-const RESERVE_DIVISOR: usize = 4;
+pub(super) const RESERVE_DIVISOR: usize = 4;
 
 impl<M: Machine> Coordinator<M> {
-    /// The estimated memory that counts towards `trialog.max.coordinator.bytes`.
+    /// The memory of uncommitted records, and of the responses that wait for them.
     #[must_use]
-    pub fn state_bytes(&self) -> usize {
-        self.shards.values().map(|shard| shard.ledger.bytes()).sum()
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.shards.values().map(Shard::uncommitted_bytes).sum()
     }
 
     /// Whether the node must call [`Coordinator::next_response`] before it starts more requests.
@@ -42,47 +43,34 @@ impl<M: Machine> Coordinator<M> {
 
     /// The response to a write that a budget has no space for.
     pub(super) fn budget_rejection(
-        &self,
+        &mut self,
         cx: &mut Cx,
         logs: &LocalLogs,
         index: PartitionIndex,
+        context: &M::RequestContext,
         request: &M::Request,
     ) -> Option<M::Response> {
-        if self.is_congested(index) {
+        if self.is_congested(logs.config, index) {
             // Clients retry, as after a write that was not committed in time.
             return Some(M::time_out(M::reject(
                 request,
                 ErrorCode::COORDINATOR_NOT_AVAILABLE,
             )));
         }
-        let limit = Limit::CoordinatorBytes;
-        if !self.is_spent(index, logs.config.limit(limit), |shard| {
-            shard.ledger.bytes()
-        }) {
-            return None;
-        }
-        let id = self
-            .shards
-            .get(&index)?
-            .machine
-            .enlarged_by(logs.image, request)?;
+        let id = self.exceeding_id(logs, index, context, request)?;
         cx.out.event(Event::LimitReached {
-            property: limit.property(),
+            property: Limit::CoordinatorBytes.property(),
             resource: id.clone(),
         });
         Some(M::reject(request, ErrorCode::POLICY_VIOLATION))
     }
 
     /// Whether a partition must wait for commits before it writes more.
-    pub(super) fn is_congested(&self, index: PartitionIndex) -> bool {
-        self.is_spent(index, UNCOMMITTED_BYTES_MAX, Shard::uncommitted_bytes)
-    }
-
-    /// Whether a partition has used its reserve, and all partitions together the budget.
-    fn is_spent(&self, index: PartitionIndex, budget: usize, used: fn(&Shard<M>) -> usize) -> bool {
+    pub(super) fn is_congested(&self, config: &Config, index: PartitionIndex) -> bool {
+        let budget = (config.budget(Budget::CoordinatorWrites) / COORDINATORS) as usize;
         self.shards.get(&index).is_some_and(|shard| {
-            used(shard) > budget / RESERVE_DIVISOR / self.shards.len()
-                && self.shards.values().map(used).sum::<usize>() >= budget
+            shard.uncommitted_bytes() > budget / RESERVE_DIVISOR / self.shards.len()
+                && self.uncommitted_bytes() >= budget
         })
     }
 }

@@ -1,35 +1,96 @@
 //! The estimated memory of a partition's state. The state is the replay of the log, so the runtime
-//! derives it from the latest record of each key, and no handler has to keep count.
+//! derives it from the latest record of each key, and no handler has to keep count. A machine reports
+//! only what it never stores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::rng::keyed;
+use trialog_wire::Str;
+use trialog_wire::ids::ProducerId;
 
 use super::{Machine, Record};
 
-/// The charge for each key of one partition.
+/// The charges of one partition. The maps use hashes, because keys and ids may be long.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Ledger {
-    /// By a hash of the key, which may be long. Keys without a charge have no entry.
-    charges: BTreeMap<u64, usize>,
-    /// The sum of `charges`.
-    bytes: usize,
+    /// By record key.
+    stored: Charges,
+    /// By shared part. See [`Machine::shared_state`].
+    shared: Charges,
+    /// The shared part of each record key that has one.
+    parts: BTreeMap<u64, u64>,
+    /// Each shared part with each of its record keys.
+    users: BTreeSet<(u64, u64)>,
+    /// By id.
+    unstored: Charges,
+    /// The lowest charge for a record. It stands in for the counts of a machine that was discarded.
+    pub(super) record_bytes_min: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Charges {
+    /// No entry is 0.
+    by_hash: BTreeMap<u64, usize>,
+    sum: usize,
 }
 
 impl Ledger {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.stored.sum + self.shared.sum
     }
 
-    /// Replaces the charge for the key of a record that was written or loaded.
-    pub(super) fn charge<M: Machine>(&mut self, record: &Record) {
-        let bytes = record.value.as_ref().map_or(0, |_| M::state_bytes(record));
+    pub(super) fn unstored_bytes(&self) -> usize {
+        self.unstored.sum
+    }
+
+    /// Replaces the charge for the key of a record that was written or loaded. A record with a
+    /// `producer` never lowers it, because its transaction may abort.
+    pub(super) fn charge<M: Machine>(&mut self, record: &Record, producer: Option<ProducerId>) {
         let key = hash(&record.key);
-        let previous = match bytes {
-            0 => self.charges.remove(&key),
-            _ => self.charges.insert(key, bytes),
+        let kept = producer.and_then(|_| self.stored.by_hash.get(&key));
+        let bytes_min = self.record_bytes_min.max(kept.copied().unwrap_or(0));
+        let bytes = record
+            .value
+            .as_ref()
+            .map_or(0, |_| M::state_bytes(record).max(bytes_min));
+        self.stored.set(key, bytes);
+        self.release_shared(key);
+        if let Some((identity, bytes)) = M::shared_state(record) {
+            let part = hash(&identity);
+            self.parts.insert(key, part);
+            self.users.insert((part, key));
+            self.shared.set(part, bytes);
+        }
+    }
+
+    /// Replaces the charge for the state of `id` that no record shows.
+    pub(super) fn charge_unstored(&mut self, id: &Str, bytes: usize) {
+        self.unstored.set(hash(id.as_bytes()), bytes);
+    }
+
+    fn release_shared(&mut self, key: u64) {
+        let Some(part) = self.parts.remove(&key) else {
+            return;
         };
-        self.bytes = self.bytes + bytes - previous.unwrap_or(0);
+        self.users.remove(&(part, key));
+        if self
+            .users
+            .range((part, 0)..=(part, u64::MAX))
+            .next()
+            .is_none()
+        {
+            self.shared.set(part, 0);
+        }
+    }
+}
+
+impl Charges {
+    fn set(&mut self, hash: u64, bytes: usize) {
+        let previous = match bytes {
+            0 => self.by_hash.remove(&hash),
+            _ => self.by_hash.insert(hash, bytes),
+        };
+        self.sum = self.sum + bytes - previous.unwrap_or(0);
     }
 }
 

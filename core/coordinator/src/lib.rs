@@ -14,6 +14,8 @@ mod instrumentation;
 mod invariants;
 mod ledger;
 mod load;
+mod oversized;
+mod state_limit;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,11 +42,12 @@ use trialog_wire::{ErrorCode, Str};
 use committed::{Committed, Write};
 use ledger::Ledger;
 use load::Load;
+use oversized::Oversized;
 
 pub use instrumentation::{Mark, Mutant};
 pub use trace::{Cause, Trace, TraceEvent};
 pub use trialog_machine::{
-    ContextOf, CoordinatorContext, IdMap, Machine, Record, Timers, Usage, Waiter,
+    ContextOf, CoordinatorContext, Growth, IdMap, Machine, Record, Timers, Usage, Waiter,
 };
 
 /// The most timers that a machine handles in one step.
@@ -76,6 +79,8 @@ pub struct Coordinator<M: Machine> {
     ready_bytes: usize,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
+    /// The size of the state at which its reserve begins; `None` while it is below its limit.
+    reserve_start: Option<usize>,
     /// The number of random ids generated so far.
     ids_generated: u64,
     /// Set if leadership may have changed since the shards were last reconciled with the partitions.
@@ -104,6 +109,8 @@ struct Shard<M: Machine> {
     removed: Vec<Str>,
     /// The memory of `machine` and `committed`.
     ledger: Ledger,
+    /// Set if the state does not fit into memory. `machine` is then empty.
+    oversized: Option<Oversized>,
     /// The machine's timers wait until then, because they may write.
     timers_paused_until: Instant,
 }
@@ -142,6 +149,7 @@ impl<M: Machine> Coordinator<M> {
             responses: VecDeque::new(),
             ready_bytes: 0,
             actions: VecDeque::new(),
+            reserve_start: None,
             ids_generated: 0,
             needs_reconcile: false,
             stopped: false,
@@ -204,7 +212,7 @@ impl<M: Machine> Coordinator<M> {
         };
         let rejection = match error {
             Some(error) => Some(M::reject(&request, error)),
-            None => self.budget_rejection(cx, world, partition, &request),
+            None => self.budget_rejection(cx, world, partition, &context, &request),
         };
         match rejection {
             Some(response) => self.responses.push_back((waiter, response)),
@@ -305,6 +313,9 @@ impl<M: Machine> Coordinator<M> {
         );
         shard.machine.on_position(shard.end);
         act(&mut shard.machine, &mut ctx);
+        for (id, bytes) in &ctx.unstored_bytes {
+            shard.ledger.charge_unstored(id, *bytes);
+        }
         self.trace
             .push_decision(index, cause, &shard.machine, &mut ctx);
         let (write, replies, actions) = ((ctx.records, ctx.producer), ctx.replies, ctx.actions);
@@ -354,11 +365,11 @@ impl<M: Machine> Coordinator<M> {
                     );
                     let end = appended.last.next();
                     shard.end = end;
+                    let producer = producer.map(|(id, _)| id);
                     for record in &records {
-                        shard.ledger.charge::<M>(record);
+                        shard.ledger.charge::<M>(record, producer);
                     }
                     if let Some(committed) = &mut shard.committed {
-                        let producer = producer.map(|(id, _)| id);
                         committed.appended(end, Write::Records(records, producer));
                     }
                     self.trace.push(|| TraceEvent::Appended {
@@ -651,6 +662,7 @@ impl<M: Machine> Coordinator<M> {
                 held_actions: VecDeque::new(),
                 removed: Vec::new(),
                 ledger: Ledger::default(),
+                oversized: None,
                 timers_paused_until: Instant(0),
             };
             self.trace.push_image(world.image);
@@ -728,7 +740,11 @@ impl<M: Machine> Coordinator<M> {
     pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.time_out_writes(cx);
         while let Some(index) = self.timers.take_due(cx.now.mono) {
-            let is_congested = self.is_congested(index);
+            if let Some(delay) = self.review_oversized(cx, world.config, index) {
+                self.timers.set(index, cx.now.mono + delay);
+                continue;
+            }
+            let is_congested = self.is_congested(world.config, index);
             match self.shards.get_mut(&index) {
                 Some(shard) if shard.load == Some(Load::Failed) => {
                     shard.load = Some(Load::First);

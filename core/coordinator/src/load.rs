@@ -58,11 +58,15 @@ impl<M: Machine> Coordinator<M> {
                 let view = world.store.view(shard.log);
                 shard.end = view.map_or(Offset(0), |view| view.start);
                 shard.ledger = Ledger::default();
+                shard.oversized = None;
                 shard.load = Some(Load::Next);
                 self.loading.insert(index);
             }
             Some(Load::Next) => self.read_chunk(cx, world, index),
-            Some(Load::Replaying(batches)) => self.replay_chunk(cx, index, batches),
+            Some(Load::Replaying(batches)) => {
+                self.replay_chunk(cx, index, batches);
+                self.limit_loads(world.config, index);
+            }
             other => shard.load = other,
         }
         true
@@ -213,8 +217,10 @@ impl<M: Machine> Coordinator<M> {
                 let Some(key) = record.key else { continue };
                 let value = record.value;
                 let record = Record { key, value };
-                shard.ledger.charge::<M>(&record);
-                if let Err(why) = shard.machine.replay(&record, batch.producer) {
+                shard.ledger.charge::<M>(&record, batch.producer);
+                if shard.oversized.is_none()
+                    && let Err(why) = shard.machine.replay(&record, batch.producer)
+                {
                     return self.fail_load(cx, index, &why);
                 }
             }
@@ -245,6 +251,10 @@ impl<M: Machine> Coordinator<M> {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
+        if shard.oversized.is_some() {
+            return self.end_measurement(cx, index);
+        }
+        self.reserve_start = None;
         shard.load = None;
         shard.committed = Some(Committed::new(shard.machine.clone()));
         self.trace.push(|| {

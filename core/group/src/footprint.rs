@@ -10,14 +10,16 @@ use crate::{Response, share};
 
 /// The limits on groups and offsets account for their records up to this size.
 pub(crate) const PLAIN_RECORD_BYTES: usize = 512;
+/// A group without members or offsets.
+pub(crate) const EMPTY_GROUP_BYTES: usize = 3_500;
 /// The fixed memory for any other record: a map entry, and perhaps a timer.
 const ENTRY_BYTES: usize = 512;
 /// A topic name that is also in its group's index of topics.
-const INDEXED_NAME_BYTES: usize = 320;
+pub(crate) const INDEXED_NAME_BYTES: usize = 320;
 /// A partition that has a state at a share coordinator.
-const SHARE_PARTITION_BYTES: usize = 1024;
+pub(crate) const SHARE_PARTITION_BYTES: usize = 1024;
 /// Memory for each byte of a record of short elements, such as the partitions of an assignment.
-const LIST_EXPANSION: usize = 16;
+pub(crate) const LIST_EXPANSION: usize = 16;
 
 /// The memory of the state that a record creates.
 pub(crate) fn of_record(record: &Record) -> usize {
@@ -25,15 +27,16 @@ pub(crate) fn of_record(record: &Record) -> usize {
     let (Ok(key), Some(value)) = (Key::decode(record.key.clone()), &record.value) else {
         return copies;
     };
-    if matches!(
-        key,
-        Key::OffsetCommit(_) | Key::LegacyOffsetCommit(_) | Key::GroupMetadata(_)
-    ) {
+    if matches!(key, Key::OffsetCommit(_) | Key::LegacyOffsetCommit(_)) {
+        return of_large_offset(record.size());
+    }
+    if matches!(key, Key::GroupMetadata(_)) {
         return copies.saturating_sub(2 * PLAIN_RECORD_BYTES);
     }
     let lists = match key.decode_value(value.clone()).map(|(value, _)| value) {
         Ok(Value::ConsumerGroupMemberMetadata(member)) => {
-            member.subscribed_topic_names.len() * INDEXED_NAME_BYTES
+            let names = member.subscribed_topic_names.iter();
+            return ENTRY_BYTES + copies - 2 * names.map(|name| name.len() + 1).sum::<usize>();
         }
         Ok(Value::ConsumerGroupRegularExpression(matched)) => {
             matched.topics.len() * INDEXED_NAME_BYTES
@@ -51,6 +54,38 @@ pub(crate) fn of_record(record: &Record) -> usize {
         Ok(_) | Err(_) => value.len() * LIST_EXPANSION,
     };
     ENTRY_BYTES + copies + lists
+}
+
+/// The memory of an offset beyond a plain one. Both states share the record's bytes, which the
+/// allocator rounds up.
+pub(crate) fn of_large_offset(record_bytes: usize) -> usize {
+    if record_bytes > PLAIN_RECORD_BYTES {
+        record_bytes + record_bytes / 4
+    } else {
+        0
+    }
+}
+
+/// The topic names in the record of a consumer group's member, and their memory. Members of one
+/// group share equal lists.
+pub(crate) fn of_subscription(record: &Record) -> Option<(Vec<u8>, usize)> {
+    let key = Key::decode(record.key.clone()).ok()?;
+    let Key::ConsumerGroupMemberMetadata(ids) = &key else {
+        return None;
+    };
+    let Ok((Value::ConsumerGroupMemberMetadata(member), _)) =
+        key.decode_value(record.value.clone()?)
+    else {
+        return None;
+    };
+    let names = &member.subscribed_topic_names;
+    let mut identity = Vec::new();
+    for name in names.iter().chain([&ids.group_id]) {
+        identity.extend(name.len().to_le_bytes());
+        identity.extend(name.as_bytes());
+    }
+    let bytes = names.iter().map(|name| INDEXED_NAME_BYTES + 2 * name.len());
+    Some((identity, bytes.sum()))
 }
 
 /// The memory of lists whose elements each have `partitions`.

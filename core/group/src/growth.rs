@@ -1,59 +1,64 @@
-//! Recognizes the requests that a coordinator rejects when its state has reached its memory limit.
+//! Estimates what a request adds to the state, for a coordinator that has reached its memory limit.
 //!
-//! Known members keep their sessions, rebalance and commit, and everything that frees state works.
+//! Heartbeats, commits that replace offsets, and everything that frees state add nothing.
 
+use trialog_machine::Growth;
 use trialog_metadata::Image;
-use trialog_wire::{OffsetCommitRequest, Str};
+use trialog_wire::{
+    ConsumerGroupHeartbeatRequest, JoinGroupRequest, Str, StreamsGroupHeartbeatRequest,
+    request_frame,
+};
 
 use crate::epochs::JOIN;
-use crate::footprint::PLAIN_RECORD_BYTES;
-use crate::offsets::Offsets;
-use crate::{Group, Groups, Request, share};
+use crate::footprint::{INDEXED_NAME_BYTES, LIST_EXPANSION, SHARE_PARTITION_BYTES};
+use crate::{Group, Groups, Request, RequestContext, classic, share};
+
+/// The records of a member of a consumer, share or streams group, without its names.
+const MEMBER_BYTES: usize = 2048;
 
 impl Groups {
-    /// Whether a request would add a member, a subscribed topic or a large offset to group `id`.
-    pub(crate) fn would_grow(&self, image: &Image, id: &Str, request: &Request) -> bool {
+    /// What a request would add to group `id`.
+    pub(crate) fn growth_of(
+        &self,
+        image: &Image,
+        client: &RequestContext,
+        id: &Str,
+        request: &Request,
+    ) -> Growth {
         match request {
-            // The coordinator generates the ids of classic members, and rejects unknown ones.
-            Request::JoinGroup(join) => {
-                join.member_id.is_empty()
-                    && self.holder(id, join.group_instance_id.as_ref()).is_none()
-            }
-            Request::ConsumerGroupHeartbeat(heartbeat) => {
-                let holder = self.holder(id, heartbeat.instance_id.as_ref());
-                let stored = match self.groups.get(id) {
-                    Some(Group::Consumer(group)) => {
-                        group.subscription(holder.unwrap_or(&heartbeat.member_id))
-                    }
-                    Some(_) | None => None,
-                };
-                subscribes_to_more(
-                    heartbeat.member_epoch,
-                    stored,
-                    heartbeat.subscribed_topic_names.as_deref(),
-                )
-            }
+            Request::JoinGroup(join) => self.join_growth(client, join),
+            Request::SyncGroup(sync) => match self.groups.get(id) {
+                Some(Group::Classic(group)) => group.sync_growth(sync),
+                Some(_) | None => Growth::default(),
+            },
+            Request::ConsumerGroupHeartbeat(heartbeat) => self.consumer_growth(client, heartbeat),
             Request::Share(share::Request::Heartbeat(heartbeat)) => {
                 let stored = self.share.subscription(id, &heartbeat.member_id);
-                subscribes_to_more(
-                    heartbeat.member_epoch,
-                    stored,
-                    heartbeat.subscribed_topic_names.as_deref(),
-                )
+                let added = added_names(stored, heartbeat.subscribed_topic_names.as_deref());
+                let topics = added.map(|name| {
+                    let topic = image
+                        .topics
+                        .by_name(name)
+                        .filter(|_| !self.share.contains(id));
+                    let partitions = topic.map_or(0, |topic| topic.partitions.len());
+                    name_bytes(name) + partitions * SHARE_PARTITION_BYTES
+                });
+                let bytes = topics.sum::<usize>() + text_bytes([&heartbeat.rack_id]);
+                let new_member = stored
+                    .is_none()
+                    .then(|| member_bytes(client, id, &heartbeat.member_id));
+                heartbeat_growth(heartbeat.member_epoch, new_member, bytes)
             }
-            Request::StreamsGroupHeartbeat(heartbeat) => {
-                let is_known = matches!(self.groups.get(id), Some(Group::Streams(group))
-                    if group.roster().members.contains_key(&heartbeat.member_id));
-                heartbeat.member_epoch == JOIN
-                    && !is_known
-                    && self.holder(id, heartbeat.instance_id.as_ref()).is_none()
+            Request::StreamsGroupHeartbeat(heartbeat) => self.streams_growth(client, heartbeat),
+            Request::OffsetCommit(commit) => self.offsets.growth(image, commit),
+            Request::TxnOffsetCommit { commit, .. } => {
+                self.offsets.transactional_growth(image, commit)
             }
-            Request::OffsetCommit(commit) | Request::TxnOffsetCommit { commit, .. } => {
-                self.offsets.adds_large_offset(image, commit)
+            Request::Share(share::Request::AlterOffsets(reset)) => {
+                let partitions = reset.topics.iter().map(|topic| topic.partitions.len());
+                Growth::new(partitions.sum::<usize>() * SHARE_PARTITION_BYTES)
             }
-            Request::Share(share::Request::AlterOffsets(_)) => true,
             Request::Share(share::Request::Describe(_) | share::Request::DeleteOffsets(_))
-            | Request::SyncGroup(_)
             | Request::Heartbeat(_)
             | Request::LeaveGroup(_)
             | Request::OffsetFetch { .. }
@@ -62,8 +67,83 @@ impl Groups {
             | Request::DescribeGroup(_)
             | Request::ConsumerGroupDescribe(_)
             | Request::DeleteGroup(_)
-            | Request::ListGroups { .. } => false,
+            | Request::ListGroups { .. } => Growth::default(),
         }
+    }
+
+    fn join_growth(&self, client: &RequestContext, join: &JoinGroupRequest) -> Growth {
+        let bytes = classic::new_member_bytes(client, join);
+        let known = match self.groups.get(&join.group_id) {
+            Some(Group::Classic(group)) => group.rejoin_growth(join),
+            Some(Group::Consumer(group)) => {
+                let holder = self.holder(&join.group_id, join.group_instance_id.as_ref());
+                let stored = group.subscription(holder.unwrap_or(&join.member_id));
+                stored.map(|_| Growth::of_known(bytes))
+            }
+            Some(Group::Streams(_)) | None => None,
+        };
+        known.unwrap_or(Growth::new(bytes))
+    }
+
+    fn consumer_growth(
+        &self,
+        client: &RequestContext,
+        heartbeat: &ConsumerGroupHeartbeatRequest,
+    ) -> Growth {
+        let id = &heartbeat.group_id;
+        let group = match self.groups.get(id) {
+            Some(Group::Consumer(group)) => Some(group),
+            Some(_) | None => None,
+        };
+        let holder = self.holder(id, heartbeat.instance_id.as_ref());
+        let stored =
+            group.and_then(|group| group.subscription(holder.unwrap_or(&heartbeat.member_id)));
+        let added = added_names(stored, heartbeat.subscribed_topic_names.as_deref());
+        let topic_bytes = added.map(|name| {
+            let is_indexed = group.is_some_and(|group| group.is_subscribed_to(name));
+            name_bytes(name) + if is_indexed { 0 } else { INDEXED_NAME_BYTES }
+        });
+        let topic_bytes: usize = topic_bytes.sum();
+        let bytes =
+            topic_bytes + text_bytes([&heartbeat.rack_id, &heartbeat.subscribed_topic_regex]);
+        let new_member = stored.is_none().then(|| {
+            member_bytes(client, id, &heartbeat.member_id) + text_bytes([&heartbeat.instance_id])
+        });
+        let mut growth = heartbeat_growth(heartbeat.member_epoch, new_member, bytes);
+        // A member needs no further topic to keep working.
+        growth.is_known &= topic_bytes == 0;
+        growth
+    }
+
+    fn streams_growth(
+        &self,
+        client: &RequestContext,
+        heartbeat: &StreamsGroupHeartbeatRequest,
+    ) -> Growth {
+        let (id, member) = (&heartbeat.group_id, &heartbeat.member_id);
+        let Some(Group::Streams(group)) = self.groups.get(id) else {
+            // The first member's topology is stored.
+            let frame = request_frame(client.version, 0, None, heartbeat);
+            let bytes = frame.map_or(0, |frame| frame.len() * LIST_EXPANSION);
+            return heartbeat_growth(
+                heartbeat.member_epoch,
+                Some(member_bytes(client, id, member)),
+                bytes,
+            );
+        };
+        let is_known = group.roster().members.contains_key(member)
+            || self.holder(id, heartbeat.instance_id.as_ref()).is_some();
+        let tags = heartbeat.client_tags.iter().flatten();
+        let names = tags.flat_map(|tag| [&tag.key, &tag.value]).chain(
+            heartbeat
+                .user_endpoint
+                .iter()
+                .map(|endpoint| &endpoint.host),
+        );
+        let bytes = names.map(name_bytes).sum::<usize>()
+            + text_bytes([&heartbeat.rack_id, &heartbeat.process_id]);
+        let new_member = (!is_known).then(|| member_bytes(client, id, member));
+        heartbeat_growth(heartbeat.member_epoch, new_member, bytes)
     }
 
     /// The member that a restarted static member replaces.
@@ -77,30 +157,37 @@ impl Groups {
     }
 }
 
-impl Offsets {
-    /// Whether a commit has a large offset that replaces none of at least half its size.
-    fn adds_large_offset(&self, image: &Image, commit: &OffsetCommitRequest) -> bool {
-        let group = commit.group_id.as_str();
-        commit.topics.iter().any(|topic| {
-            let name = image
-                .topics
-                .by_id(topic.topic_id)
-                .map_or(&topic.name, |topic| &topic.name);
-            topic.partitions.iter().any(|offset| {
-                let metadata_bytes = offset.committed_metadata.as_deref().map_or(0, str::len);
-                let stored = self.metadata_bytes(group, name, offset.partition_index);
-                group.len() + metadata_bytes > PLAIN_RECORD_BYTES
-                    && stored.is_none_or(|stored| metadata_bytes > 2 * stored)
-            })
-        })
+/// `new_member` has the memory of the heartbeat's member, if the group lacks it.
+fn heartbeat_growth(epoch: i32, new_member: Option<usize>, bytes: usize) -> Growth {
+    match new_member {
+        None if epoch >= JOIN => Growth::of_known(bytes),
+        Some(member_bytes) if epoch == JOIN => Growth::new(member_bytes + bytes),
+        // The member leaves, or is rejected as unknown.
+        Some(_) | None => Growth::default(),
     }
 }
 
-/// `stored` is the sorted subscription of the heartbeat's member, if the group has that member.
-fn subscribes_to_more(epoch: i32, stored: Option<&[Str]>, requested: Option<&[Str]>) -> bool {
-    let Some(stored) = stored else {
-        return epoch == JOIN;
-    };
-    let is_new = |name| stored.binary_search(name).is_err();
-    epoch >= JOIN && requested.unwrap_or_default().iter().any(is_new)
+/// The requested topics that are not in `stored`, which is sorted.
+fn added_names<'a>(
+    stored: Option<&'a [Str]>,
+    requested: Option<&'a [Str]>,
+) -> impl Iterator<Item = &'a Str> {
+    let stored = stored.unwrap_or_default();
+    requested
+        .unwrap_or_default()
+        .iter()
+        .filter(move |name| stored.binary_search(name).is_err())
+}
+
+/// The keys of a member's three records repeat both ids.
+fn member_bytes(client: &RequestContext, group: &Str, member: &Str) -> usize {
+    MEMBER_BYTES + 2 * (client.client_id.len() + 3 * (group.len() + member.len()))
+}
+
+fn name_bytes(name: &Str) -> usize {
+    2 * (size_of::<Str>() + name.len())
+}
+
+fn text_bytes<const N: usize>(texts: [&Option<Str>; N]) -> usize {
+    texts.into_iter().flatten().map(|text| 2 * text.len()).sum()
 }

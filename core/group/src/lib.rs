@@ -30,9 +30,11 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use trialog_base::config::topic_key;
+use trialog_base::config::limits::Limit;
+use trialog_base::config::memory::Budget;
+use trialog_base::config::{Config, topic_key};
 use trialog_base::time::Instant;
-use trialog_machine::{IdMap, Machine, Record, Timers, Waiter};
+use trialog_machine::{Growth, IdMap, Machine, Record, Timers, Waiter};
 use trialog_metadata::{Image, OFFSETS_TOPIC, Resource};
 use trialog_wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use trialog_wire::delete_groups_response::DeletableGroupResult;
@@ -53,6 +55,9 @@ use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use offsets::Offsets;
 use streams::StreamsGroup;
+
+/// The value of an offset without metadata is shorter than this.
+const SHORT_VALUE_BYTES: usize = 64;
 
 /// The coordinator context for one call of the group state machine.
 pub type CoordinatorContext<'a> =
@@ -392,6 +397,7 @@ impl Groups {
                 Some(Group::Streams(_)) => self.streams(ctx, &name).resume(),
                 None => {}
             }
+            self.report_unstored(ctx, name);
         }
         self.share.resume(ctx, &mut self.timers);
         self.expire_offsets(ctx);
@@ -423,7 +429,11 @@ impl Groups {
         };
         match timer {
             Timer::Share(timer) => self.share(ctx, timer.group()).on_timer(&timer),
-            Timer::Classic(timer) => self.on_classic_timer(ctx, timer),
+            Timer::Classic(timer) => {
+                let id = timer.group().clone();
+                self.on_classic_timer(ctx, timer);
+                self.report_unstored(ctx, id);
+            }
             Timer::Consumer(timer) => self.on_consumer_timer(ctx, timer),
             Timer::Streams(timer) => self.streams(ctx, timer.group()).on_timer(&timer),
             Timer::ExpireOffsets => self.expire_offsets(ctx),
@@ -448,6 +458,16 @@ impl Groups {
         }
     }
 
+    /// Reports the memory of a classic group's members. Its record lacks the members of a rebalance
+    /// in progress, and the protocols that were not selected.
+    fn report_unstored(&self, ctx: &mut CoordinatorContext, id: Str) {
+        let bytes = match self.groups.get(&id) {
+            Some(Group::Classic(group)) => group.member_bytes(),
+            Some(Group::Consumer(_) | Group::Streams(_)) | None => 0,
+        };
+        ctx.unstored_bytes.push((id, bytes));
+    }
+
     /// Writes a record, and applies it by replaying the encoded bytes, so that the state never keeps a request frame in memory.
     fn put(
         &mut self,
@@ -455,7 +475,15 @@ impl Groups {
         key: impl Into<GroupRecordKey>,
         value: Option<(GroupRecordValue, i16)>,
     ) {
-        let record = encode(&key.into(), value.as_ref());
+        let mut record = encode(&key.into(), value.as_ref());
+        if record
+            .value
+            .as_ref()
+            .is_some_and(|value| value.len() > SHORT_VALUE_BYTES)
+        {
+            // The state may keep a slice of the value, and the encoder's buffer has spare capacity.
+            record.value = record.value.as_deref().map(Bytes::copy_from_slice);
+        }
         if let Err(error) = self.replay(&record, ctx.producer.map(|(id, _)| id)) {
             panic!("a record that was just written cannot be replayed: {error}");
         }
@@ -469,13 +497,20 @@ impl Machine for Groups {
     type Response = Response;
     type Action = share::StateCall;
 
+    const BUDGET: Budget = Budget::GroupState;
+
     fn handle(
         &mut self,
         ctx: &mut CoordinatorContext,
         request_ctx: RequestContext,
         request: Request,
     ) {
+        let keeps_members = matches!(request, Request::Heartbeat(_) | Request::OffsetCommit(_));
+        let id = request.group_id().filter(|_| !keeps_members).cloned();
         Groups::handle(self, ctx, request_ctx, request);
+        if let Some(id) = id {
+            self.report_unstored(ctx, id);
+        }
     }
     fn is_read(request: &Request) -> bool {
         request.is_read()
@@ -491,10 +526,36 @@ impl Machine for Groups {
         Groups::read(self, latest, ctx, request_ctx, request);
     }
 
-    fn enlarged_by<'a>(&self, image: &Image, request: &'a Request) -> Option<&'a Str> {
-        request
-            .group_id()
-            .filter(|id| self.would_grow(image, id, request))
+    fn growth<'a>(
+        &self,
+        image: &Image,
+        client: &RequestContext,
+        request: &'a Request,
+    ) -> Option<(&'a Str, Growth)> {
+        let id = request.group_id()?;
+        Some((id, self.growth_of(image, client, id, request)))
+    }
+
+    fn id_bytes(&self) -> usize {
+        (self.groups.weight() + self.share.weight()) * footprint::EMPTY_GROUP_BYTES
+            + self.offsets.plain_bytes()
+    }
+
+    fn do_ids_overflow(config: &Config) -> bool {
+        let limits = [
+            Limit::Groups,
+            Limit::CommittedOffsets,
+            Limit::CoordinatorBytes,
+        ];
+        !limits.into_iter().any(|limit| config.is_limit_set(limit))
+    }
+
+    fn pending_bytes(&self) -> usize {
+        self.offsets.pending_bytes()
+    }
+
+    fn shared_state(record: &Record) -> Option<(Vec<u8>, usize)> {
+        footprint::of_subscription(record)
     }
 
     fn state_bytes(record: &Record) -> usize {

@@ -10,6 +10,7 @@ use trialog_base::mutant::Mutants;
 use trialog_base::rng::{Purpose, Rng};
 use trialog_base::time::Now;
 use trialog_metadata::Image;
+use trialog_wire::Str;
 use trialog_wire::ids::{ProducerId, RequestId, Uuid};
 
 /// Identifies the part of a client's request that waits for a response. Most requests have one part; a request for several groups has one for
@@ -64,6 +65,8 @@ pub struct CoordinatorContext<'a, R, A = Infallible> {
     pub actions: Vec<A>,
     /// The producer id and epoch, if `records` belong to a transaction.
     pub producer: Option<(ProducerId, i16)>,
+    /// For each id that the call may have changed, the memory of its state that no record shows.
+    pub unstored_bytes: Vec<(Str, usize)>,
     pub(super) rng: &'a Rng,
     /// The number of ids that the coordinator has generated since the node started.
     pub(super) ids_generated: &'a mut u64,
@@ -90,6 +93,7 @@ impl<'a, R, A> CoordinatorContext<'a, R, A> {
             replies: Vec::new(),
             actions: Vec::new(),
             producer: None,
+            unstored_bytes: Vec::new(),
             rng,
             ids_generated,
         }

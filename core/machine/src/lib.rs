@@ -10,6 +10,7 @@ mod timers;
 use std::fmt::Debug;
 
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::time::Instant;
 use trialog_metadata::Image;
 use trialog_wire::ids::{Offset, ProducerId};
@@ -24,6 +25,37 @@ pub use timers::Timers;
 pub type ContextOf<'a, M> =
     CoordinatorContext<'a, <M as Machine>::Response, <M as Machine>::Action>;
 
+/// An estimate of the memory that a request would add.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Growth {
+    /// What it adds to the state's budget.
+    pub state_bytes: usize,
+    /// What it adds to [`Machine::id_bytes`].
+    pub id_bytes: usize,
+    /// It comes from a member that the state already has.
+    pub is_known: bool,
+}
+
+impl Growth {
+    /// The growth by a new member, id or partition.
+    #[must_use]
+    pub fn new(state_bytes: usize) -> Growth {
+        Growth {
+            state_bytes,
+            ..Growth::default()
+        }
+    }
+
+    /// The growth of a known member.
+    #[must_use]
+    pub fn of_known(state_bytes: usize) -> Growth {
+        Growth {
+            is_known: true,
+            ..Growth::new(state_bytes)
+        }
+    }
+}
+
 /// A coordinator's state machine: holds the state of one partition, and handles the requests for it.
 pub trait Machine: Clone + Debug + Default + PartialEq {
     /// The requests that the machine handles.
@@ -34,6 +66,9 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     type Response: Clone + Debug + PartialEq;
     /// Work that the node does for the machine after a commit. See [`CoordinatorContext::actions`].
     type Action: Clone + Debug + PartialEq;
+
+    /// The budget of the state.
+    const BUDGET: Budget;
 
     /// Handles a request. The response may come in this call or a later one.
     fn handle(
@@ -52,9 +87,31 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
         context: Self::RequestContext,
         request: Self::Request,
     );
-    /// The group id or transactional id whose state `request` would enlarge, if any. The runtime
-    /// rejects such a request at `trialog.max.coordinator.bytes`.
-    fn enlarged_by<'a>(&self, image: &Image, request: &'a Self::Request) -> Option<&'a Str>;
+    /// The group id or transactional id whose state `request` would enlarge, and by how much. The
+    /// runtime calls this only when the state has reached its limit.
+    fn growth<'a>(
+        &self,
+        image: &Image,
+        context: &Self::RequestContext,
+        request: &'a Self::Request,
+    ) -> Option<(&'a Str, Growth)>;
+    /// Estimates the memory of the ids and offsets that have limits on their number.
+    fn id_bytes(&self) -> usize {
+        0
+    }
+    /// Whether those count as state once they exceed [`Budget::ClientIds`].
+    fn do_ids_overflow(_config: &Config) -> bool {
+        false
+    }
+    /// Estimates the memory of the writes of open transactions.
+    fn pending_bytes(&self) -> usize {
+        0
+    }
+    /// The part of a record's state that exists once for all records with the same part: bytes that
+    /// identify it, and its memory. [`Machine::state_bytes`] leaves it out.
+    fn shared_state(_record: &Record) -> Option<(Vec<u8>, usize)> {
+        None
+    }
     /// Estimates the memory that a record with a value takes until its key is written again.
     fn state_bytes(record: &Record) -> usize;
     /// Estimates the memory of the parts of a response that grow with the state.

@@ -390,7 +390,7 @@ fn coordinator_limits(node: &Node) -> [Usage; Limit::ALL.len()] {
             limits[limit as usize] = usage;
         }
     }
-    limits[Limit::CoordinatorBytes as usize].used = node.coordinators.state_bytes_max();
+    limits[Limit::CoordinatorBytes as usize] = node.coordinators.fullest_state(config);
     limits
 }
 

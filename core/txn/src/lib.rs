@@ -18,13 +18,14 @@ pub mod verification;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use trialog_base::config::limits::Limit;
+use trialog_base::config::limits::{Limit, TRANSACTIONAL_ID_BYTES};
+use trialog_base::config::memory::Budget;
 use trialog_base::config::{BrokerKey, Config, broker_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::Event;
 use trialog_base::time::Instant;
-use trialog_coordinator::{IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
+use trialog_coordinator::{Growth, IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
 use trialog_metadata::{Image, TRANSACTIONS_TOPIC, features};
 use trialog_wire::ids::{PartitionIndex, ProducerId};
 use trialog_wire::{ErrorCode, Str, list_transactions_response};
@@ -461,7 +462,14 @@ impl Machine for Transactions {
     }
 
     /// A transaction that has begun may always continue, because its end frees its memory.
-    fn enlarged_by<'a>(&self, _: &Image, request: &'a Request) -> Option<&'a Str> {
+    const BUDGET: Budget = Budget::TransactionState;
+
+    fn growth<'a>(
+        &self,
+        _: &Image,
+        _: &Self::RequestContext,
+        request: &'a Request,
+    ) -> Option<(&'a Str, Growth)> {
         let Request::Write(id, write) = request else {
             return None;
         };
@@ -471,7 +479,11 @@ impl Machine for Transactions {
             Write::Add { .. } => state != Some(State::Ongoing),
             Write::End { .. } => false,
         };
-        enlarges.then_some(id)
+        enlarges.then_some((id, Growth::new(TRANSACTIONAL_ID_BYTES)))
+    }
+
+    fn id_bytes(&self) -> usize {
+        self.ids.weight() * TRANSACTIONAL_ID_BYTES
     }
 
     fn state_bytes(record: &Record) -> usize {

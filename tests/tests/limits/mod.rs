@@ -1,5 +1,6 @@
 //! Nodes at their limits: the largest requests, hostile peers and many partitions.
 
+mod coordinator_memory;
 mod hostile;
 mod many_partitions;
 mod request_limits;

@@ -150,6 +150,7 @@ impl Groups {
     pub(super) fn delete_records(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         match self.groups.get(name) {
             Some(Group::Classic(_)) => {
+                ctx.unstored_bytes.push((name.clone(), 0));
                 // Like Kafka, write a tombstone even for a simple group, which has offsets but no group record.
                 let key = GroupMetadataKey {
                     group: name.clone(),

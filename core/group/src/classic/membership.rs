@@ -102,6 +102,7 @@ impl ClassicGroup {
 
     pub(super) fn add(&mut self, id: Str, member: Member) {
         self.remove_pending(&id);
+        self.name_bytes += member.name_bytes(&id);
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), id.clone());
         }
@@ -115,6 +116,7 @@ impl ClassicGroup {
     /// Removes a member. The caller must respond to its pending requests.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
+        self.name_bytes -= member.name_bytes(id);
         self.discount(&member);
         self.unsynced.remove(id);
         if let Some(instance) = &member.instance

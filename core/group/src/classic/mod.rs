@@ -5,6 +5,7 @@
 //! rebalance that a restart interrupts starts over. KIP-62, KIP-134, KIP-345, KIP-394, KIP-814.
 
 mod describe;
+mod footprint;
 mod invariants;
 mod join;
 mod leave;
@@ -25,6 +26,7 @@ use trialog_wire::{ErrorCode, GroupMetadataValue, JoinGroupResponse, Str};
 
 use super::{CoordinatorContext, Group, Groups, RequestContext, Response, errors};
 
+pub(super) use footprint::new_member_bytes;
 pub(super) use join::SKIP_ASSIGNMENT_FROM;
 pub(super) use member::distinct;
 pub use member::{Member, Protocol};
@@ -49,6 +51,14 @@ pub enum Timer {
         /// The group id.
         group: Str,
     },
+}
+
+impl Timer {
+    pub(crate) fn group(&self) -> &Str {
+        match self {
+            Timer::Session { group, .. } | Timer::Join { group } | Timer::Sync { group } => group,
+        }
+    }
 }
 
 /// The state of a classic group.
@@ -107,6 +117,8 @@ pub struct ClassicGroup {
     initial_delay: Option<InitialDelay>,
     /// The estimated memory of the members' protocols and the pending ids: their bytes, plus a fixed overhead for each.
     held_bytes: usize,
+    /// The bytes of the members' ids, client ids and instance ids.
+    name_bytes: usize,
     /// The group's latest record in the log.
     written: Option<GroupMetadataValue>,
 }

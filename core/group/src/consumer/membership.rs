@@ -18,10 +18,8 @@ impl ConsumerGroup {
     /// Adds a member, or replaces its subscription.
     pub(super) fn subscribe(&mut self, member: &Str, mut subscription: Subscription) {
         // Most members of a group subscribe to the same topics, so they share one list.
-        let first = self.members.values().next();
-        if let Some(first) = first.filter(|first| first.subscription.topics == subscription.topics)
-        {
-            subscription.topics = Arc::clone(&first.subscription.topics);
+        if let Some((list, _)) = self.lists.get_key_value(&subscription.topics) {
+            subscription.topics = Arc::clone(list);
         } else {
             let names = subscription.topics.iter();
             subscription.topics = names.map(|name| self.topics.interned(name)).collect();
@@ -29,6 +27,12 @@ impl ConsumerGroup {
 
         let id = self.interned_id(member);
         self.topics.add(&subscription.topics);
+        if !subscription.topics.is_empty() {
+            *self
+                .lists
+                .entry(Arc::clone(&subscription.topics))
+                .or_default() += 1;
+        }
         self.expressions.add_member(&subscription.regex);
         if let Some(instance) = &subscription.instance {
             self.static_members.insert(instance.clone(), id.clone());
@@ -36,13 +40,22 @@ impl ConsumerGroup {
         let member = self.members.entry(id).or_default();
         let instance = subscription.instance.clone();
         let before = std::mem::replace(&mut member.subscription, subscription);
-        self.topics.remove(&before.topics);
+        self.release_list(&before.topics);
         self.expressions.remove_member(&before.regex);
         if let Some(before) = before
             .instance
             .filter(|before| Some(before) != instance.as_ref())
         {
             self.static_members.remove(&before);
+        }
+    }
+
+    fn release_list(&mut self, list: &[Str]) {
+        self.topics.remove(list);
+        match self.lists.get_mut(list) {
+            Some(1) => _ = self.lists.remove(list),
+            Some(members) => *members -= 1,
+            None => {}
         }
     }
 
@@ -80,7 +93,7 @@ impl ConsumerGroup {
                 self.owners.remove(partition);
             }
         }
-        self.topics.remove(&member.subscription.topics);
+        self.release_list(&member.subscription.topics);
         self.expressions.remove_member(&member.subscription.regex);
         if let Some(instance) = &member.subscription.instance
             && self.static_members.get(instance) == Some(id)

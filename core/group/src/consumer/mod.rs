@@ -22,6 +22,7 @@ mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -89,6 +90,8 @@ pub struct ConsumerGroup {
 
     /// The subscribed topics. Derived from `members` and `expressions`.
     topics: Topics,
+    /// Each distinct list of subscribed topics, with the number of its members. None is empty.
+    lists: BTreeMap<Arc<[Str]>, usize>,
     /// The member id of each `group.instance.id`. Derived from `members`.
     static_members: BTreeMap<Str, Str>,
     /// The member that each partition is assigned to, or is pending revocation from. Derived from `members`.
@@ -110,6 +113,7 @@ impl Default for ConsumerGroup {
             has_partition_metadata: false,
             expressions: Expressions::default(),
             topics: Topics::default(),
+            lists: BTreeMap::new(),
             static_members: BTreeMap::new(),
             owners: BTreeMap::new(),
             is_metadata_current: false,

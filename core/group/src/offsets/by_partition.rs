@@ -17,6 +17,8 @@ pub(super) struct ByPartition<V> {
     groups: BTreeMap<Str, Topics<V>>,
     /// The number of values.
     len: usize,
+    /// The number of topics, summed over the groups.
+    topic_count: usize,
 }
 
 impl<V> Default for ByPartition<V> {
@@ -24,6 +26,7 @@ impl<V> Default for ByPartition<V> {
         ByPartition {
             groups: BTreeMap::new(),
             len: 0,
+            topic_count: 0,
         }
     }
 }
@@ -31,6 +34,10 @@ impl<V> Default for ByPartition<V> {
 impl<V> ByPartition<V> {
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn topic_count(&self) -> usize {
+        self.topic_count
     }
 
     /// All values of `group`.
@@ -90,7 +97,9 @@ impl<V> ByPartition<V> {
         V: Default,
     {
         let topics = named(&mut self.groups, group);
-        named(topics, topic).entry(partition).or_insert_with(|| {
+        let partitions = named(topics, topic);
+        self.topic_count += usize::from(partitions.is_empty());
+        partitions.entry(partition).or_insert_with(|| {
             self.len += 1;
             V::default()
         })
@@ -103,6 +112,7 @@ impl<V> ByPartition<V> {
         self.len -= usize::from(removed.is_some());
         if partitions.is_empty() {
             topics.remove(topic);
+            self.topic_count -= 1;
         }
         if topics.is_empty() {
             self.groups.remove(group);

@@ -5,6 +5,7 @@ mod commit;
 mod delete;
 mod expiry;
 mod fetch;
+mod footprint;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -33,6 +34,10 @@ pub struct Offsets {
     /// The number of offset records replayed since the partition began to load.
     replayed: u64,
     cleanup: Cleanup,
+    /// The sum of [`Committed::short_metadata_bytes`] over `committed`.
+    short_metadata_bytes: usize,
+    /// The sum of [`Committed::pending_bytes`] over `pending`.
+    pending_bytes: usize,
 }
 
 /// One committed offset. It is kept small, as there may be a hundred thousand of them.
@@ -44,7 +49,8 @@ struct Committed {
     expire_timestamp: i64,
     /// The sequence number of the record in replay order. Between a transactional and a plain commit, the one written last wins.
     sequence: u64,
-    metadata: Box<str>,
+    /// A slice of its record, which the latest and the committed state share. `None` if empty.
+    metadata: Option<Box<Str>>,
     /// [`Uuid::ZERO`] if the record has none.
     topic_id: Uuid,
     leader_epoch: i32,
@@ -57,7 +63,7 @@ impl Committed {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             sequence,
-            metadata: value.metadata.as_str().into(),
+            metadata: (!value.metadata.is_empty()).then(|| Box::new(value.metadata.clone())),
             topic_id: value.topic_id,
             leader_epoch: value.leader_epoch,
         }
@@ -69,10 +75,7 @@ impl Committed {
     }
 
     fn metadata(&self) -> Str {
-        if self.metadata.is_empty() {
-            return Str::EMPTY;
-        }
-        Str::from(self.metadata.to_string())
+        self.metadata.as_deref().cloned().unwrap_or_default()
     }
 
     fn value(&self) -> OffsetCommitValue {
@@ -133,12 +136,20 @@ impl Offsets {
         let (group, topic, partition) = (&key.group, &key.topic, key.partition);
         match (value, producer) {
             (Some(value), None) => {
-                let committed = self.committed.entry(group, topic, partition);
-                *committed = Committed::new(&value, self.replayed);
+                self.set(
+                    group,
+                    topic,
+                    partition,
+                    Committed::new(&value, self.replayed),
+                );
             }
             (Some(value), Some(producer)) => {
                 let pending = self.pending.entry(group, topic, partition);
-                pending.insert(producer, Committed::new(&value, self.replayed));
+                let offset = Committed::new(&value, self.replayed);
+                self.pending_bytes += offset.pending_bytes(group);
+                if let Some(replaced) = pending.insert(producer, offset) {
+                    self.pending_bytes -= replaced.pending_bytes(group);
+                }
                 let partition_key = (group.detached(), topic.detached(), partition);
                 self.transactions
                     .entry(producer)
@@ -149,12 +160,21 @@ impl Offsets {
         }
     }
 
+    fn set(&mut self, group: &Str, topic: &Str, partition: i32, offset: Committed) {
+        self.short_metadata_bytes += offset.short_metadata_bytes();
+        let replaced = std::mem::replace(self.committed.entry(group, topic, partition), offset);
+        self.short_metadata_bytes -= replaced.short_metadata_bytes();
+    }
+
     /// Applies a tombstone, which also removes the partition's pending transactional offsets.
     fn forget(&mut self, key: OffsetCommitKey) {
         let key = (key.group, key.topic, key.partition);
-        self.committed.remove(&key.0, &key.1, key.2);
+        if let Some(removed) = self.committed.remove(&key.0, &key.1, key.2) {
+            self.short_metadata_bytes -= removed.short_metadata_bytes();
+        }
         let pending = self.pending.remove(&key.0, &key.1, key.2);
-        for producer in pending.unwrap_or_default().into_keys() {
+        for (producer, offset) in pending.unwrap_or_default() {
+            self.pending_bytes -= offset.pending_bytes(&key.0);
             if let Some(keys) = self.transactions.get_mut(&producer) {
                 keys.remove(&key);
                 if keys.is_empty() {
@@ -169,6 +189,9 @@ impl Offsets {
         for (group, topic, partition) in self.transactions.remove(&producer).unwrap_or_default() {
             let all = self.pending.entry(&group, &topic, partition);
             let pending = all.remove(&producer);
+            self.pending_bytes -= pending
+                .as_ref()
+                .map_or(0, |offset| offset.pending_bytes(&group));
             if all.is_empty() {
                 self.pending.remove(&group, &topic, partition);
             }
@@ -178,7 +201,7 @@ impl Offsets {
             // A commit that was written after the transaction's offset wins, although it took effect first (KAFKA-14505).
             let newer = self.committed.get(&group, &topic, partition);
             if newer.is_none_or(|other| other.sequence < pending.sequence) {
-                *self.committed.entry(&group, &topic, partition) = pending;
+                self.set(&group, &topic, partition, pending);
             }
         }
     }
@@ -200,11 +223,6 @@ impl Offsets {
     #[must_use]
     pub fn has_committed(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.committed.get(group, topic, partition).is_some()
-    }
-
-    /// The length of the metadata of a committed offset.
-    pub(crate) fn metadata_bytes(&self, group: &str, topic: &str, partition: i32) -> Option<usize> {
-        Some(self.committed.get(group, topic, partition)?.metadata.len())
     }
 
     /// Whether an open transaction has a pending offset for the partition.

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use trialog_base::config::Config;
+use trialog_base::config::memory::Budget;
 use trialog_base::time::Instant;
-use trialog_coordinator::{ContextOf, Machine, Record, Waiter};
+use trialog_coordinator::{ContextOf, Growth, Machine, Record, Waiter};
 use trialog_metadata::Image;
 use trialog_wire::ids::{Offset, ProducerId};
 use trialog_wire::{ErrorCode, Str};
@@ -322,10 +323,22 @@ impl Machine for ShareStates {
         ctx.reply(waiter, self.summarize(ctx, &key));
     }
 
-    fn enlarged_by<'a>(&self, _: &Image, (key, operation): &'a Self::Request) -> Option<&'a Str> {
+    const BUDGET: Budget = Budget::ShareState;
+
+    fn growth<'a>(
+        &self,
+        _: &Image,
+        _: &Self::RequestContext,
+        (key, operation): &'a Self::Request,
+    ) -> Option<(&'a Str, Growth)> {
         let creates =
             matches!(operation, Operation::Initialize { .. }) && !self.entries.contains_key(key);
-        creates.then_some(&key.group)
+        creates.then(|| {
+            (
+                &key.group,
+                Growth::new(records::ENTRY_BYTES + 2 * key.group.len()),
+            )
+        })
     }
 
     fn state_bytes(record: &Record) -> usize {

@@ -11,7 +11,7 @@ use super::{Context, Entry, ShareStates, State};
 use crate::ShareKey;
 
 /// The memory of a share partition without ranges, in the latest and the committed state.
-const ENTRY_BYTES: usize = 512;
+pub(super) const ENTRY_BYTES: usize = 512;
 
 /// Only snapshots are charged: an update merges into one, and gets no tombstone. The entries of a
 /// group share its id, but each repeats it in the log, so the key counts too.
