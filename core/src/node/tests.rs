@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod connections;
 mod creation;
+mod deletions;
 mod describing;
 mod durability;
 mod events;
