@@ -1,9 +1,11 @@
 //! Thread counts and socket options: from the properties that the operator set, or else from the machine.
 
+use trialog_core::config::memory::Budget;
 use trialog_core::config::{BrokerKey, Config, broker_key};
 
 use crate::disk::{Backend, DiskOptions};
 use crate::socket::SocketOptions;
+use crate::work::JobThreads;
 
 /// The sizes of a node's runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +13,7 @@ pub struct Tuning {
     /// With 0, the stepping thread serves the sockets.
     pub network_threads: usize,
     /// Threads for checksums and decompression.
-    pub job_threads: usize,
+    pub job_threads: JobThreads,
     /// Whether cores remain beside the stepping thread and the disk's threads.
     pub has_spare_cores: bool,
     /// The disk's threads.
@@ -39,7 +41,10 @@ impl Tuning {
         let io_threads = explicit(broker_key::NUM_IO_THREADS).unwrap_or(cores.clamp(8, 32));
         Tuning {
             network_threads: explicit(broker_key::NUM_NETWORK_THREADS).unwrap_or(network_threads),
-            job_threads: io_threads.min(cores),
+            job_threads: JobThreads {
+                count: io_threads.min(cores),
+                memory_bytes: config.budget(Budget::Decompression),
+            },
             has_spare_cores,
             disk: DiskOptions {
                 backend,
@@ -68,7 +73,7 @@ mod tests {
             assert_eq!(tuning.sockets, SocketOptions::default());
             [
                 tuning.network_threads,
-                tuning.job_threads,
+                tuning.job_threads.count,
                 tuning.disk.io_threads,
                 tuning.disk.write_threads,
             ]

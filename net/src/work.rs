@@ -26,8 +26,26 @@ const HANDOFF_COST: usize = 256 * 1024;
 const INLINE_COST_MAX: usize = 4 << 20;
 /// An inline job that decompresses more than this restarts on a worker.
 const INLINE_UNPACKED_BYTES: u64 = 1024 * 1024;
-/// A worker's job that decompresses more than this restarts on the thread for large jobs.
-const WORKER_UNPACKED_BYTES: u64 = 32 << 20;
+/// The most that a worker's job may decompress, whatever the memory.
+const WORKER_UNPACKED_BYTES_MAX: u64 = 32 << 20;
+
+/// The size of the pools of workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobThreads {
+    /// The most threads for each of the three kinds of jobs.
+    pub count: usize,
+    /// The budget for the bytes that they decompress at a time.
+    pub memory_bytes: u64,
+}
+
+impl JobThreads {
+    /// A worker's job that decompresses more than this restarts on the thread for large jobs. Two
+    /// pools divide the budget, because compaction has a limit of its own.
+    fn unpacked_bytes(self) -> u64 {
+        (self.memory_bytes / (2 * self.count.max(1) as u64))
+            .clamp(INLINE_UNPACKED_BYTES, WORKER_UNPACKED_BYTES_MAX)
+    }
+}
 
 /// A finished job.
 pub type JobCompletion = (Token, JobResult);
@@ -52,25 +70,28 @@ struct Workers {
 #[derive(Clone)]
 struct JobWorker {
     results: UnboundedSender<Vec<JobCompletion>>,
-    /// Takes the jobs that exceed [`WORKER_UNPACKED_BYTES`]. `None` for the worker that runs them.
+    /// Takes the jobs that exceed `unpacked_bytes`. `None` for the worker that runs them.
     large_jobs: Option<Arc<Queue<Chunk>>>,
+    unpacked_bytes: u64,
 }
 
 impl Work {
-    /// Uses up to `threads` threads for each of the three kinds of jobs.
+    /// Starts the pools.
     ///
     /// # Errors
     /// If a thread cannot start.
-    pub fn start(threads: usize, has_spare_cores: bool) -> io::Result<Work> {
+    pub fn start(threads: JobThreads, has_spare_cores: bool) -> io::Result<Work> {
         let (sender, results) = unbounded_channel();
         let unlimited = JobWorker {
             results: sender.clone(),
             large_jobs: None,
+            unpacked_bytes: u64::MAX,
         };
         let large_jobs = Pool::start("trialog-unpack", 1, move || unlimited.clone())?;
         let limited = JobWorker {
             results: sender,
             large_jobs: Some(Arc::clone(&large_jobs.queue)),
+            unpacked_bytes: threads.unpacked_bytes(),
         };
         let new_worker = move || limited.clone();
         Ok(Work(Some(Workers {
@@ -81,9 +102,13 @@ impl Work {
             },
             in_flight: 0,
             pools: [
-                Pool::start("trialog-scan", threads, new_worker.clone())?,
-                Pool::start("trialog-check", threads, new_worker.clone())?,
-                Pool::start("trialog-clean", threads, Priority::Low.apply(new_worker))?,
+                Pool::start("trialog-scan", threads.count, new_worker.clone())?,
+                Pool::start("trialog-check", threads.count, new_worker.clone())?,
+                Pool::start(
+                    "trialog-clean",
+                    threads.count,
+                    Priority::Low.apply(new_worker),
+                )?,
             ],
             results,
             _large_jobs: large_jobs,
@@ -172,7 +197,7 @@ impl JobWorker {
         let Some(large_jobs) = &self.large_jobs else {
             return Some(run((token, job)));
         };
-        match work::run_within(job, WORKER_UNPACKED_BYTES) {
+        match work::run_within(job, self.unpacked_bytes) {
             Ok(result) => Some((token, result)),
             Err(job) => {
                 large_jobs.push([vec![(token, job)]]);
@@ -253,6 +278,13 @@ mod tests {
         work.0.as_mut().unwrap().results.blocking_recv().unwrap()
     }
 
+    fn threads(count: usize) -> JobThreads {
+        JobThreads {
+            count,
+            memory_bytes: 128 << 20,
+        }
+    }
+
     fn scan(cost: usize) -> Job {
         Job::Scan {
             block: vec![0; cost].into(),
@@ -260,8 +292,14 @@ mod tests {
     }
 
     #[test]
+    fn the_workers_divide_the_budget() {
+        let allowances = [1, 8, 1_000].map(|count| threads(count).unpacked_bytes());
+        assert_eq!(allowances, [32 << 20, 8 << 20, 1 << 20]);
+    }
+
+    #[test]
     fn a_decompression_bomb_moves_to_a_worker() {
-        let mut work = Work::start(1, true).unwrap();
+        let mut work = Work::start(threads(1), true).unwrap();
         let bomb = zeros(10_000_000);
         assert!(cost(&bomb) < HANDOFF_COST / 2);
         assert_eq!(submit(&mut work, vec![zeros(100_000), bomb]), [0]);
@@ -273,7 +311,7 @@ mod tests {
 
     #[test]
     fn jobs_beyond_the_budget_go_to_workers_in_chunks() {
-        let mut work = Work::start(2, true).unwrap();
+        let mut work = Work::start(threads(2), true).unwrap();
         assert_eq!(submit(&mut work, vec![scan(HANDOFF_COST / 2); 7]), [0, 1]);
         let mut sizes = [(); 3].map(|()| receive(&mut work).len());
         sizes.sort_unstable();
@@ -282,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_scan_does_not_wait_for_client_batches() {
-        let mut work = Work::start(1, true).unwrap();
+        let mut work = Work::start(threads(1), true).unwrap();
         let mut jobs = vec![zeros(200_000_000); 50];
         jobs.push(scan(2 * HANDOFF_COST));
         assert!(submit(&mut work, jobs).is_empty());
