@@ -1,10 +1,13 @@
 //! The node's use of its memory plan: the turns of waiting requests, and the state of each budget.
 
+use trialog_base::config::limits::PRODUCER_ID_BYTES;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::Cx;
+use trialog_remote::RemoteStorage;
 
 use super::Node;
 use crate::api::delayed::Progress;
+use crate::coordinators::Coordinators;
 
 /// The most waiting requests that resume in one round of a step.
 const TURNS_PER_ROUND: usize = 16;
@@ -18,13 +21,17 @@ impl Node {
             (Budget::Requests, self.conns.request_bytes()),
             (Budget::FetchSessions, self.api.fetch.session_bytes()),
         ];
-        let without_queue = without_queue.map(|(budget, used_bytes)| BudgetUsage {
-            budget,
-            limit_bytes: self.config.budget(budget),
-            used_bytes,
-            waiting: 0,
-            waiting_since: None,
-        });
+        let without_queue =
+            without_queue
+                .into_iter()
+                .chain(self.state_bytes())
+                .map(|(budget, used_bytes)| BudgetUsage {
+                    budget,
+                    limit_bytes: self.config.budget(budget),
+                    used_bytes,
+                    waiting: 0,
+                    waiting_since: None,
+                });
         self.conns.memory.usage().chain(without_queue).collect()
     }
 
@@ -33,6 +40,46 @@ impl Node {
     #[must_use]
     pub fn accepts_large_produce(&self) -> bool {
         self.conns.accepts_large_produce()
+    }
+
+    /// The use of the budgets for the state of clients and for background work.
+    fn state_bytes(&self) -> [(Budget, u64); 10] {
+        let (config, store) = (&self.config, &self.store);
+        let Coordinators {
+            groups,
+            transactions,
+            shares,
+        } = &self.coordinators;
+        let views = store.logs().filter_map(|log| store.view(log));
+        let producer_bytes = views.map(|view| view.producers).sum::<usize>() * PRODUCER_ID_BYTES;
+        let ids = producer_bytes + groups.id_bytes(config) + transactions.id_bytes(config);
+        let writes = groups.uncommitted_bytes()
+            + transactions.uncommitted_bytes()
+            + shares.uncommitted_bytes();
+        let uploads = self
+            .remote
+            .as_deref()
+            .map_or(0, RemoteStorage::upload_count);
+        let upload_bytes = uploads as u64 * config.trialog_remote_part_bytes().unsigned_abs();
+        [
+            (Budget::ClientIds, ids as u64),
+            (Budget::GroupState, groups.state_usage(config).used as u64),
+            (
+                Budget::TransactionState,
+                transactions.state_usage(config).used as u64,
+            ),
+            (Budget::ShareState, shares.state_usage(config).used as u64),
+            (Budget::CoordinatorWrites, writes as u64),
+            (Budget::Compaction, store.compaction_bytes()),
+            // Each of the driver's threads has a fixed allowance, whose use is not measured.
+            (Budget::Decompression, 0),
+            (Budget::RemoteCache, store.remote_cache_bytes()),
+            (Budget::RemoteUploads, upload_bytes),
+            (
+                Budget::ShareBuffers,
+                self.api.share.leaders.buffer_bytes() as u64,
+            ),
+        ]
     }
 
     /// Resumes the requests whose memory has become free. True if there may be more.
