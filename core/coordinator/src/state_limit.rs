@@ -34,9 +34,9 @@ impl<M: Machine> Coordinator<M> {
         } else {
             budget / (RESERVE_DIVISOR + 1) * RESERVE_DIVISOR
         };
-        let state_bytes: usize = self.shards.values().map(Shard::state_bytes).sum();
         Usage {
-            used: state_bytes + self.overflowing_id_bytes(config),
+            used: self.all_state_bytes() - self.borrowed_bytes(config)
+                + self.overflowing_id_bytes(config),
             capacity,
         }
     }
@@ -44,7 +44,7 @@ impl<M: Machine> Coordinator<M> {
     /// The estimated memory that counts towards [`Budget::ClientIds`].
     #[must_use]
     pub fn id_bytes(&self, config: &Config) -> usize {
-        self.all_id_bytes() - self.overflowing_id_bytes(config)
+        self.all_id_bytes() - self.overflowing_id_bytes(config) + self.borrowed_bytes(config)
     }
 
     /// The group id or transactional id of a request that must be rejected.
@@ -79,6 +79,20 @@ impl<M: Machine> Coordinator<M> {
         let is_known_member =
             growth.is_known && added <= KNOWN_GROWTH_BYTES_MAX && spent < 2 * reserve;
         (!fits_reserve && !is_small_partition && !is_known_member).then_some(id)
+    }
+
+    fn all_state_bytes(&self) -> usize {
+        self.shards.values().map(Shard::state_bytes).sum()
+    }
+
+    fn borrowed_bytes(&self, config: &Config) -> usize {
+        if !M::BORROWS_FROM_IDS || config.is_limit_set(Limit::CoordinatorBytes) {
+            return 0;
+        }
+        let budget = config.budget(Budget::ClientIds) as usize;
+        budget
+            .saturating_sub(self.all_id_bytes())
+            .min(self.all_state_bytes())
     }
 
     fn all_id_bytes(&self) -> usize {

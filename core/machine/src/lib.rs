@@ -69,6 +69,8 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
 
     /// The budget of the state.
     const BUDGET: Budget;
+    /// Whether the state first uses what the machine's ids leave of [`Budget::ClientIds`].
+    const BORROWS_FROM_IDS: bool = false;
 
     /// Handles a request. The response may come in this call or a later one.
     fn handle(

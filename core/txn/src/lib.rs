@@ -463,6 +463,7 @@ impl Machine for Transactions {
 
     /// A transaction that has begun may always continue, because its end frees its memory.
     const BUDGET: Budget = Budget::TransactionState;
+    const BORROWS_FROM_IDS: bool = true;
 
     fn growth<'a>(
         &self,
