@@ -1,0 +1,180 @@
+// Package cluster runs three nodes of Trialog or Apache Kafka, and observes them from outside, in
+// the same way for both systems.
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"day/process"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const nodeCount = 3
+
+// Config describes the nodes.
+type Config struct {
+	IsKafka   bool
+	Binary    string
+	ClassPath string
+	// Home receives the data, the properties and the logs.
+	Home        string
+	MemoryBytes int64
+	// ParentCgroup holds the cgroups of the nodes. If it is empty, they get none.
+	ParentCgroup string
+	// Properties are lines of the form NAME=VALUE.
+	Properties []string
+}
+
+// Cluster owns the processes, their cgroups and the relays in front of them.
+type Cluster struct {
+	config   Config
+	nodes    []*node
+	client   *kgo.Client
+	isrs     isrHistory
+	recorder recorder
+}
+
+// New starts nothing yet.
+func New(config Config) *Cluster {
+	return &Cluster{config: config, isrs: isrHistory{partitions: map[partitionKey]replicaSets{}}}
+}
+
+// Start returns once all nodes serve clients. Call Close even if it fails.
+func (c *Cluster) Start() (err error) {
+	var voters []string
+	for id := int32(1); id <= nodeCount; id++ {
+		node, err := newNode(id, &c.config, &c.recorder)
+		if err != nil {
+			return err
+		}
+		c.nodes = append(c.nodes, node)
+		voters = append(voters, fmt.Sprintf("%d@%s", id, node.relays[controllerListener]))
+	}
+	failures := make([]error, nodeCount)
+	var formats sync.WaitGroup
+	for index, node := range c.nodes {
+		formats.Go(func() { failures[index] = node.format(strings.Join(voters, ",")) })
+	}
+	formats.Wait()
+	if err := errors.Join(failures...); err != nil {
+		return err
+	}
+	for _, node := range c.nodes {
+		if err := node.start(); err != nil {
+			return err
+		}
+	}
+	if c.client, err = kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...)); err != nil {
+		return err
+	}
+	go func() {
+		for range time.Tick(500 * time.Millisecond) {
+			c.recorder.addUsage(c.Usage())
+		}
+	}()
+	return c.AwaitHealth()
+}
+
+// Close kills the nodes and removes their cgroups.
+func (c *Cluster) Close() {
+	for _, node := range c.nodes {
+		node.close()
+	}
+}
+
+// Bootstrap returns the advertised addresses, which are those of relays.
+func (c *Cluster) Bootstrap() (addresses []string) {
+	for _, node := range c.nodes {
+		addresses = append(addresses, node.relays[clientListener])
+	}
+	return addresses
+}
+
+// DirectAddresses returns where the nodes listen for clients.
+func (c *Cluster) DirectAddresses() (addresses []string) {
+	for _, node := range c.nodes {
+		addresses = append(addresses, node.listeners[clientListener])
+	}
+	return addresses
+}
+
+// AwaitHealth waits until each node reports all brokers, and a complete ISR for every partition.
+func (c *Cluster) AwaitHealth() error {
+	for _, node := range c.nodes {
+		if err := process.Retry(func() error { return c.checkHealth(node) }); err != nil {
+			return fmt.Errorf("node %d is not healthy: %w", node.id, err)
+		}
+	}
+	for _, node := range c.nodes {
+		node.outages.end()
+	}
+	return nil
+}
+
+// RollingRestart restarts each node with SIGTERM, and then elects the preferred leaders.
+func (c *Cluster) RollingRestart() error {
+	for _, node := range c.nodes {
+		if err := errors.Join(node.stop(), node.start()); err != nil {
+			return err
+		}
+		if err := c.AwaitHealth(); err != nil {
+			return err
+		}
+	}
+	admin := kadm.NewClient(c.client)
+	return process.Retry(func() error {
+		_, err := admin.ElectLeaders(context.Background(), kadm.ElectPreferredReplica, nil)
+		return err
+	})
+}
+
+// TakeObservations returns what has happened since the previous call.
+func (c *Cluster) TakeObservations() (Observations, error) {
+	c.recorder.addUsage(c.Usage())
+	observations := c.recorder.take()
+	onChange := func(at time.Time, removed []int32) {
+		observations.ISRChanges++
+		for _, id := range removed {
+			if !c.nodes[id-1].outages.includes(at) {
+				observations.DroppedReplicas++
+			}
+		}
+	}
+	// Any one node may lag behind the others.
+	for _, node := range c.nodes {
+		directory := filepath.Join(node.path("data"), "__cluster_metadata-0")
+		if err := c.isrs.read(directory, onChange); err != nil {
+			return observations, err
+		}
+	}
+	return observations, nil
+}
+
+func (c *Cluster) checkHealth(node *node) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.client.Broker(int(node.id)))
+	if err != nil {
+		return err
+	}
+	if len(metadata.Brokers) < nodeCount {
+		return fmt.Errorf("it reports %d brokers", len(metadata.Brokers))
+	}
+	for _, topic := range metadata.Topics {
+		for _, partition := range topic.Partitions {
+			if len(partition.ISR) < len(partition.Replicas) {
+				return fmt.Errorf("%s-%d is under-replicated", *topic.Topic, partition.Partition)
+			}
+		}
+	}
+	return nil
+}

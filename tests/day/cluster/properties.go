@@ -1,0 +1,46 @@
+// The properties of a node, which are the same for both systems.
+
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+var commonProperties = []string{
+	"process.roles=broker,controller",
+	"listener.security.protocol.map=CLIENTS:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT",
+	"controller.listener.names=CONTROLLER",
+	"inter.broker.listener.name=BROKERS",
+	"min.insync.replicas=2",
+	"auto.create.topics.enable=false",
+	// The day lasts minutes, so background work must begin within seconds.
+	"group.initial.rebalance.delay.ms=0",
+	"log.cleaner.backoff.ms=1000",
+	"log.initial.task.delay.ms=1000",
+	"log.retention.check.interval.ms=2000",
+	"log.segment.delete.delay.ms=1000",
+}
+
+func (n *node) properties(voters string) string {
+	specific := []string{
+		fmt.Sprint("node.id=", n.id),
+		"log.dirs=" + n.path("data"),
+		"controller.quorum.voters=" + voters,
+		"listeners=" + endpoints(n.listeners, clientListener, brokerListener, controllerListener),
+		"advertised.listeners=" + endpoints(n.relays, clientListener, brokerListener),
+	}
+	if n.cgroup == "" && !n.config.IsKafka {
+		specific = append(specific, fmt.Sprint("trialog.memory.bytes=", n.config.MemoryBytes))
+	}
+	return strings.Join(slices.Concat(commonProperties, specific, n.config.Properties), "\n") + "\n"
+}
+
+func endpoints(addresses map[string]string, names ...string) string {
+	var items []string
+	for _, name := range names {
+		items = append(items, name+"://"+addresses[name])
+	}
+	return strings.Join(items, ",")
+}
