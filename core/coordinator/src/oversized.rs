@@ -102,10 +102,11 @@ impl<M: Machine> Coordinator<M> {
         let (partitions, sizes): (Vec<i32>, Vec<usize>) = sizes.unzip();
         if partitions.last() == Some(&index.0) {
             let state_mib = (self.loaded_bytes() + sizes.iter().sum::<usize>()).div_ceil(1 << 20);
+            // A quarter more, because the estimate is rough and the other partitions still grow.
+            let needed_mib = (state_mib + state_mib / 4) * 8 / MEMORY_EIGHTHS;
             let message = format!(
-                "cannot load the partitions {partitions:?} of {}, so their coordinator is unavailable. The state on this broker takes about {state_mib} MiB, for which the node needs at least {} MiB of memory, but trialog.memory.bytes is {} MiB. Restart it with more memory, and then delete the state that you do not need",
+                "cannot load the partitions {partitions:?} of {}, so their coordinator is unavailable. The state on this broker takes about {state_mib} MiB, for which the node needs {needed_mib} MiB of memory, but trialog.memory.bytes is {} MiB. Restart it with more memory, and then delete the state that you do not need",
                 self.topic,
-                (state_mib * 8).div_ceil(MEMORY_EIGHTHS),
                 config.memory_bytes() >> 20
             );
             log_error(cx, message);

@@ -60,7 +60,7 @@ impl<M: Machine> Coordinator<M> {
             self.reserve_start = None;
             return None;
         }
-        // Each load renews the reserve, which must not take the state beyond what can be loaded.
+        // Each load renews the reserve, so its start needs a bound.
         let start_max = oversized::loaded_bytes_max(logs.config).max(capacity);
         let start = self.reserve_start.unwrap_or(start_max).min(used);
         self.reserve_start = Some(start);

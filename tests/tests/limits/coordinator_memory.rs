@@ -145,7 +145,7 @@ fn state_that_cannot_fit_names_the_memory_with_which_it_loads() {
     let mut needed_mib = None;
     until("the log names the memory", || {
         let log = std::fs::read_to_string(node.broker.log_path()).unwrap();
-        let text = log.split("the node needs at least ").nth(1);
+        let text = log.split("the node needs ").nth(1);
         needed_mib = text.and_then(|text| text.split_once(" MiB")?.0.parse().ok());
         needed_mib.is_some()
     });
