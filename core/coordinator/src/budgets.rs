@@ -15,8 +15,8 @@ use trialog_wire::ids::PartitionIndex;
 
 use super::{Committed, Coordinator, Machine, Shard, Waiter};
 
-/// The coordinators that divide [`Budget::CoordinatorWrites`] equally.
-const COORDINATORS: u64 = 3;
+/// The largest part of [`Budget::CoordinatorWrites`] for one coordinator.
+const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// The size of ready responses above which no further request should start.
 const READY_BYTES_MAX: usize = 8 << 20;
 /// The reserves of all partitions together are a budget divided by this.
@@ -67,7 +67,14 @@ impl<M: Machine> Coordinator<M> {
 
     /// Whether a partition must wait for commits before it writes more.
     pub(super) fn is_congested(&self, config: &Config, index: PartitionIndex) -> bool {
-        let budget = (config.budget(Budget::CoordinatorWrites) / COORDINATORS) as usize;
+        // Groups get the most, because a commit writes a record for each partition.
+        let eighths = if M::BUDGET == Budget::GroupState {
+            6
+        } else {
+            1
+        };
+        let part = config.budget(Budget::CoordinatorWrites) / 8 * eighths;
+        let budget = part.min(UNCOMMITTED_BYTES_MAX) as usize;
         self.shards.get(&index).is_some_and(|shard| {
             shard.uncommitted_bytes() > budget / RESERVE_DIVISOR / self.shards.len()
                 && self.uncommitted_bytes() >= budget
