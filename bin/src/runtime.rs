@@ -1,9 +1,11 @@
 //! Chooses a node's I/O driver and starts its threads.
 
+pub mod memory;
+
 use std::io;
 
 use tokio::runtime::{Builder, Handle};
-use trialog_core::config::{Config, cache};
+use trialog_core::config::Config;
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
@@ -35,20 +37,6 @@ impl IoDriver {
             IoDriver::Tokio => "--io=tokio",
         }
     }
-}
-
-/// Limits the default cache to an eighth of the memory. The result is a property, so that a recording includes it.
-pub fn fit_cache(config: Config) -> Result<Config, Failure> {
-    let affordable = machine::memory_bytes().unwrap_or(u64::MAX) / 8;
-    if affordable >= cache::DEFAULT_BYTES || config.set().contains_key(cache::NAME) {
-        return Ok(config);
-    }
-    let mut properties = config.set().clone();
-    properties.insert(
-        cache::NAME.to_owned(),
-        affordable.max(cache::MIN_BYTES).to_string(),
-    );
-    Config::parse(&properties).map_err(Failure::config)
 }
 
 /// Sizes the runtime, and logs the result in one line.

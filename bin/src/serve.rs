@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
+use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use trialog_net::admission::ConnectionLimits;
 use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
+use trialog_net::frame_memory::FrameLimits;
 use trialog_net::listen;
 use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
@@ -29,9 +31,6 @@ use crate::logging::LogFormat;
 use crate::recover::lost_metadata;
 use crate::runtime::{self, IoDriver};
 use crate::{format, listeners, security, signals};
-
-/// The minimum memory budget for incomplete frames. It is larger if the largest allowed frame needs more.
-const FRAME_MEMORY_MIN: u64 = 256 << 20;
 
 /// The end of the recording, if there is one.
 static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
@@ -58,6 +57,9 @@ pub struct Options {
         env = "TRIALOG_IO"
     )]
     io: IoDriver,
+    /// The number of nodes that divide the machine's memory among them.
+    #[arg(long, hide = true, default_value = "1")]
+    memory_shared_by: NonZeroU64,
     #[command(flatten)]
     recording: Recording,
 }
@@ -147,7 +149,7 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
 }
 
 async fn node(serve: Serve) -> Result<(), Failure> {
-    let config = runtime::fit_cache(serve.config)?;
+    let config = runtime::memory::plan(serve.config, serve.options.memory_shared_by);
     let tls = Tls::load(&config, machine::cores()).map_err(Failure::config)?;
     let sasl = security::start(&config)?;
     let objects = Objects::start(&config, machine::cores()).map_err(Failure::config)?;
@@ -200,8 +202,6 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     };
     let seed: [u8; 32] = rand::random();
     let witness = record(&serve.options.recording, &config, seed, &boot)?;
-    // Two of the largest at a time at least, so that one that stalls does not stand in the way of all.
-    let frame_memory_bytes = FRAME_MEMORY_MIN.max(2 * u64::from(config.socket_request_max_bytes()));
     let (ready, is_ready) = oneshot::channel();
     let mut world = World {
         listeners,
@@ -212,7 +212,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             reserve: descriptors.reserve,
             listeners: ListenerRole::all(&config),
         },
-        frame_memory_bytes,
+        frame_limits: FrameLimits::of(&config),
         sockets: tuning.sockets,
         threads: runtime::start_threads(&tuning, sasl, tls, objects)?,
         hooks: Hooks {
@@ -306,7 +306,7 @@ fn record(
     let origin = Origin {
         version: env!("CARGO_PKG_VERSION").into(),
         payloads: recording.record_payloads,
-        properties: config.set().clone(),
+        properties: config.to_recorded(),
         seed,
         boot: boot.clone(),
     };

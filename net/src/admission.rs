@@ -8,6 +8,8 @@ use std::collections::{BTreeSet, HashMap};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::ids::{ConnId, ListenerId};
 
+use crate::frame_memory::Traffic;
+
 /// A listener accepts at most this many connections that the driver has not counted yet, so a flood cannot take the descriptors of files.
 pub(crate) const ACCEPTED_MAX: usize = 16;
 /// The number of reserves.
@@ -75,6 +77,15 @@ impl Admission {
             true if self.fits(Class::InterBroker) => Decision::Probation { evict: None },
             true if oldest.is_some() => Decision::Probation { evict: oldest },
             _ => Decision::Reject,
+        }
+    }
+
+    /// What the connections of a listener send.
+    pub(crate) fn traffic(&self, listener: ListenerId) -> Traffic {
+        match self.limits.listeners.get(usize::from(listener.0)) {
+            Some(ListenerRole::Controller) => Traffic::Controller,
+            Some(ListenerRole::InterBroker | ListenerRole::Shared) => Traffic::ClientsAndFollowers,
+            Some(ListenerRole::Client) | None => Traffic::Clients,
         }
     }
 

@@ -3,11 +3,17 @@
 //! A step of the node has to end in bounded time. glibc's allocator puts the merging of freed blocks off until a large one is freed, and with
 //! 100,000 partitions that one step takes tens of milliseconds; mimalloc's work a call is bounded. But mimalloc keeps what was freed for a
 //! while, and copies a block that grows: for the frames of strangers both would count twice. The system maps a large block by itself, grows
-//! it without a copy and takes it back at once. But glibc may serve blocks below 32 MiB from its heap, unless `MALLOC_MMAP_THRESHOLD_` is set.
+//! it without a copy and takes it back at once.
+//!
+//! But glibc serves blocks of up to 32 MiB from its heap once it has freed one, and keeps their
+//! pages. A fixed threshold would prevent that, at the price of a page fault for every 4 KiB that a
+//! follower receives in a large response. So [`start_trimming`] returns those pages later instead.
 
 mod thread_cache;
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::time::Duration;
+use std::{io, thread};
 
 use self::thread_cache::CachedMiMalloc;
 pub use self::thread_cache::ThreadCache;
@@ -15,6 +21,8 @@ pub use self::thread_cache::ThreadCache;
 /// From this size on, in bytes, a block is the system's. Requests and read blocks of about 1 MiB are common, and must not fault in
 /// fresh pages each time.
 const LARGE: usize = 2 << 20;
+/// A block that is reused all the time faults its pages in at most once in this time.
+const TRIM_INTERVAL: Duration = Duration::from_secs(2);
 
 /// See the file's header. A binary makes it its own with `#[global_allocator]`.
 pub struct Allocator;
@@ -23,6 +31,21 @@ pub struct Allocator;
 /// A failure only loses this optimization.
 pub fn disable_huge_pages() {
     crate::platform::current().disable_huge_pages();
+}
+
+/// Starts a thread that returns the pages of freed large blocks to the system.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn start_trimming() -> io::Result<()> {
+    let trim = || loop {
+        thread::sleep(TRIM_INTERVAL);
+        crate::platform::current().trim_heap();
+    };
+    thread::Builder::new()
+        .name("trialog-trim".into())
+        .spawn(trim)
+        .map(drop)
 }
 
 fn is_large(layout: Layout) -> bool {

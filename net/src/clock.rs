@@ -23,11 +23,17 @@ impl Clock {
     /// Reads both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
-        let mono = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         Now {
-            mono: time::Instant(mono),
+            mono: self.instant(Instant::now()),
             wall: wall(),
         }
+    }
+
+    /// The core's time at a moment of the runtime's timers.
+    #[must_use]
+    pub fn instant(&self, moment: Instant) -> time::Instant {
+        let elapsed = moment.saturating_duration_since(self.origin);
+        time::Instant(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// The moment of the runtime's timers that `at` stands for.

@@ -140,6 +140,8 @@ impl<'a> Plan<'a> {
             false => ("broker", format!("PLAINTEXT://{address}")),
         };
         let mut arguments = args.options.of_node(id);
+        // The running nodes keep their shares when a broker is added.
+        arguments.push(format!("--memory-shared-by={}", self.controllers.max(id)).into());
         if let Some(Endpoint { host, .. }) = &args.options.metrics {
             let index = match is_controller {
                 true => usize::from(id - 1),

@@ -1,5 +1,7 @@
 //! The messages between the driver and the socket tasks.
 
+use std::sync::Arc;
+
 use tokio::sync::OwnedSemaphorePermit;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Token};
@@ -7,6 +9,7 @@ use trialog_core::work::Received;
 
 use super::Socket;
 use crate::events::ConnectionWarning;
+use crate::frame_memory::Reservation;
 
 /// The core's decisions about a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +61,8 @@ pub enum Message {
         conn: ConnId,
         /// At least one, in order.
         frames: Vec<Received>,
+        /// The memory of the first one, if it is large. The others are small.
+        reservation: Option<Arc<Reservation>>,
         /// The connection may read further ahead when the driver drops this.
         permit: OwnedSemaphorePermit,
     },

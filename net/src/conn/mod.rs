@@ -1,6 +1,7 @@
 //! One connection: a task that owns the socket, splits its input into frames and sends the core's output. It also
 //! [prepares](trialog_core::work::Received::prepare) Produce requests, while their bytes are in its core's cache.
 
+mod buffer;
 mod halves;
 mod message;
 #[cfg(madsim)]
@@ -11,6 +12,7 @@ mod tests;
 mod writer;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -26,7 +28,7 @@ pub(crate) use self::halves::Source;
 pub(crate) use self::halves::reset;
 pub use self::message::{Control, Message};
 use crate::events::UNKNOWN_PEER;
-use crate::frame_memory::FrameMemory;
+use crate::frame_memory::{FrameMemory, Traffic};
 use crate::tls;
 
 /// How long the peer may take to close its side. Closing first could reset the connection and discard responses in transit.
@@ -41,12 +43,11 @@ pub struct Socket {
 /// Links a connection's task to the driver.
 pub(crate) struct Task {
     pub(crate) conn: ConnId,
-    /// The peer opened the connection, so its frames are requests.
-    pub(crate) is_accepted: bool,
+    pub(crate) traffic: Traffic,
     pub(crate) control: watch::Receiver<Control>,
     pub(crate) out: UnboundedReceiver<Parts>,
     pub(crate) inbox: Sender<Message>,
-    pub(crate) memory: FrameMemory,
+    pub(crate) memory: Arc<FrameMemory>,
 }
 
 /// Runs a plaintext connection to its end.
@@ -66,7 +67,7 @@ impl Task {
     ) {
         let Task {
             conn,
-            is_accepted,
+            traffic,
             control,
             out,
             inbox,
@@ -75,7 +76,7 @@ impl Task {
         let reason = tokio::select! {
             biased;
             reason = writer::run(*conn, &mut writing, control.clone(), out, inbox) => reason,
-            reason = reader::run(*conn, *is_accepted, peer, &mut reading, control.clone(), inbox, memory) => reason,
+            reason = reader::run(*conn, *traffic, peer, &mut reading, control.clone(), inbox, memory) => reason,
         };
         if reason == CloseReason::CoreClosed {
             linger(&mut reading, &mut writing).await;

@@ -7,63 +7,72 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::sleep_until;
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseReason;
-use trialog_core::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
+use trialog_core::wire::frame::FrameError;
 use trialog_core::work::Received;
 
+use super::buffer::FrameBuffer;
 use super::halves::Source;
 use super::message::{Control, Message};
 use crate::events::ConnectionWarning;
-use crate::frame_memory::{FREE, FrameMemory, Reservation};
+use crate::frame_memory::{Account, Change, FREE, FrameMemory, Traffic};
 
 /// Bytes of complete frames that may wait for the driver. This bounds what a network thread reads before a pause reaches it.
 const READ_AHEAD_BYTES: usize = 2 << 20;
-/// A longer frame gets a buffer of its own, because the log may keep it in memory. The log copies shorter batches.
-const SHARED_FRAME_MAX: usize = 2048;
 
 /// Reads frames until the peer closes, fails or exceeds the frame limit. Never returns once the core closes the connection: the sending half
 /// ends it then.
 pub(super) async fn run(
     conn: ConnId,
-    is_accepted: bool,
+    traffic: Traffic,
     peer: &str,
     socket: &mut impl Source,
     mut control: watch::Receiver<Control>,
     inbox: &Sender<Message>,
-    memory: &FrameMemory,
+    memory: &Arc<FrameMemory>,
 ) -> CloseReason {
-    let mut buffer = FrameBuffer {
-        decoder: FrameDecoder::new(0),
-        previous_len: 0,
-        backlogged: false,
-    };
-    let mut reservation: Option<Reservation> = None;
+    let mut buffer = FrameBuffer::new();
+    let mut account = Account::new(Arc::clone(memory), traffic);
     let read_ahead = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
     #[cfg(madsim)]
     let mut unfinished = crate::frame_memory::observed::Unfinished::default();
     let (reason, kind, cause) = loop {
+        // If so, `control` shows a pause that the earlier frames have caused.
+        let is_driver_current = read_ahead.available_permits() == READ_AHEAD_BYTES;
         let Control {
             limit,
             paused,
             closing,
         } = *control.borrow_and_update();
         if closing {
+            drop((buffer, account));
+            #[cfg(madsim)]
+            drop(unfinished);
             return pending().await;
         }
         buffer.decoder.set_limit(limit);
         let len = buffer.decoder.frame_len().unwrap_or(0);
-        if len > FREE && reservation.is_none() && !paused && buffer.expects(len) {
-            reservation = memory.reserve_if_plentiful(len);
+        let received = buffer.received().len();
+        if len > FREE && !paused && buffer.expects(len) {
+            account.reserve_ahead(len);
         }
-        let mut space = buffer.space(reservation.is_some());
-        let starved = !space.has_remaining_mut();
-        let may_read = !starved && (!paused || reservation.is_some());
+        let has_memory = account.reserved_bytes() > 0;
+        let is_stopped = paused && !has_memory;
+        let needs_memory = len > FREE && received >= account.reserved_bytes().max(FREE);
+        // A frame that began just before a pause would hold scarce memory throughout it.
+        let awaits_driver = needs_memory && !has_memory && !is_driver_current;
+        if is_stopped {
+            account.release();
+        } else if needs_memory && !awaits_driver {
+            account.request(len, buffer.received());
+        }
+        let mut space = buffer.space(account.reserved_bytes());
+        let may_read = space.has_remaining_mut() && !is_stopped;
         let read = tokio::select! {
             biased;
             read = read_or_wait(socket, &mut space, may_read) => read,
@@ -71,33 +80,36 @@ pub(super) async fn run(
                 Ok(()) => continue,
                 Err(_) => return pending().await,
             },
-            granted = memory.reserve(len), if starved && !paused => {
-                reservation = Some(granted);
-                continue;
-            }
-            () = overdue(reservation.as_mut(), memory) => {
-                let received = buffer.decoder.buffered().saturating_sub(LENGTH_BYTES);
-                let cause = format!("it stalled after {received} of {len} bytes of a message while other connections waited for memory. Check that peer and its network.");
+            _ = read_ahead.acquire_many(READ_AHEAD_BYTES as u32), if awaits_driver => continue,
+            change = account.changed(received, paused) => {
+                let cause = match change {
+                    Change::Granted => continue,
+                    Change::Reduced => {
+                        buffer.shrink();
+                        continue;
+                    }
+                    Change::Overdue => format!("it sent only {received} of {len} bytes of a request within trialog.slow.client.timeout.ms, while other connections waited for memory. Check that peer and its network."),
+                    Change::Undelivered => "its next request could not start within trialog.slow.client.timeout.ms, while other connections waited for memory. Check that the peer reads its responses, and its quota.".to_owned(),
+                };
                 break (CloseReason::Failed, ConnectionWarning::SlowFrame, cause);
             }
         };
         buffer.backlogged = space.get_ref().len() == space.get_ref().capacity();
-        match (read, &mut reservation) {
-            (Ok(0), _) => return CloseReason::PeerClosed,
-            (Ok(bytes), Some(reservation)) => reservation.received(bytes),
-            (Ok(_), None) => {}
-            (Err(error), _) => match crate::tls::warning_for(&error) {
+        match read {
+            Ok(0) => return CloseReason::PeerClosed,
+            Ok(_) => {}
+            Err(error) => match crate::tls::warning_for(&error) {
                 Some(kind) => break (CloseReason::Failed, kind, format!("{error}.")),
                 None => return CloseReason::Failed,
             },
         }
         // A login lifts the limit, and its client may respond before the change above is seen.
         buffer.decoder.set_limit(control.borrow().limit);
-        let (frames, error) = buffer.take_frames(is_accepted);
+        let (frames, error) = buffer.take_frames(traffic.is_inbound());
         #[cfg(madsim)]
         {
             super::planted::split_length(&mut buffer.decoder, limit);
-            unfinished.is(buffer.decoder.buffered().saturating_sub(LENGTH_BYTES));
+            unfinished.is(buffer.received().len());
         }
         if !frames.is_empty() {
             let bytes = frames
@@ -113,6 +125,7 @@ pub(super) async fn run(
                 .send(Message::Frames {
                     conn,
                     frames,
+                    reservation: account.complete(),
                     permit,
                 })
                 .await
@@ -120,7 +133,6 @@ pub(super) async fn run(
             {
                 return CloseReason::Failed;
             }
-            reservation = None;
         }
         if let Some(error) = error {
             let cause = explain(&error);
@@ -132,7 +144,7 @@ pub(super) async fn run(
         }
     };
     // Other connections may be waiting for this memory, so release it before waiting for the inbox.
-    drop((buffer, reservation));
+    drop((buffer, account));
     #[cfg(madsim)]
     drop(unfinished);
     let line = format!("Closed connection {conn} with {peer}: {cause}");
@@ -151,70 +163,6 @@ fn explain(error: &FrameError) -> String {
     }
 }
 
-/// Sizes the decoder's buffer, so that a stream of large frames takes one read per frame and no copy, and small frames share a read.
-struct FrameBuffer {
-    decoder: FrameDecoder,
-    /// The length of the last complete frame.
-    previous_len: usize,
-    /// The last read filled the buffer.
-    backlogged: bool,
-}
-
-impl FrameBuffer {
-    /// A length field alone justifies no allocation, but a similar frame before it does.
-    fn expects(&self, len: usize) -> bool {
-        len <= FREE.max(2 * self.previous_len).min(READ_AHEAD_BYTES)
-    }
-
-    /// Where the next read goes. It is empty if the frame needs a reservation first.
-    fn space(&mut self, reserved: bool) -> bytes::buf::Limit<&mut BytesMut> {
-        let len = self.decoder.frame_len().unwrap_or(0);
-        // Include the next frame's length, to size that frame's buffer.
-        let with_next_length = len + 2 * LENGTH_BYTES;
-        let allowed = if reserved {
-            with_next_length
-        } else {
-            LENGTH_BYTES + FREE
-        };
-        let limit = allowed.saturating_sub(self.decoder.buffered());
-        let capacity = if len > SHARED_FRAME_MAX && self.expects(len) {
-            with_next_length.min(allowed)
-        } else if self.backlogged && len.max(self.previous_len) <= SHARED_FRAME_MAX {
-            FREE
-        } else {
-            return self.decoder.space(limit).limit(limit);
-        };
-        let buffer = self.decoder.space(0);
-        if buffer.capacity() < capacity {
-            // `reserve` could double the allocation.
-            let received = std::mem::replace(buffer, BytesMut::with_capacity(capacity));
-            buffer.extend_from_slice(&received);
-        }
-        buffer.limit(limit)
-    }
-
-    fn take_frames(&mut self, are_requests: bool) -> (Vec<Received>, Option<FrameError>) {
-        let mut frames = Vec::new();
-        loop {
-            match self.decoder.next_frame() {
-                Ok(Some(frame)) => {
-                    self.previous_len = frame.len();
-                    if frame.len() > FREE {
-                        // The start of the next frame must not keep this one's buffer alive.
-                        let rest = self.decoder.space(0);
-                        *rest = BytesMut::from(&rest[..]);
-                    }
-                    frames.push(match are_requests {
-                        true => Received::prepare(frame),
-                        false => Received::Frame(frame),
-                    });
-                }
-                end => return (frames, end.err()),
-            }
-        }
-    }
-}
-
 /// Reads once, or else waits for a reset. A reset discards the unread data, whereas an orderly close does not.
 async fn read_or_wait(
     socket: &mut impl Source,
@@ -226,19 +174,5 @@ async fn read_or_wait(
     } else {
         socket.reset().await;
         Err(io::ErrorKind::ConnectionReset.into())
-    }
-}
-
-/// Returns when the frame arrives too slowly while other connections wait for memory.
-async fn overdue(reservation: Option<&mut Reservation>, memory: &FrameMemory) {
-    let Some(reservation) = reservation else {
-        return pending().await;
-    };
-    loop {
-        sleep_until(reservation.overdue_at()).await;
-        if memory.is_short() {
-            return;
-        }
-        reservation.renew();
     }
 }

@@ -1,7 +1,8 @@
 //! Pausing and frame memory on a real socket.
 
 use super::*;
-use crate::frame_memory::FREE;
+use crate::clock::Clock;
+use crate::frame_memory::{Account, FREE, FrameLimits};
 use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, Receiver, UnboundedSender};
@@ -14,7 +15,7 @@ struct Served {
     peer: TcpStream,
     control: watch::Sender<Control>,
     inbox: Receiver<Message>,
-    memory: FrameMemory,
+    memory: Arc<FrameMemory>,
     out: UnboundedSender<Parts>,
 }
 
@@ -31,12 +32,16 @@ async fn paused_in_a_frame() -> Served {
     });
     let (out, sending) = mpsc::unbounded_channel();
     let (sender, inbox) = mpsc::channel(8);
-    let memory = FrameMemory::new(FRAME as u64);
+    let memory = Arc::new(FrameMemory::new(FrameLimits {
+        client_bytes: 1,
+        peer_bytes: 1,
+        timeout: Duration::from_millis(100),
+    }));
     let serving = serve(
         stream,
         Task {
             conn: ConnId(1),
-            is_accepted: true,
+            traffic: Traffic::Clients,
             control: controlled,
             out: sending,
             inbox: sender,
@@ -47,10 +52,9 @@ async fn paused_in_a_frame() -> Served {
     peer.write_u32(u32::try_from(FRAME).unwrap()).await.unwrap();
     peer.write_all(&[0; 2 * FREE]).await.unwrap();
     // Wait until it has its reservation.
-    while timeout(Duration::from_millis(5), memory.reserve(FRAME))
-        .await
-        .is_ok()
-    {}
+    while memory.usage(&Clock::start())[0].used_bytes == 0 {
+        tokio::task::yield_now().await;
+    }
     control.send_modify(|control| control.paused = true);
     Served {
         peer,
@@ -61,10 +65,34 @@ async fn paused_in_a_frame() -> Served {
     }
 }
 
+/// Waits until another connection gets the memory.
+async fn reserve(memory: &Arc<FrameMemory>) {
+    let mut account = Account::new(Arc::clone(memory), Traffic::Clients);
+    account.request(FRAME, &[]);
+    account.changed(0, false).await;
+}
+
+#[tokio::test]
+async fn a_paused_peer_does_not_keep_a_complete_frame_for_ever() {
+    let mut served = paused_in_a_frame().await;
+    served
+        .peer
+        .write_all(&vec![0; FRAME - 2 * FREE])
+        .await
+        .unwrap();
+    let _queued = served.inbox.recv().await;
+    tokio::select! {
+        () = reserve(&served.memory) => panic!("the frame no longer counts"),
+        message = timeout(SOON, served.inbox.recv()) => {
+            assert!(matches!(message, Ok(Some(Message::Warning { .. }))), "{message:?}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_paused_peer_does_not_keep_its_reservation_from_others() {
     let mut served = paused_in_a_frame().await;
-    let reservation = timeout(SOON, served.memory.reserve(FRAME)).await;
+    let reservation = timeout(SOON, reserve(&served.memory)).await;
     assert!(reservation.is_ok(), "nothing comes of its frame");
     let message = served.inbox.recv().await;
     assert!(
@@ -85,11 +113,17 @@ async fn a_frame_that_has_its_reservation_is_read_while_paused_and_nothing_behin
     served.peer.write_all(&rest).await.unwrap();
     served.peer.write_all(&[0, 0, 0, 1, 7]).await.unwrap();
     let message = timeout(SOON, served.inbox.recv()).await;
-    let Ok(Some(Message::Frames { frames, .. })) = message else {
+    let Ok(Some(Message::Frames {
+        frames,
+        reservation,
+        ..
+    })) = message
+    else {
         panic!("{message:?}");
     };
     assert_eq!((frames.len(), frames[0].frame().len()), (1, FRAME));
-    let reservation = timeout(SOON, served.memory.reserve(FRAME)).await;
+    drop(reservation);
+    let reservation = timeout(SOON, reserve(&served.memory)).await;
     assert!(reservation.is_ok(), "it is not given back");
     let next = timeout(Duration::from_millis(50), served.inbox.recv()).await;
     assert!(next.is_err(), "it is paused: {next:?}");

@@ -1,6 +1,7 @@
 //! The driver's side of the open connections: their channels, and the frames that the core has not taken yet.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
@@ -10,7 +11,14 @@ use trialog_core::io::{FRAME_LIMIT_UNTRUSTED, Parts};
 use trialog_core::work::Received;
 
 use crate::conn::Control;
+use crate::frame_memory::Reservation;
 use crate::id_map::IdMap;
+
+/// A complete frame that the core has not taken.
+pub(super) struct Queued {
+    pub(super) frame: Received,
+    pub(super) reservation: Option<Arc<Reservation>>,
+}
 
 /// Calls that name a closed connection do nothing.
 #[derive(Default)]
@@ -23,7 +31,7 @@ struct Connection {
     /// `None` once the core has closed the connection. The task ends when it has sent the rest.
     out: Option<UnboundedSender<Parts>>,
     control: watch::Sender<Control>,
-    frames: VecDeque<Received>,
+    frames: VecDeque<Queued>,
     /// The remote address, for the log.
     peer: String,
     /// The task that owns the socket, once it runs.
@@ -82,19 +90,28 @@ impl Connections {
         }
     }
 
-    pub(super) fn queue_frames(&mut self, conn: ConnId, frames: Vec<Received>) {
+    /// `reservation` is that of the first frame.
+    pub(super) fn queue_frames(
+        &mut self,
+        conn: ConnId,
+        frames: Vec<Received>,
+        mut reservation: Option<Arc<Reservation>>,
+    ) {
         if let Some(open) = self.open.get_mut(&conn).filter(|open| open.out.is_some()) {
-            open.frames.extend(frames);
+            open.frames.extend(frames.into_iter().map(|frame| Queued {
+                frame,
+                reservation: reservation.take(),
+            }));
         }
     }
 
     /// The next queued frame, unless the connection is paused.
-    pub(super) fn next_frame(&mut self, conn: ConnId) -> Option<Received> {
+    pub(super) fn next_frame(&mut self, conn: ConnId) -> Option<Queued> {
         let open = self.open.get_mut(&conn)?;
         open.frames.pop_front_if(|_| !open.control.borrow().paused)
     }
 
-    pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Received> {
+    pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Queued> {
         self.open.get_mut(&conn)?.frames.pop_front()
     }
 

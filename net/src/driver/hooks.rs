@@ -17,6 +17,10 @@ pub trait Machine {
     fn step(&mut self, now: Now, input: Input, out: &mut Effects);
     /// See [`Node::next_wakeup`].
     fn next_wakeup(&self) -> Option<(time::Instant, Wake)>;
+    /// See [`Node::accepts_large_produce`].
+    fn accepts_large_produce(&self) -> bool {
+        true
+    }
 }
 
 impl Machine for Node {
@@ -25,6 +29,9 @@ impl Machine for Node {
     }
     fn next_wakeup(&self) -> Option<(time::Instant, Wake)> {
         Node::next_wakeup(self)
+    }
+    fn accepts_large_produce(&self) -> bool {
+        Node::accepts_large_produce(self)
     }
 }
 

@@ -6,6 +6,7 @@
 mod alarm;
 mod connections;
 mod hooks;
+mod memory;
 mod network;
 mod relay;
 mod step_time;
@@ -14,6 +15,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -28,13 +30,14 @@ use tokio::time::{Instant, sleep, timeout};
 use trialog_core::api::connection_quotas::is_from_replica_fetcher;
 use trialog_core::event::Event;
 use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, DiskOp, Effect, Effects, Halt, Input, Token};
+use trialog_core::io::{CloseReason, Component, DiskOp, Effect, Effects, Halt, Input, Token};
 use trialog_core::work::Job;
 
 use self::alarm::Alarm;
-use self::connections::Connections;
+use self::connections::{Connections, Queued};
 use self::hooks::SyncStarts;
 pub use self::hooks::{Hooks, Inspection, Machine, Observer, Witness};
+use self::memory::MemoryLink;
 use self::network::Network;
 use self::step_time::StepTime;
 use crate::admission::{Admission, Class, ConnectionLimits, Decision};
@@ -42,7 +45,7 @@ use crate::clock::Clock;
 use crate::conn::{self, Message, Socket};
 use crate::disk::{Completion, Disk};
 use crate::events::{ConnectionWarning, EventLog};
-use crate::frame_memory::FrameMemory;
+use crate::frame_memory::{FrameLimits, FrameMemory, Traffic};
 use crate::objects::Objects;
 use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
@@ -86,8 +89,8 @@ pub struct World<M> {
     pub stop: Receiver<Stop>,
     /// New connections beyond these limits are closed.
     pub connection_limits: ConnectionLimits,
-    /// The memory budget for incomplete frames.
-    pub frame_memory_bytes: u64,
+    /// The memory for frames that the machine has not taken yet.
+    pub frame_limits: FrameLimits,
     /// Buffer sizes and the listen backlog.
     pub sockets: SocketOptions,
     /// Where sockets and jobs run.
@@ -126,7 +129,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         tls: world.threads.tls,
         runtime,
         inbox: sender,
-        frame_memory: FrameMemory::new(world.frame_memory_bytes),
+        frame_memory: Arc::new(FrameMemory::new(world.frame_limits)),
         sockets: world.sockets,
     };
     let listening = watch::Sender::new(());
@@ -137,6 +140,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         clock: Clock::start(),
         effects: Effects::default(),
         queues: Queues::default(),
+        memory: MemoryLink::new(Arc::clone(&network.frame_memory)),
         network,
         connections: Connections::default(),
         admission: Admission::new(world.connection_limits),
@@ -170,6 +174,7 @@ struct Driver<M> {
     effects: Effects,
     queues: Queues,
     network: Network,
+    memory: MemoryLink,
     connections: Connections,
     admission: Admission,
     disk: Box<dyn Disk>,
@@ -209,6 +214,7 @@ impl<M: Machine> Driver<M> {
             if let Some(halt) = self.halt.take() {
                 return Ended::Halted(halt);
             }
+            self.memory.follow(&self.machine);
             let (now, wakeup) = (Instant::now(), self.wakeup());
             if wakeup.is_some_and(|at| at <= now) || now >= yielded + YIELD_INTERVAL {
                 yield_now().await;
@@ -261,6 +267,10 @@ impl<M: Machine> Driver<M> {
             // The socket tasks have just had their turn, and a yield costs a system call.
             if has_waited {
                 yielded = Instant::now();
+            }
+            // `yielded` is recent enough, and saves a reading of the clock.
+            if let Some(report) = self.memory.report(yielded, &self.clock) {
+                self.step(report);
             }
             if let Some(inspect) = inspection {
                 inspect(&self.machine);
@@ -421,14 +431,24 @@ impl<M: Machine> Driver<M> {
             }
             Message::Connected { token, result } => match result {
                 Ok(socket) => {
-                    _ = self.open(socket, Class::Outgoing, |conn| Input::Connected {
+                    let traffic = if token.component == Component::Follow {
+                        Traffic::Replication
+                    } else {
+                        Traffic::Responses
+                    };
+                    _ = self.open(socket, Class::Outgoing, traffic, |conn| Input::Connected {
                         token,
                         conn,
                     })
                 }
                 Err(reason) => self.step(Input::ConnectFailed { token, reason }),
             },
-            Message::Frames { conn, frames, .. } => {
+            Message::Frames {
+                conn,
+                frames,
+                reservation,
+                ..
+            } => {
                 if self.admission.end_probation(conn)
                     && !frames
                         .first()
@@ -436,7 +456,7 @@ impl<M: Machine> Driver<M> {
                 {
                     return self.evict(conn);
                 }
-                self.connections.queue_frames(conn, frames);
+                self.connections.queue_frames(conn, frames, reservation);
                 self.deliver(conn);
             }
             Message::Sent { conn, bytes } => {
@@ -456,7 +476,7 @@ impl<M: Machine> Driver<M> {
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
-                    self.step(Input::received(conn, frame));
+                    self.step_frame(conn, frame);
                 }
                 self.remove(conn, reason);
             }
@@ -469,13 +489,14 @@ impl<M: Machine> Driver<M> {
             listener,
             peer: peer.to_owned(),
         };
+        let traffic = self.admission.traffic(listener);
         match self.admission.decide(listener) {
-            Decision::Admit(class) => _ = self.open(socket, class, opened),
+            Decision::Admit(class) => _ = self.open(socket, class, traffic, opened),
             Decision::Probation { evict } => {
                 if let Some(oldest) = evict {
                     self.evict(oldest);
                 }
-                let conn = self.open(socket, Class::InterBroker, opened);
+                let conn = self.open(socket, Class::InterBroker, traffic, opened);
                 self.admission.start_probation(conn);
                 self.network.start_probation_timer(conn);
             }
@@ -488,21 +509,29 @@ impl<M: Machine> Driver<M> {
         &mut self,
         socket: Socket,
         class: Class,
+        traffic: Traffic,
         input: impl FnOnce(ConnId) -> Input,
     ) -> ConnId {
         let (conn, control, out) = self.connections.add(conn::peer_name(&socket.stream));
         self.admission.opened(conn, class);
         self.step(input(conn));
-        let task = self
-            .network
-            .serve(conn, class != Class::Outgoing, socket, control, out);
+        let task = self.network.serve(conn, traffic, socket, control, out);
         self.connections.set_task(conn, task);
         conn
     }
 
     fn deliver(&mut self, conn: ConnId) {
         while let Some(frame) = self.connections.next_frame(conn) {
-            self.step(Input::received(conn, frame));
+            self.step_frame(conn, frame);
+        }
+    }
+
+    fn step_frame(&mut self, conn: ConnId, queued: Queued) {
+        self.step(Input::received(conn, queued.frame));
+        if let Some(reservation) = queued.reservation {
+            // If this frame has filled the core's budget, no Produce request may get its memory.
+            self.memory.follow(&self.machine);
+            drop(reservation);
         }
     }
 

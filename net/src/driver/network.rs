@@ -15,7 +15,7 @@ use trialog_core::io::{Component, Parts, Token};
 use crate::admission::ACCEPTED_MAX;
 use crate::conn::{self, Control, Message, Socket, Task};
 use crate::events::ConnectionWarning;
-use crate::frame_memory::FrameMemory;
+use crate::frame_memory::{FrameMemory, Traffic};
 use crate::socket::SocketOptions;
 use crate::tls::{self, Endpoint, State, Tls};
 
@@ -33,7 +33,7 @@ pub(super) struct Network {
     pub(super) tls_inbox: Sender<Message>,
     pub(super) tls: Tls,
     pub(super) inbox: Sender<Message>,
-    pub(super) frame_memory: FrameMemory,
+    pub(super) frame_memory: Arc<FrameMemory>,
     pub(super) sockets: SocketOptions,
 }
 
@@ -83,7 +83,7 @@ impl Network {
     pub(super) fn serve(
         &self,
         conn: ConnId,
-        is_accepted: bool,
+        traffic: Traffic,
         socket: Socket,
         control: watch::Receiver<Control>,
         out: UnboundedReceiver<Parts>,
@@ -92,7 +92,7 @@ impl Network {
         let (inbox, memory) = (inbox.clone(), self.frame_memory.clone());
         let task = Task {
             conn,
-            is_accepted,
+            traffic,
             control,
             out,
             inbox,

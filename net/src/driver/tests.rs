@@ -72,7 +72,11 @@ fn world<M>(witness: Option<Box<dyn Witness>>) -> (World<M>, Sender<Stop>) {
             shared: 1,
             ..ConnectionLimits::default()
         },
-        frame_memory_bytes: 1,
+        frame_limits: FrameLimits {
+            client_bytes: 1,
+            peer_bytes: 1,
+            timeout: Duration::from_secs(70),
+        },
         sockets: SocketOptions::default(),
         threads: Threads::default(),
         hooks: Hooks {

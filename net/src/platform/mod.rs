@@ -13,7 +13,7 @@ mod tests;
 
 use std::io;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::OnceLock;
@@ -180,4 +180,13 @@ pub trait Platform: Sync {
 
     /// Keeps this process to small pages.
     fn disable_huge_pages(&self) {}
+
+    /// Returns the free pages of the C library's heap to the system.
+    fn trim_heap(&self) {}
+
+    /// Limits the bytes that a TCP socket buffers beyond those in flight. The connections of a
+    /// listener inherit the limit.
+    fn limit_unsent_bytes(&self, _socket: BorrowedFd<'_>, _bytes: u32) -> io::Result<()> {
+        Ok(())
+    }
 }

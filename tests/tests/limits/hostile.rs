@@ -124,7 +124,11 @@ fn ended(stream: &mut TcpStream) -> bool {
 /// Checks the service to well-behaved clients beside `strangers` that declare `declared` bytes each.
 fn beside_a_crowd(strangers: usize, declared: usize) {
     let limit = declared.max(1 << 20).to_string();
-    let (_home, broker) = broker(&[("socket.request.max.bytes", &limit)]);
+    let (_home, broker) = broker(&[
+        ("socket.request.max.bytes", &limit),
+        ("trialog.memory.bytes", "4294967296"),
+        ("trialog.slow.client.timeout.ms", "1500"),
+    ]);
     let mut client = broker.client();
     client.create_topic("honest", 1, &[]).expect("a topic");
     let before = broker.resident_bytes();

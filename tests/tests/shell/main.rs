@@ -42,6 +42,8 @@ const SESSIONS: u32 = 20;
 const LIMIT: u32 = 300_000;
 /// The budget for incomplete frames: three of the largest fill it.
 const FRAME_MEMORY: u64 = 1 << 20;
+/// The deadline of a frame while others wait. Only a clog delays a client's frame this long.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Strangers at a time, beside the clients.
 const STRANGERS: u32 = 6;
 const SERVER: &str = "10.0.0.1";
@@ -427,7 +429,11 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
             shared: 100,
             ..ConnectionLimits::default()
         },
-        frame_memory_bytes: FRAME_MEMORY,
+        frame_limits: frame_memory::FrameLimits {
+            client_bytes: FRAME_MEMORY,
+            peer_bytes: FRAME_MEMORY,
+            timeout: SLOW_CLIENT_TIMEOUT,
+        },
         sockets: Default::default(),
         threads: Default::default(),
         hooks: Default::default(),

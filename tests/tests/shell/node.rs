@@ -25,6 +25,7 @@ use trialog_core::wire::{
 };
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::driver::{self, World};
+use trialog_net::frame_memory::FrameLimits;
 use trialog_net::listen::{self, Listen};
 use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
@@ -76,7 +77,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
             shared: 100,
             ..ConnectionLimits::default()
         },
-        frame_memory_bytes: 64 << 20,
+        frame_limits: FrameLimits::of(&config),
         sockets: Default::default(),
         threads: Default::default(),
         hooks: Default::default(),

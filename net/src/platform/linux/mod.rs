@@ -6,7 +6,7 @@ mod uring;
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
@@ -141,5 +141,29 @@ impl Platform for Linux {
 
     fn disable_huge_pages(&self) {
         let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+
+    #[cfg(target_env = "gnu")]
+    fn trim_heap(&self) {
+        // SAFETY: the call is thread-safe, and touches only memory that is free.
+        unsafe { libc::malloc_trim(0) };
+    }
+
+    fn limit_unsent_bytes(&self, socket: BorrowedFd<'_>, bytes: u32) -> io::Result<()> {
+        // SAFETY: the descriptor is open, and the pointer and the length are those of `bytes`.
+        let result = unsafe {
+            libc::setsockopt(
+                socket.as_raw_fd(),
+                libc::IPPROTO_TCP,
+                libc::TCP_NOTSENT_LOWAT,
+                (&raw const bytes).cast(),
+                size_of::<u32>() as libc::socklen_t,
+            )
+        };
+        if result == 0 {
+            Ok(())
+        } else {
+            Err(io::Error::last_os_error())
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_core::config::table::{self, Kind};
-use trialog_core::config::{authorizer, cache};
+use trialog_core::config::{Config, authorizer, cache};
 use trialog_core::sasl::url;
 use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_core::wire::{MetadataRecord, Str};
@@ -34,6 +34,7 @@ pub fn is_secret(property: &str) -> bool {
         return !is_public(property)
             && !RATES.contains(&property)
             && !authorizer::is_property(property)
+            && !Config::is_detected(property)
             && property != cache::NAME;
     };
     // The listener's name comes first, and a SASL mechanism may follow it.
