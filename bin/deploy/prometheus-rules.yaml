@@ -153,6 +153,14 @@ groups:
           summary: "{{ $labels.instance }} rejects new clients at {{ $labels.property }}."
           description: "The broker logs limit_reached with the rejected id or partition. Raise the property with `trialog cluster config`."
 
+      - alert: TrialogClientsWaitForMemory
+        expr: avg_over_time(trialog_memory_budget_wait_seconds[2m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The memory budget {{ $labels.budget }} of {{ $labels.instance }} keeps connections waiting."
+          description: "Look for slow clients, a slow network or a slow disk, or give the node more memory. `trialog status` has the remedy for this budget."
+
       - alert: TrialogTieredStorageFailing
         expr: trialog_remote_store_failing + trialog_remote_metadata_lagging_partitions > 0
         for: 5m

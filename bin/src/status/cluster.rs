@@ -10,6 +10,7 @@ use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
+use super::memory::MemoryBudget;
 use super::outages::Outages;
 use super::transactions::Blocking;
 use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
@@ -64,6 +65,8 @@ pub struct Node {
     pub offline_log_dirs: Vec<String>,
     /// Log directories whose disk does not complete writes.
     pub stalled_log_dirs: Vec<String>,
+    /// Empty if the node does not report them.
+    pub memory_budgets: Vec<MemoryBudget>,
 }
 
 impl Node {

@@ -3,6 +3,7 @@
 //! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
 mod cluster;
+mod memory;
 mod mixed;
 mod outages;
 mod show;
@@ -15,6 +16,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
@@ -63,6 +65,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let blocking = transactions::find(&responses, &probes);
     let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
     tiered::check(&mut cluster, &responses, &probes);
+    memory::check(&mut cluster, &probes);
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,
@@ -80,6 +83,8 @@ pub struct Probe {
     /// Empty if the broker does not describe them.
     log_dirs: Vec<DescribeLogDirsResult>,
     is_kafka: bool,
+    /// Empty if the broker does not report them.
+    budgets: Vec<BudgetReport>,
 }
 
 /// One broker's description of its cluster.
@@ -145,7 +150,7 @@ fn probe_brokers(responses: &Responses) -> Probes {
             let address = cluster::address(broker);
             (
                 broker.broker_id,
-                scope.spawn(move || probe(&address, &responses.connector)),
+                scope.spawn(move || probe(&address, Some(broker.broker_id), &responses.connector)),
             )
         });
         let probes: Vec<_> = probes.collect();
@@ -156,18 +161,24 @@ fn probe_brokers(responses: &Responses) -> Probes {
     })
 }
 
-fn probe(address: &str, connector: &Arc<Connector>) -> Result<Probe, String> {
+/// Reads the memory budgets only if the `id` of the broker is known.
+fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<Probe, String> {
     let opened = Connection::open(address, connector, PROBE_TIMEOUT);
     let mut broker = opened.map_err(|error| error.message)?;
     let response = broker.call(&DescribeLogDirsRequest {
         topics: Some(Vec::new()),
         ..Default::default()
     });
+    let is_kafka = mixed::is_kafka(&broker);
+    let report = id
+        .filter(|_| !is_kafka && response.is_ok())
+        .and_then(|id| broker.call(&memory_report::request(id)).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
             .unwrap_or_default(),
-        is_kafka: mixed::is_kafka(&broker),
+        is_kafka,
+        budgets: report.as_ref().map(memory_report::read).unwrap_or_default(),
     })
 }
 

@@ -14,7 +14,7 @@ pub const REASON: &str = "has a stalled disk";
 
 /// If `server` has a stalled log directory: the responses of another broker that it lists, or else its own list of brokers.
 pub fn query_through(server: &str, connector: &Arc<Connector>) -> Option<Responses> {
-    let log_dirs = probe(server, connector).ok()?.log_dirs;
+    let log_dirs = probe(server, None, connector).ok()?.log_dirs;
     log_dirs
         .iter()
         .find(|dir| dir.error_code == ErrorCode::REQUEST_TIMED_OUT)?;

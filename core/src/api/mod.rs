@@ -19,12 +19,14 @@ pub(crate) mod groups;
 mod listings;
 pub(crate) mod quorum;
 pub(crate) mod records;
-mod response_memory;
+pub(crate) mod response_memory;
 pub(crate) mod sasl;
 pub(crate) mod share;
 pub(crate) mod transactions;
 
 use trialog_base::config::Config;
+
+pub use configs::memory_report;
 
 /// The state that handlers keep between requests. None of them knows another.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use crate::api::authorization::{
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
-use crate::api::configs::{alter, describe_quotas, list_resources, store_report};
+use crate::api::configs::{alter, describe_quotas, list_resources, memory_report, store_report};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
@@ -195,7 +195,9 @@ api_table! {
 
         // Configuration
         DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
-            match store_report::handle(&request, node.config.node_id(), node.remote.as_deref()) {
+            match store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
+                .or_else(|| memory_report::handle(&request, node.config.node_id(), || node.budget_reports()))
+            {
                 Some(response) => node.conns.respond(cx, &ctx, &response),
                 None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),
             };

@@ -2,6 +2,7 @@
 //!
 //! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
 
+mod budgets;
 mod share;
 
 use trialog_base::config::limits::Limit;
@@ -15,6 +16,7 @@ use trialog_wire::Str;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex};
 
 use super::Node;
+use crate::api::memory_report::BudgetReport;
 pub use share::ShareGauges;
 
 /// Partitions, groups or offsets read by one call of [`Scan::advance`].
@@ -39,6 +41,8 @@ pub struct Gauges {
     pub fenced_brokers: usize,
     /// Open connections, in the order of `listeners`.
     pub connections: Vec<u32>,
+    /// The memory budgets.
+    pub budgets: Vec<BudgetReport>,
     /// The log directories.
     pub directories: Vec<DirectoryGauges>,
     /// The replication throttles of the leader and of the follower.
@@ -207,6 +211,7 @@ impl Scan {
             active_brokers: brokers.len() - fenced_brokers,
             fenced_brokers,
             connections: node.connections_by_listener().to_vec(),
+            budgets: node.budget_reports(),
             directories: directories.collect(),
             throttles: node.throttles(),
             remote: node

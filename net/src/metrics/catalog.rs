@@ -2,6 +2,7 @@
 //!
 //! `kafka_*` names are those that Strimzi's JMX rules and Kafka Exporter produce. Metrics without such a name are `trialog_*`.
 
+mod memory;
 mod share;
 
 use std::fmt;
@@ -41,6 +42,7 @@ impl Collector for Snapshot {
         self.throttles(out)?;
         self.quorum(out)?;
         self.disks(out)?;
+        self.memory(out)?;
         if self.config.roles().controller {
             self.controller(out)?;
         }

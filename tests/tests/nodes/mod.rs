@@ -13,6 +13,7 @@ mod joining;
 mod kill;
 mod logs;
 mod lost_quorum_files;
+mod memory_plan;
 mod metrics;
 mod moving_data;
 mod offsets_timeout;

@@ -1,0 +1,93 @@
+//! Names the memory budgets that keep connections waiting.
+
+use serde::Serialize;
+use trialog_core::api::memory_report::BudgetReport;
+use trialog_core::config::memory::Budget;
+
+use super::Probes;
+use super::cluster::{Cluster, Problem};
+use crate::output::{counted, plain};
+
+/// A shorter wait is ordinary backpressure.
+const WAIT_MS_MIN: u64 = 2_000;
+const MORE_MEMORY: &str =
+    "For a larger budget, give the broker more memory, or raise trialog.memory.bytes if it is set.";
+/// What to try first.
+const REMEDIES: &[(Budget, &str)] = &[
+    (
+        Budget::Frames,
+        "Many clients send large requests slowly. Check their network, lower their max.request.size, or add brokers.",
+    ),
+    (
+        Budget::PeerFrames,
+        "Other nodes send large messages slowly. Check the network between the nodes, or lower replica.fetch.response.max.bytes.",
+    ),
+    (
+        Budget::Requests,
+        "Requests arrive faster than they complete. Check the disks of the broker and its followers, or set producer quotas. queued.max.request.bytes overrides this budget.",
+    ),
+    (
+        Budget::ReplicaFetches,
+        "Followers read slowly. Check them and their network.",
+    ),
+    (Budget::TailFetches, CONSUMERS),
+    (Budget::BacklogFetches, CONSUMERS),
+    (Budget::SlowFetches, CONSUMERS),
+    (Budget::ShareFetches, CONSUMERS),
+    (
+        Budget::Responses,
+        "Clients read large responses slowly. Look for tools that list all topics or groups.",
+    ),
+];
+const CONSUMERS: &str =
+    "Many consumers read at once, or slowly. Check their network, or add brokers.";
+
+/// One budget of a broker, for programs.
+#[derive(Serialize)]
+pub struct MemoryBudget {
+    name: String,
+    limit_bytes: u64,
+    used_bytes: u64,
+    waiting: usize,
+    wait_ms: u64,
+}
+
+/// Adds the budgets to the nodes of `cluster`, and a problem for each long wait.
+pub fn check(cluster: &mut Cluster, probes: &Probes) {
+    for node in &mut cluster.nodes {
+        let Some(Ok(probe)) = probes.get(&node.id) else {
+            continue;
+        };
+        for report in &probe.budgets {
+            if report.wait_ms >= WAIT_MS_MIN {
+                cluster.problems.push(problem(node.id, report));
+            }
+            node.memory_budgets.push(MemoryBudget {
+                name: report.name.clone(),
+                limit_bytes: report.limit_bytes,
+                used_bytes: report.used_bytes,
+                waiting: report.waiting,
+                wait_ms: report.wait_ms,
+            });
+        }
+    }
+}
+
+fn problem(broker: i32, report: &BudgetReport) -> Problem {
+    let remedy = REMEDIES
+        .iter()
+        .find(|(budget, _)| budget.name() == report.name);
+    Problem {
+        what: format!(
+            "The memory budget `{}` ({} MiB) of broker {broker} keeps {} waiting, for up to {} s so far.",
+            plain(&report.name),
+            report.limit_bytes >> 20,
+            counted(report.waiting, "connection"),
+            report.wait_ms / 1000
+        ),
+        to_do: match remedy {
+            Some((_, remedy)) => format!("{remedy} {MORE_MEMORY}"),
+            None => MORE_MEMORY.to_owned(),
+        },
+    }
+}

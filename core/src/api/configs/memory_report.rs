@@ -1,0 +1,91 @@
+//! The DescribeConfigs with which `trialog status` reads the memory budgets of a broker.
+//!
+//! The value has one line for each budget: its name, and then the numbers of [`BudgetReport`],
+//! separated by spaces. A later release may add budgets and numbers.
+
+use trialog_base::config::memory::BudgetUsage;
+use trialog_base::time::Instant;
+use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+use super::report;
+
+const KEY: &str = "trialog.memory.report";
+
+/// One budget of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BudgetReport {
+    /// Its name.
+    pub name: String,
+    /// Its size.
+    pub limit_bytes: u64,
+    /// The memory that is reserved or in use.
+    pub used_bytes: u64,
+    /// The connections that wait for it.
+    pub waiting: usize,
+    /// How long the first of them has waited.
+    pub wait_ms: u64,
+}
+
+impl BudgetReport {
+    pub(crate) fn new(usage: BudgetUsage, now: Instant) -> BudgetReport {
+        let wait = now.since(usage.waiting_since.unwrap_or(now));
+        BudgetReport {
+            name: usage.budget.name().to_owned(),
+            limit_bytes: usage.limit_bytes,
+            used_bytes: usage.used_bytes,
+            waiting: usage.waiting,
+            wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+
+    fn encode(&self) -> String {
+        let BudgetReport {
+            name,
+            limit_bytes,
+            used_bytes,
+            waiting,
+            wait_ms,
+        } = self;
+        format!("{name} {limit_bytes} {used_bytes} {waiting} {wait_ms}\n")
+    }
+
+    fn decode(line: &str) -> Option<BudgetReport> {
+        let mut fields = line.split(' ');
+        Some(BudgetReport {
+            name: fields.next()?.to_owned(),
+            limit_bytes: fields.next()?.parse().ok()?,
+            used_bytes: fields.next()?.parse().ok()?,
+            waiting: fields.next()?.parse().ok()?,
+            wait_ms: fields.next()?.parse().ok()?,
+        })
+    }
+}
+
+/// The request to send to `broker` itself.
+#[must_use]
+pub fn request(broker: i32) -> DescribeConfigsRequest {
+    report::request(broker, KEY)
+}
+
+/// Empty from Apache Kafka or a release before 0.6.0, and without the right to describe the
+/// cluster's properties.
+#[must_use]
+pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
+    let entries = response.results.iter().flat_map(|result| &result.configs);
+    let values = entries.filter_map(|entry| entry.value.as_deref());
+    values
+        .flat_map(str::lines)
+        .filter_map(BudgetReport::decode)
+        .collect()
+}
+
+/// `None` for any other request.
+pub(crate) fn handle(
+    request: &DescribeConfigsRequest,
+    node_id: i32,
+    budgets: impl FnOnce() -> Vec<BudgetReport>,
+) -> Option<DescribeConfigsResponse> {
+    report::handle(request, node_id, KEY, || {
+        budgets().iter().map(BudgetReport::encode).collect()
+    })
+}

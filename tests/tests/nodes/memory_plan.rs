@@ -1,0 +1,53 @@
+//! How a real node sizes its memory budgets, and reports them.
+
+use trialog_core::api::memory_report;
+use trialog_core::config::memory::Budget;
+use trialog_net::machine;
+use trialog_tests::broker::{Kind, Setup};
+use trialog_tests::cluster::until;
+use trialog_tests::metrics::MonitoredNode;
+use trialog_tests::transactional::call;
+
+#[test]
+fn the_detected_memory_sizes_every_budget_and_is_not_listed() {
+    let node = MonitoredNode::start();
+    let mut request = memory_report::request(1);
+    request.resources[0].configuration_keys = None;
+    let response = call(&mut node.broker.client(), 4, &request);
+    let configs = &response.results[0].configs;
+    assert!(configs.len() > 100);
+    assert!(
+        !configs
+            .iter()
+            .any(|config| config.name.starts_with("trialog.memory"))
+    );
+
+    let memory = machine::memory_bytes().unwrap();
+    let page = node.scrape();
+    assert!(page.contains(&format!("\ntrialog_memory_bytes {memory}\n")));
+    for budget in Budget::ALL {
+        let (name, bytes) = (budget.name(), budget.default_bytes(memory));
+        let line = format!("trialog_memory_budget_limit_bytes{{budget=\"{name}\"}} {bytes}\n");
+        assert!(page.contains(&line), "no {line}");
+    }
+}
+
+#[test]
+fn the_start_warns_of_memory_that_the_node_does_not_have() {
+    let properties = [
+        ("trialog.memory.bytes", "1000000000000000"),
+        ("queued.max.request.bytes", "2000000000000000"),
+    ];
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &properties);
+    for text in [
+        "Budgets in MiB: cache 64, ",
+        "but the machine or cgroup allows only",
+        "(in MiB): requests ",
+    ] {
+        until(text, || {
+            std::fs::read_to_string(broker.log_path())
+                .unwrap()
+                .contains(text)
+        });
+    }
+}
