@@ -4,3 +4,4 @@ mod coordinator_memory;
 mod hostile;
 mod many_partitions;
 mod request_limits;
+mod senders;
