@@ -436,10 +436,21 @@ impl Cluster {
                 peer: "10.0.0.9:5000".to_owned(),
             },
         );
+        self.send_next(at, conn, version, request);
+        conn
+    }
+
+    /// Sends a request on a connection that is open.
+    pub(super) fn send_next<R: Request>(
+        &mut self,
+        at: usize,
+        conn: ConnId,
+        version: i16,
+        request: &R,
+    ) {
         let parts = request_frame(version, 1, Some("test".into()), request).expect("fits");
         let frame = parts.to_bytes().slice(4..);
         self.step(at, Input::Frame { conn, frame });
-        conn
     }
 
     pub(super) fn receive<R: Request>(

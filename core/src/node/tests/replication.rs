@@ -282,7 +282,11 @@ fn a_follower_of_apache_kafka_gets_at_most_a_segment() {
     request.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     for (replica_id, batches) in [(-1, 3), ((leader as i32 + 1) % 3 + 1, 2)] {
         request.replica_state.replica_id = replica_id;
-        let response = cluster.call(leader, 15, &request);
+        // The first response of a connection is short in any case.
+        let conn = cluster.send_request(leader, 15, &request);
+        cluster.receive::<trialog_wire::FetchRequest>(leader, 15, conn);
+        cluster.send_next(leader, conn, 15, &request);
+        let response = cluster.receive::<trialog_wire::FetchRequest>(leader, 15, conn);
         let records = fetched(&response).records.clone().unwrap_or_default();
         assert_eq!(records.len() / value.len(), batches);
     }
