@@ -16,7 +16,10 @@ use crate::node::Node;
 
 #[test]
 fn each_deletion_reports_its_client_or_its_reason() {
-    let mut world = World::with(&[("log.retention.ms", "1000")]);
+    let mut world = World::with(&[
+        ("log.retention.ms", "1000"),
+        ("log.retention.check.interval.ms", "10000"),
+    ]);
     let conn = world.connect();
     let id = create_topic(&mut world, conn, "t", 1);
     world.call(conn, 13, &produce(-1, id, 0, &["a", "b"]));
@@ -88,8 +91,7 @@ fn no_state_grows_while_topics_are_created_and_deleted() {
         for index in 0..TOPICS {
             use_topic_once(&mut cluster, &format!("topic.{round}.{index}"));
         }
-        let end = cluster.now.mono + Duration::from_secs(5);
-        cluster.until(Duration::from_secs(10), |cluster| cluster.now.mono >= end);
+        cluster.until(Duration::from_secs(5), |_| false);
         Vec::from_iter(
             cluster
                 .members
@@ -115,6 +117,7 @@ fn use_topic_once(cluster: &mut Cluster, name: &str) {
     let id = cluster.call(0, 7, &request).topics[0].topic_id;
     let mut attempts = (0..3).cycle().take(100);
     let leader = attempts.find(|at| {
+        cluster.until(Duration::from_millis(5), |_| false);
         let response = cluster.call(*at, 13, &produce(-1, id, 0, &["a"]));
         produced(&response).error_code == ErrorCode::NONE
     });
