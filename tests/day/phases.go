@@ -41,8 +41,8 @@ var ordinaryPhases = []phase{
 
 // These come last, because a system without a limit on such state does not survive them.
 var coordinatorPhases = []phase{
-	single("large-joins", 1, "1,100 joins with 900 kB for a protocol that is not chosen"),
-	single("large-commits", 1, "600 offset commits of 800 kB"),
+	single("large-joins", 1, "up to 1,100 joins with 900 kB for a protocol that is not chosen"),
+	single("large-commits", 1, "up to 600 offset commits of 800 kB"),
 }
 
 var allWorkloads = namesOf(slices.Concat(ordinaryPhases, coordinatorPhases))

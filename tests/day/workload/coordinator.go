@@ -94,15 +94,21 @@ func (r *run) groupsBesideCanary(count int) (groups []string) {
 }
 
 // countOutcomes sends a request for each group from a few clients, and summarizes the error codes.
+// A client gives up at its third error.
 func (r *run) countOutcomes(groups []string, send func(*kgo.Client, string) error) string {
-	clients := r.scaled(4)
+	clients := r.scaled(16)
 	var mutex sync.Mutex
 	counts := map[string]int{}
 	inParallel(clients, func(first int) {
 		client := r.newClient()
 		defer client.Close()
-		for index := first; index < len(groups); index += clients {
-			outcome := r.outcomeOf(send(client, groups[index]))
+		failures := 0
+		for index := first; index < len(groups) && failures < 3; index += clients {
+			err := send(client, groups[index])
+			if err != nil {
+				failures++
+			}
+			outcome := r.outcomeOf(err)
 			mutex.Lock()
 			counts[outcome]++
 			mutex.Unlock()
