@@ -427,7 +427,6 @@ impl Cluster {
         version: i16,
         request: &R,
     ) -> ConnId {
-        self.responses.insert((at, conn), VecDeque::new());
         self.step(
             at,
             Input::Opened {
@@ -448,6 +447,7 @@ impl Cluster {
         version: i16,
         request: &R,
     ) {
+        self.responses.insert((at, conn), VecDeque::new());
         let parts = request_frame(version, 1, Some("test".into()), request).expect("fits");
         let frame = parts.to_bytes().slice(4..);
         self.step(at, Input::Frame { conn, frame });
