@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "core/base/src/",
         &[
             &["peer"],
-            &["pending", "keyring"],
+            &["pending", "keyring", "log_counts"],
             // An Effect carries Events, so `io` is above `event`.
             &["io"],
             &[

@@ -10,6 +10,9 @@ use crate::epochs::{self, EpochMember};
 
 pub(super) type CurrentAssignment = epochs::CurrentAssignment<TopicPartition>;
 
+/// An immutable list of topic names.
+pub(super) type TopicList = Arc<[Str]>;
+
 /// One member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
@@ -26,7 +29,7 @@ pub(super) struct Subscription {
     pub(super) client_id: Str,
     pub(super) client_host: Str,
     /// The topic names, sorted and distinct. Members with equal lists share one allocation.
-    pub(super) topics: Arc<[Str]>,
+    pub(super) topics: TopicList,
     /// The subscribed regular expression; empty if there is none.
     pub(super) regex: Str,
     /// -1 until the member has sent one.

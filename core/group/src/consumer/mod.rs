@@ -22,7 +22,6 @@ mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
 
 use trialog_base::decision;
 use trialog_base::decision::Subject;
@@ -91,7 +90,7 @@ pub struct ConsumerGroup {
     /// The subscribed topics. Derived from `members` and `expressions`.
     topics: Topics,
     /// Each distinct list of subscribed topics, with the number of its members. None is empty.
-    lists: BTreeMap<Arc<[Str]>, usize>,
+    lists: BTreeMap<member::TopicList, usize>,
     /// The member id of each `group.instance.id`. Derived from `members`.
     static_members: BTreeMap<Str, Str>,
     /// The member that each partition is assigned to, or is pending revocation from. Derived from `members`.
