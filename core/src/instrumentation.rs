@@ -114,6 +114,23 @@ trialog_base::mutants! {
     RepeatWrongFence = 616,
     AwaitSessionOfDeadController = 617,
     TrustOldHeartbeat = 618,
+    ReadWithoutGrant = 640,
+    KeepMemoryOfCompletedRequest = 641,
+    ForgetUnsentResponse = 642,
+    TimeReaderFromRequest = 643,
+    CloseReaderOfOtherBudget = 644,
+    KeepStalledReader = 645,
+    QueueFollowersWithConsumers = 646,
+    ReadBacklogFromTailBudget = 647,
+    QueueTailBehindBacklog = 648,
+    StarveLastPartitions = 649,
+    AwaitMinBytesDespiteBacklog = 650,
+    OmitBatchAboveGrant = 651,
+    OmitLargeBatchOnDisk = 652,
+    ServeLastWaiterFirst = 653,
+    IgnoreReaderRate = 654,
+    ReadDiskWithoutReservation = 655,
+    RespondToQueryWithoutMemory = 656,
 }
 
 trialog_base::marks! {
@@ -135,4 +152,16 @@ trialog_base::marks! {
     NothingLost = 39,
     /// A broker reported to the controller that it may have lost records.
     MayHaveLost = 40,
+    /// A fetch waited for the memory of its records.
+    FetchAwaitedMemory = 490,
+    /// That wait timed out, and the fetch responded without those records.
+    MemoryWaitTimedOut = 491,
+    /// A fetch read again, because a batch on disk exceeded its reservation.
+    LargeBatchReread = 492,
+    /// A fetch began with a partition that the previous response had no memory for.
+    FetchRotated = 493,
+    /// A response was discarded for lack of memory, and its request queued to run again.
+    QueryPostponed = 494,
+    /// A connection was closed because it held memory that others waited for.
+    StalledReaderClosed = 495,
 }

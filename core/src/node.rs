@@ -121,6 +121,7 @@ use crate::broker_monitor::BrokerMonitor;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::coordinators::Coordinators;
 
+pub use crate::api::response_memory::MemoryUse;
 pub use lost_wakeups::Comparison;
 
 /// A broker, a controller, or both.

@@ -31,7 +31,7 @@ use throttling::Throttles;
 use super::connection_quotas::{Admission, ConnectionQuotas};
 use super::context::{Client, Incoming, Principal, RequestContext};
 use super::response_memory::{Charge, ResponseMemory, SMALL_BYTES_MAX};
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 
 pub use access::Access;
 pub use completion::Response;
@@ -611,12 +611,20 @@ impl Connections {
         }
     }
 
+    /// Closes connections that have left a response unread for too long while others wait.
+    pub fn close_stalled(&mut self, cx: &mut Cx) {
+        while let Some(conn) = self.memory.take_overdue(cx) {
+            if cx.mutants.has(Mutant::KeepStalledReader) {
+                continue;
+            }
+            cx.out.mark(Mark::StalledReaderClosed);
+            self.close(conn, CloseWhy::Stalled, cx.out);
+        }
+    }
+
     /// Closes connections without traffic for `connections.max.idle.ms`. As in Kafka, a pending request is no excuse: a paused
     /// connection is not read, so its end would go unnoticed.
     pub fn check_idle(&mut self, now: Instant, out: &mut Effects) {
-        while let Some(conn) = self.memory.take_overdue(now) {
-            self.close(conn, CloseWhy::Stalled, out);
-        }
         for _ in 0..IDLE_CHECKS_PER_STEP {
             let Some((due, conn)) = self.checks.first().copied() else {
                 break;
@@ -647,7 +655,7 @@ impl Connections {
         self.resume_starved(out);
     }
 
-    /// When to call [`Connections::check_idle`].
+    /// When to call [`Connections::close_stalled`] and [`Connections::check_idle`].
     #[must_use]
     pub fn next_check(&self) -> Option<Instant> {
         let idle = self.checks.first().map(|(due, _)| *due);

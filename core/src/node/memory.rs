@@ -4,9 +4,11 @@ use trialog_base::config::limits::PRODUCER_ID_BYTES;
 use trialog_base::config::memory::{Budget, BudgetUsage};
 use trialog_base::io::Cx;
 use trialog_remote::RemoteStorage;
+use trialog_wire::ids::ConnId;
 
 use super::Node;
 use crate::api::delayed::Progress;
+use crate::api::response_memory::MemoryUse;
 use crate::coordinators::Coordinators;
 
 /// The most waiting requests that resume in one round of a step.
@@ -33,6 +35,12 @@ impl Node {
                     waiting_since: None,
                 });
         self.conns.memory.usage().chain(without_queue).collect()
+    }
+
+    /// What each connection holds or awaits of the budgets for responses. For the simulator.
+    #[must_use]
+    pub fn response_memory_uses(&self) -> Vec<(ConnId, Budget, MemoryUse)> {
+        self.conns.memory.uses()
     }
 
     /// False while the running Produce requests exceed the budget for requests. The driver then
@@ -85,7 +93,7 @@ impl Node {
     /// Resumes the requests whose memory has become free. True if there may be more.
     pub(super) fn resume_memory_waits(&mut self, cx: &mut Cx) -> bool {
         for _ in 0..TURNS_PER_ROUND {
-            let Some((conn, id)) = self.conns.memory.next_turn() else {
+            let Some((conn, id)) = self.conns.memory.admit_next(cx) else {
                 return false;
             };
             // The request is either a postponed query or a delayed operation.

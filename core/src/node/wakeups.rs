@@ -265,6 +265,7 @@ impl Node {
         self.delayed.expire(cx, &mut handler_env!(self));
         self.conns.expire_throttles(cx.now.mono, cx.out);
         self.api.logins.expire(cx, &mut self.conns);
+        self.conns.close_stalled(cx);
         self.conns.check_idle(cx.now.mono, cx.out);
         while let Some(request) = self.api.forwards.next_retry() {
             // Thousands may be due when this node becomes the controller, and the queue bounds how many one step decides.

@@ -25,6 +25,7 @@ pub enum Invariant {
     Configured,
     Oversized,
     Late,
+    Memory,
     TimestampLookup,
     LeaderEpoch,
     Fencing,
@@ -80,6 +81,7 @@ impl Invariant {
             Invariant::Configured => "configured",
             Invariant::Oversized => "oversized",
             Invariant::Late => "late",
+            Invariant::Memory => "memory",
             Invariant::TimestampLookup => "timestamp-lookup",
             Invariant::LeaderEpoch => "leader-epoch",
             Invariant::Fencing => "fencing",
@@ -156,6 +158,9 @@ impl Invariant {
             Invariant::Oversized => "A response respects the requested size limits.",
             Invariant::Late => {
                 "A request gets its response by its deadline, with the data that is available."
+            }
+            Invariant::Memory => {
+                "Responses keep to their memory budgets and return what they reserve. Readers take turns, and only an overdue one is closed."
             }
             Invariant::TimestampLookup => {
                 "A lookup returns the first record at or after the timestamp."

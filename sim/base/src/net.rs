@@ -19,6 +19,7 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Parts, Token};
 
 use crate::choice::{Choices, Subsystem};
+use crate::clock::SECOND;
 use connecting::SlowLookups;
 use connection::{Connection, End, Item};
 pub use middlebox::Middlebox;
@@ -221,6 +222,10 @@ const SENT_DELAY: u64 = 15_000;
 const CONNECT_TIMEOUT: u64 = 10_000_000_000;
 /// Nanoseconds that a closing node waits for its peer to close too.
 const LINGER: u64 = 250_000_000;
+/// Nanoseconds after which a closing node gives up the bytes that its client does not read.
+const CLOSING_TIMEOUT: u64 = 1_000_000_000;
+/// The send buffer towards a client with a limited rate. It is as small as simulated responses.
+const SLOW_READER_BUFFER: u64 = 64;
 /// The link within a machine, and the default between machines.
 const LOCAL: Link = Link {
     latency: 20_000,
@@ -377,6 +382,13 @@ impl Net {
         self.sends(now, (conn, Side::Opener), bytes, choices, out);
     }
 
+    /// A client reads what the node sends from now on at this rate, which is not zero.
+    pub fn client_limits_reading(&mut self, conn: ConnId, bytes_per_second: u64) {
+        if let Some(connection) = self.conns.get_mut(&conn) {
+            connection.opener.incoming.bytes_per_second = Some(bytes_per_second);
+        }
+    }
+
     /// A client closes its connection. `silently`: it sends no FIN.
     pub fn client_closes(
         &mut self,
@@ -482,6 +494,12 @@ impl Net {
         if joins_nodes {
             out.later
                 .push((now + LINGER, end.endpoint, NetEvent::Lingered(conn, side)));
+        } else if end.reported < end.sent && !end.sent_due {
+            out.later.push((
+                now + CLOSING_TIMEOUT,
+                end.endpoint,
+                NetEvent::Lingered(conn, side),
+            ));
         }
         self.push(now, (conn, side.other()), Item::Fin, choices, out);
     }
@@ -689,7 +707,10 @@ impl Net {
             return;
         };
         let pipe = &mut connection.ends(to).0.incoming;
-        let at = (now + travel).max(pipe.last);
+        let reading = pipe
+            .bytes_per_second
+            .map_or(0, |rate| bytes * SECOND / rate);
+        let at = (now + travel).max(pipe.last) + reading;
         pipe.last = at;
         pipe.queue.push_back((at, item));
         out.later
@@ -699,9 +720,12 @@ impl Net {
     /// Bytes of this side that its operating system has taken.
     fn taken(&self, conn: ConnId, side: Side) -> u64 {
         self.conns.get(&conn).map_or(0, |connection| {
-            let buffer = self.link(connection.direction(side.other())).buffer;
+            let buffer = match connection.end(side.other()).incoming.bytes_per_second {
+                Some(_) => SLOW_READER_BUFFER,
+                None => self.link(connection.direction(side.other())).buffer,
+            };
             let end = connection.end(side);
-            end.sent.min(end.arrived + buffer)
+            end.sent.min(end.arrived + buffer).max(end.reported)
         })
     }
 

@@ -7,6 +7,7 @@
 mod deadlines;
 mod fetch;
 mod followers;
+mod memory;
 mod offsets;
 mod produce;
 mod quotas;
@@ -17,21 +18,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::collect::set_of;
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
 use trialog_core::ids::{ConnId, Offset, Uuid};
+use trialog_core::io::{Effect, Input};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::wire::{
     AddPartitionsToTxnRequest, ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest,
-    ListOffsetsRequest, Parts, ProduceRequest, Reader, RequestHeader, Str,
+    ListOffsetsRequest, Parts, ProduceRequest, Reader, RequestHeader, ShareFetchRequest, Str,
 };
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::ledger::Obligation;
 use trialog_sim_model::medium::{self, Cursor};
-use trialog_sim_model::observation::{Check, NodeAudit, PeerRequest};
+use trialog_sim_model::observation::{Check, NodeAudit, PeerRequest, Step};
 use trialog_sim_model::replica_changes::ReplicaChange;
 use trialog_sim_model::traffic::{LENGTH, body, response_body};
 use trialog_sim_model::{Log, Model, NodeView, admin};
 
+use memory::{Content, NodeMemory, RequestMemory};
 use timeline::{Term, Timeline};
 
 /// A topic as a request identifies it: by name, or by id.
@@ -60,6 +66,8 @@ struct InFlight {
     client_id: Option<Str>,
     arrived: u64,
     kind: RequestKind,
+    /// Set with its response.
+    memory: RequestMemory,
 }
 
 /// The progress of a log, according to the responses sent so far.
@@ -82,6 +90,8 @@ pub(crate) struct Responses {
     terms: BTreeMap<(MachineId, Log), Term>,
     peers: followers::Peers,
     quotas: quotas::Quotas,
+    memory: BTreeMap<MachineId, NodeMemory>,
+    fetches: fetch::FetchHistory,
     selection: selection::Selection,
     acks: produce::LeaderAcks,
     /// The greatest log start offset that each follower has reported in a fetch.
@@ -102,6 +112,10 @@ pub(crate) struct Responses {
 }
 
 impl InFlight {
+    fn after_memory_wait(&self, obligation: Obligation) -> Obligation {
+        obligation.excused_until(self.memory.waited_until, "a wait for memory")
+    }
+
     fn changes(&self) -> &[admin::Change] {
         match &self.kind {
             RequestKind::Topics(changes) => changes,
@@ -111,6 +125,31 @@ impl InFlight {
 }
 
 impl Check for Responses {
+    fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
+        let machine = &step.machines[step.machine];
+        if let Some(node) = machine.node() {
+            let memory = self
+                .memory
+                .entry(step.machine)
+                .or_insert_with(|| NodeMemory::new(step.machine, node, machine.config()));
+            memory.on_input(input, step.now);
+        }
+    }
+
+    fn on_step(
+        &mut self,
+        step: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        if let Some(memory) = self.memory.get_mut(&step.machine)
+            && let Some(node) = step.machines[step.machine].node()
+        {
+            memory.on_step(node, effects, model);
+        }
+    }
+
     fn on_client_request(
         &mut self,
         machine: MachineId,
@@ -154,6 +193,9 @@ impl Check for Responses {
 
     fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
         self.audit_waiting(audit.view, model);
+        if let Some((memory, node)) = self.memory.get(&audit.view.machine).zip(audit.view.node()) {
+            memory.check_returned(node, model);
+        }
     }
 }
 
@@ -329,6 +371,7 @@ impl Responses {
             client_id: header.client_id.clone(),
             arrived: model.now,
             kind,
+            memory: RequestMemory::default(),
         });
     }
 
@@ -336,6 +379,7 @@ impl Responses {
     fn connection_ends(&mut self, conn: ConnId, model: &mut Model) {
         self.last_response_at.remove(&conn);
         self.quotas.pauses.remove(&conn);
+        self.fetches.omissions.remove(&conn);
         let waiting = self.waiting.remove(&conn);
         for change in waiting.iter().flatten().flat_map(InFlight::changes) {
             model.topics.admin.abandon(change, model.now);
@@ -353,6 +397,7 @@ impl Responses {
             self.connection_ends(conn, model);
         }
         self.sessions.remove(&machine);
+        self.memory.remove(&machine);
         self.terms.retain(|(leader, _), _| *leader != machine);
         self.acks.process_ended(machine);
     }
@@ -366,20 +411,16 @@ impl Responses {
         model: &mut Model,
     ) {
         self.observe_image(node_view.machine, node_view.image, model);
-        // A forwarded response is in a separate slice after the length prefix.
-        let bytes = parts.slices().iter().flat_map(|slice| slice.iter());
-        let correlation = bytes
-            .skip(LENGTH)
-            .take(4)
-            .fold(0, |id, byte| id << 8 | i32::from(*byte));
+        let correlation = correlation_of(parts);
         let waiting = self.waiting.get_mut(&conn).filter(|waiting| {
             waiting
                 .front()
                 .is_some_and(|first| first.correlation == correlation)
         });
-        let Some(request) = waiting.and_then(VecDeque::pop_front) else {
+        let Some(mut request) = waiting.and_then(VecDeque::pop_front) else {
             return;
         };
+        request.memory = self.memory_of(&request);
         self.check_deadline(&request, node_view, model);
         let version = request.version;
         match &request.kind {
@@ -417,9 +458,40 @@ impl Responses {
                         .complete(change, error, node_view.newest, model.now);
                 }
             }
-            RequestKind::InitTransactions | RequestKind::Other => {}
+            RequestKind::Other => self.check_other_memory(&request, parts, model),
+            RequestKind::InitTransactions => {}
         }
         self.last_response_at.insert(conn, model.now);
+    }
+
+    fn memory_of(&self, request: &InFlight) -> RequestMemory {
+        let memory = self.memory.get(&request.machine);
+        memory
+            .and_then(|memory| memory.of_request(request.conn, request.correlation))
+            .unwrap_or_default()
+    }
+
+    /// Checks the memory of the most frequent responses beside Fetch that can wait for it.
+    fn check_other_memory(&mut self, request: &InFlight, parts: &Parts, model: &mut Model) {
+        let bytes = match request.api {
+            ApiKey::Metadata => parts.len(),
+            ApiKey::ShareFetch => {
+                let response = response_body::<ShareFetchRequest>(parts, request.version);
+                let topics = response.iter().flat_map(|response| &response.responses);
+                let partitions = topics.flat_map(|topic| &topic.partitions);
+                partitions.map(|partition| partition.records.len()).sum()
+            }
+            _ => return,
+        };
+        if let Some(memory) = self.memory.get_mut(&request.machine) {
+            let contents = vec![(Content::Private, bytes as u64)];
+            memory.check_admission(request.conn, request.correlation, contents, model);
+        }
+    }
+
+    /// Whether this fetch has waited for memory until its deadline.
+    pub fn fetch_lacked_memory(&mut self, client_id: Str, correlation: i32) -> bool {
+        self.fetches.timed_out.remove(&(client_id, correlation))
     }
 
     /// Compares the responses to admins with the newest image of the metadata.
@@ -509,4 +581,13 @@ impl Responses {
                 .by_id(topic)
                 .is_some_and(|topic| by_name(&topic.name))
     }
+}
+
+fn correlation_of(response: &Parts) -> i32 {
+    // A forwarded response is in a separate slice after the length prefix.
+    let bytes = response.slices().iter().flat_map(|slice| slice.iter());
+    bytes
+        .skip(LENGTH)
+        .take(4)
+        .fold(0, |id, byte| id << 8 | i32::from(*byte))
 }

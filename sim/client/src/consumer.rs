@@ -26,7 +26,7 @@ use trialog_sim_model::lookup::Target;
 
 use crate::lookup::{self, Leaders};
 use crate::session::{Profile, Session, SessionEvent};
-use crate::{Client, Cx};
+use crate::{Client, Cx, Line, NetAction};
 
 /// The upper limit of `fetch.max.wait.ms` once the consumer must make progress by a deadline.
 const LONG_WAIT_MS: i32 = 500;
@@ -56,6 +56,12 @@ pub struct Settings {
     /// Nanoseconds between a poll without records and the next.
     #[serde(with = "trialog_sim_base::text::nanos")]
     pub pause: u64,
+    /// The rate at which it reads responses; 0 for that of its link.
+    pub bytes_per_second: u64,
+    /// The percentage of responses that it does not read, so that their requests time out.
+    pub stall_percent: u64,
+    /// Whether every fetch lists its partitions in the same order.
+    pub fixed_order: bool,
     /// The partitions that it reads.
     pub partitions: Vec<TopicPartition>,
     /// Set for the final consumer, which reads each partition once from start to end after the run.
@@ -152,6 +158,9 @@ impl Consumer {
             lookup_interval: 0,
             seek_interval: 0,
             pause: MILLISECOND,
+            bytes_per_second: 0,
+            stall_percent: 0,
+            fixed_order: false,
             partitions,
             verifies: true,
             connection: Profile {
@@ -204,6 +213,21 @@ impl Consumer {
                 }
                 None => self.orphans.push(tp),
             }
+        }
+    }
+
+    /// Sets the rate at which it reads the response to the request that it has just sent.
+    fn limit_reading(&self, cx: &mut Cx<'_>) {
+        let Settings {
+            stall_percent,
+            bytes_per_second,
+            ..
+        } = self.settings;
+        if stall_percent > 0 && cx.below(100, 10) < stall_percent {
+            cx.actions.push(NetAction::LimitReading(Line::First, 1));
+        } else if bytes_per_second > 0 {
+            cx.actions
+                .push(NetAction::LimitReading(Line::First, bytes_per_second));
         }
     }
 
@@ -402,7 +426,9 @@ impl Consumer {
         let sessions = self.settings.sessions && version >= 7;
         let incremental = sessions && self.fetch.id != 0;
         // A small response holds only the first partitions, so rotate their order.
-        self.rotation = self.rotation.wrapping_add(1);
+        if !self.settings.fixed_order {
+            self.rotation = self.rotation.wrapping_add(1);
+        }
         let (early, late): (Vec<_>, Vec<_>) = fetchable
             .iter()
             .enumerate()
@@ -522,6 +548,9 @@ impl Client for Consumer {
         self.adopt_recreated_topics(cx);
         if self.session.is_up() && !self.busy && !self.positions.is_empty() {
             self.send_next(cx);
+            if self.busy {
+                self.limit_reading(cx);
+            }
         }
     }
 
@@ -555,7 +584,10 @@ impl Client for Consumer {
         self.settings.max_bytes = self.settings.max_bytes.max(1 << 20);
         self.settings.partition_max_bytes = self.settings.partition_max_bytes.max(1 << 20);
         self.settings.min_bytes = 1;
-        self.must_reconnect = self.settings.max_wait_ms > LONG_WAIT_MS;
+        let is_slow = self.settings.bytes_per_second > 0 || self.settings.stall_percent > 0;
+        self.settings.bytes_per_second = 0;
+        self.settings.stall_percent = 0;
+        self.must_reconnect = is_slow || self.settings.max_wait_ms > LONG_WAIT_MS;
         self.settings.max_wait_ms = self.settings.max_wait_ms.min(LONG_WAIT_MS);
         self.settings.pause = self.settings.pause.min(20 * MILLISECOND);
         for position in self.positions.values_mut() {

@@ -50,6 +50,8 @@ pub enum NetAction {
     Connect(Line, Option<i32>),
     /// Send bytes.
     Send(Line, Bytes),
+    /// Read further responses at this many bytes a second.
+    LimitReading(Line, u64),
     /// Close the connection.
     Close(Line),
 }

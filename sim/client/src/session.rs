@@ -82,6 +82,11 @@ pub struct Session<T> {
     node: Option<i32>,
 }
 
+/// The `client.id` in the requests of a client.
+pub(crate) fn client_id(cx: &Cx<'_>) -> wire::Str {
+    format!("client-{}", cx.me).into()
+}
+
 /// The first version of an API that identifies topics by id.
 fn topic_ids_from(api: ApiKey) -> Option<i16> {
     match api {
@@ -247,8 +252,7 @@ impl<T> Session<T> {
         expect: Option<Option<T>>,
     ) -> bool {
         self.correlation = self.correlation.wrapping_add(1);
-        let client_id = wire::Str::from(format!("client-{}", cx.me));
-        let frame = match request_frame(version, self.correlation, Some(client_id), body) {
+        let frame = match request_frame(version, self.correlation, Some(client_id(cx)), body) {
             Ok(frame) => frame,
             Err(error) => panic!(
                 "a client built a request that {:?} v{version} cannot encode: {error:?}",

@@ -80,6 +80,7 @@ mod fast_failover;
 mod groups;
 mod journal;
 mod log;
+mod memory;
 mod moves;
 mod quorum;
 mod registration;
@@ -104,6 +105,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         journal::ENTRIES,
         damage::ENTRIES,
         log::ENTRIES,
+        memory::ENTRIES,
         moves::ENTRIES,
         quorum::ENTRIES,
         registration::ENTRIES,

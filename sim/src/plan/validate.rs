@@ -252,6 +252,7 @@ fn consumer(field: &Field<'_>, consumer: &consumer::Settings, plan: &Plan) -> Ch
     ] {
         field.within(name, bytes, 1..=i32::MAX)?;
     }
+    field.within("stall_percent", consumer.stall_percent, 0..=100)?;
     field.within("pause", Nanos(consumer.pause), millis(1, 5000))?;
     partitions(field, "partitions", &consumer.partitions, plan)
 }

@@ -10,6 +10,7 @@ use trialog_core::log::{
 use trialog_core::wire::batch::{self, PREFIX_LEN};
 use trialog_core::work::TimestampTarget;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::choice::Draws;
 use trialog_sim_base::damage::Outcome;
 
 use crate::actions::PRODUCERS;
@@ -17,6 +18,9 @@ use crate::model::Batch;
 use crate::setup::RETENTION_MS;
 use crate::world::{Phase, World};
 use crate::{Checked, require};
+
+/// The limits of a read's blocks: below a header, around a batch, a few batches, and none.
+const BLOCK_BYTES: [u32; 6] = [15, 150, 1000, u32::MAX, u32::MAX, u32::MAX];
 
 #[derive(Clone, Copy, Debug)]
 pub enum Request {
@@ -115,9 +119,7 @@ impl World {
 
     /// Starts to read a range. Each result is checked, and starts the next read.
     pub fn read(&mut self, index: usize, from: Offset, below: Offset) -> Checked {
-        let Some((id, _)) = self.serving(index).filter(|_| from < below) else {
-            return Ok(());
-        };
+        let mut draws = Draws::new(from.0 as u64, "block", below.0 as u64);
         let read = Read {
             from,
             max_bytes: 1 << 20,
@@ -125,7 +127,14 @@ impl World {
             at_least_one: true,
             skips_empty: false,
             component: Component::Api,
-            block_bytes_max: u32::MAX,
+            block_bytes_max: draws.pick(&BLOCK_BYTES),
+        };
+        self.start_read(index, read)
+    }
+
+    fn start_read(&mut self, index: usize, read: Read) -> Checked {
+        let Some((id, _)) = self.serving(index).filter(|_| read.from < read.below) else {
+            return Ok(());
         };
         match self.process.call(|store, cx| store.read(cx, id, read))? {
             Ok(ReadOutcome::Ready(records)) => self.check_records(index, read, &records),
@@ -133,7 +142,7 @@ impl World {
                 self.requests.insert(request, (index, Request::Read(read)));
                 Ok(())
             }
-            Err(error) => self.check_error(index, from, &error),
+            Err(error) => self.check_error(index, read.from, &error),
         }
     }
 
@@ -141,6 +150,12 @@ impl World {
         match (self.requests.remove(&id), result) {
             (Some((index, Request::Read(read))), Ok(records)) => {
                 self.check_records(index, read, &records)
+            }
+            (Some((index, Request::Read(mut read))), Err(ReadError::LargeBatch(bytes)))
+                if bytes > read.block_bytes_max =>
+            {
+                read.block_bytes_max = bytes;
+                self.start_read(index, read)
             }
             (Some((index, Request::Read(read))), Err(error)) => {
                 self.check_error(index, read.from, &error)

@@ -13,7 +13,7 @@ use super::Connections;
 use super::queries::is_query;
 use crate::api::context::RequestContext;
 use crate::api::response_memory::{Charge, Payload};
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 
 /// How a request ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,9 +114,12 @@ impl Connections {
             self.complete_charged(cx, ctx, response, None);
         } else if is_query(ctx.api) {
             let charge = Charge::of_query(frame_bytes);
-            if self.memory.counts(&charge)
+            let must_wait = self.memory.counts(&charge)
                 && self.memory.grant(ctx.conn, charge.budget).is_none()
-                && !self.is_gone(ctx)
+                && !self.is_gone(ctx);
+            if cx
+                .mutants
+                .instead(Mutant::RespondToQueryWithoutMemory, must_wait, || false)
             {
                 self.postpone(cx, ctx, &charge);
             } else {
@@ -187,12 +190,17 @@ impl Connections {
         response: Response,
         charge: Option<Charge>,
     ) {
-        self.memory.release(cx, conn);
+        if !cx.mutants.has(Mutant::KeepMemoryOfCompletedRequest) {
+            self.memory.release(cx, conn);
+        }
         let running = self
             .running(conn, id)
             .filter(|running| running.response.is_none());
         let running = running.expect("a request completes once");
         running.response = Some(response);
+        let charge = cx
+            .mutants
+            .instead(Mutant::ForgetUnsentResponse, charge, || None);
         running.charge = charge.map(Box::new);
         while let Some(connection) = self.connections.get_mut(&conn)
             && let Some(first) = connection
@@ -209,7 +217,12 @@ impl Connections {
                     connection.unsent += bytes;
                     self.unsent += bytes;
                     if let Some(charge) = first.charge {
-                        let holder = (cx.now.mono, conn, first.id);
+                        let ready_at =
+                            cx.mutants
+                                .instead(Mutant::TimeReaderFromRequest, cx.now.mono, || {
+                                    connection.active
+                                });
+                        let holder = (ready_at, conn, first.id);
                         self.memory.charge(holder, *charge, connection.unsent);
                     }
                     cx.out.push(Effect::Send { conn, parts });

@@ -14,6 +14,7 @@ use trialog_wire::ids::ConnId;
 use super::Connections;
 use crate::api::context::RequestContext;
 use crate::api::response_memory::Charge;
+use crate::instrumentation::Mark;
 
 /// A running request that can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,7 @@ impl Connections {
         let running = self.running(ctx.conn, ctx.id);
         let query = running.and_then(|running| running.query.as_mut());
         query.expect("the query is running").is_postponed = true;
+        cx.out.mark(Mark::QueryPostponed);
         self.memory.wait(cx, ctx, charge.budget, charge.bytes());
     }
 

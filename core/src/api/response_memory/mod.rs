@@ -14,6 +14,7 @@
 //! reserve nor wait. This module never reads a log or sends a byte.
 
 mod charge;
+mod inspect;
 mod pool;
 mod window;
 
@@ -29,10 +30,12 @@ use trialog_log::Buffer;
 use trialog_wire::ids::{ConnId, RequestId};
 
 use super::context::RequestContext;
+use crate::instrumentation::Mutant;
 use pool::{Holder, Pool};
 use window::Window;
 
 pub use charge::{Charge, Payload};
+pub use inspect::MemoryUse;
 
 /// A response up to this size never waits. The socket's buffer usually takes all of it at once.
 pub const SMALL_BYTES_MAX: u64 = 64 << 10;
@@ -138,11 +141,11 @@ impl ResponseMemory {
         let pool = &self.pools[index(budget)];
         let account = self.accounts.get(&conn);
         let claim = account.map(|account| account.claim);
-        let has_turn = matches!(claim, Some(Claim::Reserved(reserved, _)) if reserved == budget);
+        let is_admitted = matches!(claim, Some(Claim::Reserved(reserved, _)) if reserved == budget);
         let is_open = pool.has_space() && pool.queue.is_empty();
         let window = account.and_then(|account| account.window);
         let Window(bytes) = window.unwrap_or(self.first_window());
-        (has_turn || is_open).then(|| bytes.max(pool.small_bytes()).clamp(1, pool.fair_bytes()))
+        (is_admitted || is_open).then(|| bytes.max(pool.small_bytes()).clamp(1, pool.fair_bytes()))
     }
 
     /// Sets the reservation of a request that has a grant. It ends with the request.
@@ -181,10 +184,15 @@ impl ResponseMemory {
     }
 
     /// Reserves the memory for the next request whose budget has space, and returns that request.
-    pub fn next_turn(&mut self) -> Option<(ConnId, RequestId)> {
+    pub fn admit_next(&mut self, cx: &mut Cx) -> Option<(ConnId, RequestId)> {
         let mut pools = self.pools.iter_mut().zip(BUDGETS);
         let (pool, budget) = pools.find(|(pool, _)| !pool.queue.is_empty() && pool.has_space())?;
-        let ((_, conn), (id, bytes)) = pool.queue.pop_first()?;
+        let first = pool.queue.keys().next();
+        let last = || pool.queue.keys().next_back();
+        let ticket = *cx
+            .mutants
+            .instead(Mutant::ServeLastWaiterFirst, first, last)?;
+        let ((_, conn), (id, bytes)) = pool.queue.remove_entry(&ticket)?;
         pool.reserve(bytes);
         self.accounts.entry(conn).or_default().claim = Claim::Reserved(budget, bytes);
         Some((conn, id))
@@ -249,8 +257,17 @@ impl ResponseMemory {
     }
 
     /// The next connection to close. Its memory returns when it has ended.
-    pub fn take_overdue(&mut self, now: Instant) -> Option<ConnId> {
-        let (_, index) = self.oldest_obstacle().filter(|(due, _)| *due <= now)?;
+    pub fn take_overdue(&mut self, cx: &mut Cx) -> Option<ConnId> {
+        let (_, index) = self
+            .oldest_obstacle()
+            .filter(|(due, _)| *due <= cx.now.mono)?;
+        let index = cx
+            .mutants
+            .instead(Mutant::CloseReaderOfOtherBudget, index, || {
+                let pools = self.pools.iter().zip(0..);
+                let oldest = pools.filter_map(|(pool, index)| Some((pool.holders.first()?, index)));
+                oldest.min().map_or(index, |(_, index)| index)
+            });
         let (_, conn, _) = self.pools[index].holders.pop_first()?;
         Some(conn)
     }

@@ -26,6 +26,8 @@ pub(super) struct Pipe {
     pub(super) clogged_until: u64,
     /// Until this time the items are delayed in the network, where the loss of the sender's end does not discard them.
     pub(super) late_until: u64,
+    /// The rate of a receiver that reads more slowly than the link delivers.
+    pub(super) bytes_per_second: Option<u64>,
 }
 
 /// One side's state. A client reads raw bytes as they arrive, without framing or byte counts.

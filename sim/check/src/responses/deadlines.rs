@@ -1,6 +1,7 @@
 //! The deadline of each request. Only requests for the controller may be delayed by faults of other nodes.
 
 use trialog_core::config::broker_key;
+use trialog_core::config::memory::Budget;
 use trialog_core::wire::ApiKey;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::{Invariant, Subject};
@@ -193,7 +194,17 @@ impl Responses {
         node_view: &NodeView<'_>,
         model: &Model,
     ) -> Option<Overdue> {
-        let overdue = |obligation| model.overdue(self.once_unblocked(request, obligation));
+        // A fetch gives up on its memory. Another request cannot respond without it.
+        let memory = self.memory_of(request);
+        let postponed_until = if memory.budget == Some(Budget::Responses) {
+            memory.waited_until
+        } else {
+            0
+        };
+        let overdue = |obligation: Obligation| {
+            let obligation = obligation.excused_until(postponed_until, "a wait for memory");
+            model.overdue(self.once_unblocked(request, obligation))
+        };
         let response = Debtor::Node(request.machine).owes_since(request.arrived);
         match wait_of(request, model.is_cluster(), node_view, model) {
             Wait::Rebalance => None,

@@ -1,5 +1,7 @@
 //! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
 
+mod memory;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::NodeId;
@@ -11,6 +13,8 @@ use trialog_sim_model::{Model, NodeView};
 
 use super::followers::Fetched;
 use super::{InFlight, Log, Responses, TopicRef};
+use memory::Exchange;
+pub(super) use memory::FetchHistory;
 
 /// No batch of a run is larger.
 const BATCH_MAX: i64 = 64 << 10;
@@ -50,6 +54,7 @@ struct Totals<'a> {
     /// Some partition returned an error, or records that match no known request.
     failed: bool,
     records: Vec<&'a Parts>,
+    batches: Vec<memory::Batch>,
 }
 
 /// The partitions of each fetch session on one node, by session id.
@@ -226,6 +231,7 @@ impl Responses {
                     totals.bytes += bytes;
                     totals.reserved += bytes.max(max_bytes);
                     totals.records.push(records);
+                    totals.batches.extend(memory::batches_of(log, records));
                 }
             }
         }
@@ -249,11 +255,24 @@ impl Responses {
             (totals.bytes == 0 && !totals.failed)
                 || bytes_left.min(i64::from(partition.max_bytes)) >= BATCH_MAX
         };
+        let exchange = Exchange {
+            request,
+            params,
+            partitions: &all,
+            batches: &totals.batches,
+            node_view,
+        };
+        let shortage = self.check_fetch_memory(&exchange, model);
+        let mut omitted = Vec::new();
         for (log, partition) in &all {
             let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
             if fits(partition) && !served_logs.contains(log) && topic_exists() {
                 self.check_wakeup(request, params, *log, *partition, node_view, model);
-                self.check_omission(request, params, *log, *partition, node_view, model);
+                if shortage.is_some_and(|shortage| self.may_omit(&exchange, *log, shortage)) {
+                    omitted.push(*log);
+                } else {
+                    self.check_omission(request, params, *log, *partition, node_view, model);
+                }
             }
             if params.follower.is_some() {
                 let waits = fits(partition) && !partition.is_named && !served_logs.contains(log);
@@ -279,6 +298,7 @@ impl Responses {
                 self.follower_fetched(request, *log, fetched, node_view, model);
             }
         }
+        self.check_starvation(&exchange, shortage, &omitted, model);
         if response.session_id != 0 {
             sessions.insert(response.session_id, all);
         }
@@ -308,7 +328,7 @@ impl Responses {
         else {
             return;
         };
-        let wakeup = Debtor::Wakeup(request.machine).owes_since(since);
+        let wakeup = request.after_memory_wait(Debtor::Wakeup(request.machine).owes_since(since));
         // Records that were available before the request need no wake-up.
         if since > request.arrived
             && let Some(overdue) = model.overdue(self.after_throttling(request.conn, wakeup))

@@ -215,7 +215,8 @@ impl Responses {
             && last.serial + 1 == fetcher.serial
             && let Some(moved) = term.committed.passed(last.high_watermark)
             && let wakeup = Debtor::Wakeup(request.machine).owes_since(moved.max(request.arrived))
-            && let Some(overdue) = model.overdue(self.once_unblocked(request, wakeup))
+            && let Some(overdue) =
+                model.overdue(self.once_unblocked(request, request.after_memory_wait(wakeup)))
         {
             let from = last.high_watermark;
             let message = format!(

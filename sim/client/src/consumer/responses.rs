@@ -4,7 +4,7 @@ use bytes::Bytes;
 use trialog_core::wire::fetch_response::PartitionData;
 use trialog_core::wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
-    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochRequest, response_correlation_id,
 };
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::ids::{Bounds, TopicPartition};
@@ -17,7 +17,7 @@ use trialog_sim_model::observation::Poll;
 use trialog_sim_model::topics::TopicState;
 
 use super::{Consumer, FetchOffset, FetchSession, OffsetQuery, Tag};
-use crate::session::Session;
+use crate::session::{Session, client_id};
 use crate::{Client, Cx, idle_pause};
 
 /// A ListOffsets timestamp. KIP-1023.
@@ -216,6 +216,8 @@ impl Consumer {
         version: i16,
         frame: Bytes,
     ) {
+        let lacked_memory = response_correlation_id(&frame)
+            .is_ok_and(|correlation| cx.checker.fetch_lacked_memory(client_id(cx), correlation));
         let Some(response) = Session::<Tag>::decode::<FetchRequest>(cx, version, frame) else {
             return;
         };
@@ -235,7 +237,9 @@ impl Consumer {
             };
         }
         let mut has_records = false;
-        self.check_empty_response(cx, requested, &response);
+        if !lacked_memory {
+            self.check_empty_response(cx, requested, &response);
+        }
         for topic in response.responses {
             let number = match version < 13 {
                 true => topic_named(&topic.topic, requested.iter().map(|(tp, ..)| tp.topic)),

@@ -74,6 +74,8 @@ exemptions! {
     ReturnedReplica = "returned-replica",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
+    /// A fetch omits a partition, because it has spent its memory or has waited for it in vain.
+    ShortResponse = "short-response",
 }
 
 /// How much a run has relied on one exemption.

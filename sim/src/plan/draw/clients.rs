@@ -14,7 +14,7 @@ use trialog_sim_env::plan::document::Field;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups, pipelines, queues, streams};
+use super::{Context, Ids, connection, groups, memory, pipelines, queues, streams};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::validate::{AGE_MAX, producer_age_max};
 use crate::plan::{Cluster, PlanError};
@@ -162,7 +162,7 @@ pub(in crate::plan) fn clients(
     let mut pipeline_ids = Ids::new(&pipelines)?;
     let mut queue_ids = Ids::new(&queues)?;
     let has_epoch_bumps = cluster.metadata_version == MetadataVersion::Latest;
-    Ok(Clients {
+    let mut clients = Clients {
         producers,
         consumers: each(&consumers, |item| {
             item.over(draw_consumer(cx, ids.of(item, 10), &partitions), &[])
@@ -248,7 +248,11 @@ pub(in crate::plan) fn clients(
             .read()?
             .unwrap_or_else(|| event_budget(cx)),
         admin,
-    })
+    };
+    clients
+        .consumers
+        .extend(memory::readers(cx, &mut ids, &partitions));
+    Ok(clients)
 }
 
 /// A run with the user's settings keeps its full load, so that its counts of lost records are comparable.
@@ -418,6 +422,9 @@ fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> co
         seek_interval: draws.pick(&[0, 1000, 6000]) * MILLISECOND,
         pause: draws.pick(&[1, 20, 100]) * MILLISECOND,
         partitions: some_partitions(cx, &mut draws, partitions),
+        bytes_per_second: 0,
+        stall_percent: 0,
+        fixed_order: false,
         verifies: false,
         connection: connection(&mut draws, AGE_MAX),
     }

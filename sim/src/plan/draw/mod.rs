@@ -3,6 +3,7 @@
 mod clients;
 mod faults;
 mod groups;
+mod memory;
 mod pipelines;
 mod properties;
 mod queues;
@@ -191,7 +192,7 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         sizes: if cx.has_config {
             Sizes::default()
         } else {
-            sizes(cx.draws("sizes", 0))
+            sizes(cx)
         },
     };
     field.over(drawn, &["machines"])
@@ -225,7 +226,8 @@ fn dynamic_quorum(cx: &Context<'_>, controllers: usize, mut draws: Draws) -> Dyn
     }
 }
 
-fn sizes(mut draws: Draws) -> Sizes {
+fn sizes(cx: &Context<'_>) -> Sizes {
+    let mut draws = cx.draws("sizes", 0);
     let deployed = Sizes::default();
     Sizes {
         hot_bytes: draws.pick(&[deployed.hot_bytes, 20_000, 1000]),
@@ -238,7 +240,7 @@ fn sizes(mut draws: Draws) -> Sizes {
         recovery_snapshot_bytes: draws.pick(&[deployed.recovery_snapshot_bytes, 4000, 1000]),
         producer_epochs: draws.pick(&[deployed.producer_epochs, 2, 5, 20]),
         journal_bypass_bytes: draws.pick(&[deployed.journal_bypass_bytes, 2000, 400, 0]),
-        response_bytes: None,
+        response_bytes: memory::response_bytes(cx),
     }
 }
 

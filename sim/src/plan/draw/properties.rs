@@ -193,6 +193,9 @@ impl Drawn<'_> {
     }
 
     fn limits(&mut self, cluster: &Cluster) {
+        if super::memory::response_bytes(self.cx).is_some() {
+            self.set("trialog.slow.client.timeout.ms", &[300, 1000, 2500]);
+        }
         for limit in limits::of_node() {
             // The lag time must not be below the followers' fetch wait.
             let conflicts = limit.name.starts_with("replica.") && self.cx.fixes_any("replica.");

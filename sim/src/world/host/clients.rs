@@ -244,6 +244,11 @@ pub fn act(env: &mut Env, client: ClientId, acts: Vec<NetAction>, silently: bool
                         .client_sends(env.now, conn, &bytes, &mut env.choices, &mut out);
                 }
             }
+            NetAction::LimitReading(line, bytes_per_second) => {
+                if let Some(conn) = env.host.clients.slot(client).conns[line as usize] {
+                    env.net.client_limits_reading(conn, bytes_per_second);
+                }
+            }
             NetAction::Close(line) => {
                 if let Some(conn) = env.host.clients.slot_mut(client).conns[line as usize].take() {
                     if env.host.clients.slot(client).peers[line as usize].is_none() {

@@ -14,6 +14,7 @@ use trialog_wire::ids::LogId;
 use super::reader::Reader;
 use super::slot::{Limits, Slot};
 use crate::api::response_memory::ResponseMemory;
+use crate::instrumentation::Mutant;
 
 pub(super) struct Allowance<'a> {
     memory: &'a ResponseMemory,
@@ -74,6 +75,12 @@ impl<'a> Allowance<'a> {
         requested: Limits,
     ) {
         let allowed = requested.at_most(signed(self.granted_bytes));
+        let allowed = cx
+            .mutants
+            .instead(Mutant::OmitBatchAboveGrant, allowed, || Limits {
+                at_least_one: allowed.at_least_one && allowed == requested,
+                ..allowed
+            });
         slot.read(cx, logs, log, self.reader, allowed);
         let mut is_shortened = allowed != requested && slot.result.more;
         if slot.bytes == 0 && slot.result.more && allowed.admits_records() {

@@ -204,7 +204,7 @@ impl Fetches {
             .session()
             .map_or((0, 0), |id| self.sessions.partitions_of(id));
         fetch.may_wait &= (has_partitions || all > fetch.slots.len()) && due == 0;
-        self.plan_memory(conns, logs, &mut fetch);
+        self.plan_memory(cx, conns, logs, &mut fetch);
         self.read_all(cx, conns, logs, &mut fetch, false);
         if due == 0 {
             fetch.allow_remote_wait(cx.now.mono, logs);
@@ -229,7 +229,7 @@ impl Fetches {
 
         if fetch.may_wait
             && fetch.reads.is_empty()
-            && !fetch.is_satisfied()
+            && !fetch.is_satisfied(cx)
             && !self.owes_high_watermark(&fetch)
             && !self.throttling.holds_in_vain(cx, logs, &fetch)
             && fetch.can_wait(conns)
@@ -263,8 +263,8 @@ impl Fetches {
         if !fetch.reads.is_empty() {
             return delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), None);
         }
-        if fetch.needs_turn() && fetch.can_wait(conns) {
-            return self.await_turn(cx, conns, logs, delayed, fetch);
+        if fetch.needs_grant() && fetch.can_wait(conns) {
+            return self.await_grant(cx, conns, logs, delayed, fetch);
         }
         fetch
             .slots

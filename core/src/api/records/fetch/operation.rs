@@ -12,7 +12,7 @@ use super::request::PendingFetch;
 use crate::api::connection::Response;
 use crate::api::delayed::{DelayedOperation, DelayedOperations, Key, Progress};
 use crate::api::env::Env;
-use crate::instrumentation::Mark;
+use crate::instrumentation::{Mark, Mutant};
 
 impl DelayedOperation for PendingFetch {
     fn for_each_key(&self, visit: &mut dyn FnMut(Key)) {
@@ -37,9 +37,15 @@ impl DelayedOperation for PendingFetch {
                 let slot = &mut self.slots[index];
                 slot.reading = None;
                 match outcome {
+                    // It has joined a read ahead, whose block is not limited by this reservation.
+                    Ok(records) if !self.memory.covers(records.parts.len()) => {
+                        self.memory.on_large_batch(records.parts.len() as u32);
+                    }
                     Ok(records) => slot.set_records(cx, &env.logs, self.reader, records),
                     // The segment has left the disk meanwhile. The next fetch reads its copy.
                     Err(ReadError::Remote) => {}
+                    Err(ReadError::LargeBatch(_))
+                        if cx.mutants.has(Mutant::OmitLargeBatchOnDisk) => {}
                     Err(ReadError::LargeBatch(bytes)) => self.memory.on_large_batch(bytes),
                     Err(error) => slot.fail(ErrorCode(error.code())),
                 }
@@ -57,6 +63,7 @@ impl DelayedOperation for PendingFetch {
                 return fetches.respond_after_reads(cx, env.conns, logs, delayed, *self);
             }
             Stage::Underestimated => {
+                cx.out.mark(Mark::LargeBatchReread);
                 fetches.drop_records(cx, &mut self);
                 env.conns.memory.release(cx, self.ctx.conn);
             }
@@ -69,6 +76,7 @@ impl DelayedOperation for PendingFetch {
     fn expire(mut self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         cx.out.mark(Mark::FetchTimedOut);
         if self.memory.stage == Stage::Queued {
+            cx.out.mark(Mark::MemoryWaitTimedOut);
             self.memory.stage = Stage::TimedOut;
         }
         (env.handlers.fetch).end_wait(cx, env.conns, &mut env.logs, delayed, *self);

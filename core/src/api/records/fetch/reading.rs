@@ -15,7 +15,7 @@ use super::slot::Limits;
 use crate::api::connection::Connections;
 use crate::api::delayed::DelayedOperations;
 use crate::api::response_memory::{FETCH_WAIT, Payload, ResponseMemory};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 
 /// A consumer is at the end of its logs while it lags by at most this fraction of that budget.
 const TAIL_DIVISOR: u64 = 16;
@@ -67,6 +67,11 @@ impl Default for FetchMemory {
 }
 
 impl FetchMemory {
+    /// Whether one disk read may return this many bytes.
+    pub fn covers(&self, bytes: usize) -> bool {
+        bytes as u64 <= self.grant.unwrap_or(0).max(self.hints.batch_bytes.into())
+    }
+
     pub fn on_large_batch(&mut self, bytes: u32) {
         self.stage = Stage::Underestimated;
         self.hints.batch_bytes = self.hints.batch_bytes.max(with_margin(bytes));
@@ -75,7 +80,7 @@ impl FetchMemory {
 
 impl PendingFetch {
     /// Whether it has records to return, but no grant for them.
-    pub(super) fn needs_turn(&self) -> bool {
+    pub(super) fn needs_grant(&self) -> bool {
         self.memory.grant.is_none() && self.memory.stage != Stage::TimedOut && self.is_shortened()
     }
 
@@ -92,15 +97,27 @@ impl PendingFetch {
         payload
     }
 
-    fn choose_budget(&self, memory: &ResponseMemory, logs: &LocalLogs) -> Budget {
-        if self.ctx.from_replica {
+    fn choose_budget(&self, cx: &mut Cx, memory: &ResponseMemory, logs: &LocalLogs) -> Budget {
+        let is_follower = self.ctx.from_replica;
+        if cx
+            .mutants
+            .instead(Mutant::QueueFollowersWithConsumers, is_follower, || false)
+        {
             return Budget::ReplicaFetches;
         }
         let lag_max = (memory.limit_bytes(Budget::TailFetches) / TAIL_DIVISOR).min(TAIL_BYTES_MAX);
         let mut lags = (self.slots.iter()).map(|slot| slot.unread_bytes(logs, self.reader));
-        match lags.try_fold(lag_max, u64::checked_sub) {
-            Some(_) => Budget::TailFetches,
-            None => memory.backlog_budget(self.ctx.conn),
+        let is_at_end = lags.try_fold(lag_max, u64::checked_sub).is_some();
+        let is_at_end = cx
+            .mutants
+            .instead(Mutant::ReadBacklogFromTailBudget, is_at_end, || true);
+        let is_at_end = cx
+            .mutants
+            .instead(Mutant::QueueTailBehindBacklog, is_at_end, || false);
+        if is_at_end {
+            Budget::TailFetches
+        } else {
+            memory.backlog_budget(self.ctx.conn)
         }
     }
 
@@ -127,13 +144,20 @@ impl Fetches {
     /// Chooses the budget of a new fetch, which keeps it to its end.
     pub(super) fn plan_memory(
         &self,
+        cx: &mut Cx,
         conns: &Connections,
         logs: &LocalLogs,
         fetch: &mut PendingFetch,
     ) {
-        fetch.memory.budget = fetch.choose_budget(&conns.memory, logs);
+        fetch.memory.budget = fetch.choose_budget(cx, &conns.memory, logs);
         fetch.memory.hints = self.hints.get(&fetch.ctx.conn).copied().unwrap_or_default();
-        fetch.memory.first_slot = fetch.choose_first_slot();
+        let first_slot = fetch.choose_first_slot();
+        if first_slot > 0 {
+            cx.out.mark(Mark::FetchRotated);
+        }
+        fetch.memory.first_slot =
+            cx.mutants
+                .instead(Mutant::StarveLastPartitions, first_slot, || 0);
     }
 
     /// Reads every partition, within the limits of the request, its memory and the replication
@@ -149,6 +173,13 @@ impl Fetches {
         let (reader, fetcher) = (fetch.reader, fetch.fetcher());
         let FetchMemory { budget, hints, .. } = fetch.memory;
         let grant = conns.memory.grant(fetch.ctx.conn, budget);
+        let largest = || Some(conns.memory.limit_bytes(budget) / 4);
+        let grant = cx.mutants.instead(Mutant::ReadWithoutGrant, grant, || {
+            grant.or(Some(conns.memory.small_bytes(budget)))
+        });
+        let grant = cx
+            .mutants
+            .instead(Mutant::IgnoreReaderRate, grant, || grant.and(largest()));
         fetch.memory.grant = grant;
         let mut allowance = Allowance::new(&conns.memory, budget, grant, reader, hints.batch_bytes);
         let mut left = Limits {
@@ -195,11 +226,14 @@ impl Fetches {
         }
         let used_bytes = allowance.used_bytes;
         if !fetch.reads.is_empty() {
+            let used_bytes =
+                cx.mutants
+                    .instead(Mutant::ReadDiskWithoutReservation, used_bytes, || 0);
             conns.memory.reserve(cx, fetch.ctx.conn, budget, used_bytes);
         }
     }
 
-    pub(super) fn await_turn(
+    pub(super) fn await_grant(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
@@ -212,6 +246,7 @@ impl Fetches {
         // It reads as soon as it gets its turn, and reserves the exact size then.
         conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
         fetch.memory.stage = Stage::Queued;
+        cx.out.mark(Mark::FetchAwaitedMemory);
         let deadline = Some(fetch.deadline.max(cx.now.mono + FETCH_WAIT));
         delayed.insert(cx, logs.partitions, fetch.ctx.id, Box::new(fetch), deadline);
     }

@@ -162,9 +162,14 @@ impl PendingFetch {
     }
 
     /// True if the fetch has `min_bytes`, more records than memory, or a result that must not wait.
-    pub(super) fn is_satisfied(&self) -> bool {
+    pub(super) fn is_satisfied(&self, cx: &mut Cx) -> bool {
         let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
-        readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent) || self.is_shortened()
+        let is_complete = readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent);
+        let is_satisfied = is_complete || self.is_shortened();
+        cx.mutants
+            .instead(Mutant::AwaitMinBytesDespiteBacklog, is_satisfied, || {
+                is_complete || (is_satisfied && self.min_bytes <= 1)
+            })
     }
 
     /// Whether its client is connected, and the budget for requests covers a wait.

@@ -1,0 +1,125 @@
+//! Checks a node's memory for responses against its traffic.
+//!
+//! The inputs and effects show which requests are pending and which responses are unsent. The node
+//! only states the budget of each, its reservations, and which requests wait. Every such statement
+//! must have a cause in the traffic, so a wait that excuses a late response is itself checked.
+
+mod bounds;
+mod connection;
+mod waits;
+
+use std::collections::BTreeMap;
+
+use trialog_core::config::Config;
+use trialog_core::config::memory::Budget;
+use trialog_core::ids::ConnId;
+use trialog_core::io::{Effect, Input};
+use trialog_core::node::{MemoryUse, Node};
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_model::Model;
+use trialog_sim_model::ledger::Debtor;
+
+use super::deadlines::nanos;
+pub(super) use bounds::{Content, Limit};
+use connection::Connection;
+pub(super) use connection::RequestMemory;
+use waits::Wait;
+
+/// The memory of one process.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NodeMemory {
+    machine: MachineId,
+    limits: BTreeMap<Budget, Limit>,
+    /// `trialog.slow.client.timeout.ms`, in nanoseconds.
+    slow_client_timeout: u64,
+    /// The same for `connections.max.idle.ms`; 0 for none.
+    idle_timeout: u64,
+    connections: BTreeMap<ConnId, Connection>,
+    /// As the node stated them after its last step.
+    uses: Vec<(ConnId, Budget, MemoryUse)>,
+    waits: BTreeMap<ConnId, Wait>,
+    /// Until when each budget was spent, as seen while requests wait; `u64::MAX` if it still is.
+    spent_at: BTreeMap<Budget, u64>,
+    /// When each connection was first seen to use memory after its end.
+    orphans: BTreeMap<ConnId, u64>,
+}
+
+impl NodeMemory {
+    pub fn new(machine: MachineId, node: &Node, config: &Config) -> NodeMemory {
+        let usage = node.memory_usage().into_iter();
+        NodeMemory {
+            machine,
+            limits: usage
+                .map(|usage| (usage.budget, Limit(usage.limit_bytes)))
+                .collect(),
+            slow_client_timeout: nanos(config.trialog_slow_client_timeout_ms()),
+            idle_timeout: nanos(config.connections_max_idle_ms()),
+            ..NodeMemory::default()
+        }
+    }
+
+    pub fn limit(&self, budget: Budget) -> Limit {
+        self.limits[&budget]
+    }
+
+    /// What is known of a request, while it runs or when its response is ready.
+    pub fn of_request(&self, conn: ConnId, correlation: i32) -> Option<RequestMemory> {
+        Some(self.connections.get(&conn)?.of_request(correlation))
+    }
+
+    pub fn on_input(&mut self, input: &Input, now: u64) {
+        if let Input::Frame { conn, .. } = input
+            && conn_role(*conn) != ConnRole::Outbound
+        {
+            self.connections.entry(*conn).or_default().on_request(now);
+        } else if let Input::Sent { conn, bytes } = input
+            && let Some(connection) = self.connections.get_mut(conn)
+        {
+            connection.on_sent(*bytes, now);
+        } else if let Input::Closed { conn, .. } = input {
+            self.connections.remove(conn);
+        }
+    }
+
+    pub fn on_step(&mut self, node: &Node, effects: &[Effect], model: &mut Model) {
+        self.uses = node.response_memory_uses();
+        self.extend_waits(model.now);
+        for effect in effects {
+            if let Effect::Send { conn, parts } = effect
+                && let Some(connection) = self.connections.get_mut(conn)
+            {
+                connection.on_response(parts, model.now);
+            } else if let Effect::Close { conn, why } = effect {
+                self.on_close(*conn, why, model);
+            }
+        }
+        self.match_uses(model);
+        self.update_waits(node, model);
+    }
+
+    /// Checks that each use of memory belongs to a pending request or to an unsent response.
+    fn match_uses(&mut self, model: &mut Model) {
+        for &(conn, budget, used) in &self.uses {
+            let has_cause = match self.connections.get_mut(&conn) {
+                Some(connection) => connection.attribute(budget, used, model.now),
+                // The requests that a client has left behind still run.
+                None => {
+                    let since = *self.orphans.entry(conn).or_insert(model.now);
+                    let release = Debtor::Node(self.machine).owes_since(since);
+                    model.overdue(release).is_none()
+                }
+            };
+            if !has_cause {
+                let name = budget.name();
+                let problem = format!("has {used:?} in {name}, but no such request or response");
+                violate(conn, &problem, model);
+            }
+        }
+    }
+}
+
+pub(super) fn violate(conn: ConnId, problem: &str, model: &mut Model) {
+    let message = format!("connection {} {problem}", conn.0);
+    model.violate_of(Subject::Conn(conn), Invariant::Memory, message);
+}

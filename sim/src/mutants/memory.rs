@@ -1,0 +1,54 @@
+//! Known bugs of the memory budgets for responses.
+
+bank! {
+    /// A fetch reads its records although its budget is spent.
+    ReadWithoutGrant: on 1 [Memory],
+
+    /// A request keeps its reservation, or its position in the queue, after its response.
+    KeepMemoryOfCompletedRequest: on 1 [Memory, NodeInvariant],
+
+    /// The memory of a response counts as free before the response is sent.
+    ForgetUnsentResponse: on 1 [Memory],
+
+    /// A reader's deadline counts from its request, and so includes the node's own wait.
+    TimeReaderFromRequest: on 1 [Memory],
+
+    /// The node closes the reader of the oldest response, even if no request waits for its budget.
+    CloseReaderOfOtherBudget: on 1 [Memory],
+
+    /// A stalled reader keeps its connection and its memory while others wait.
+    KeepStalledReader: on 1 [Memory],
+
+    /// Followers use the budgets of consumers, so slow consumers delay replication.
+    QueueFollowersWithConsumers: on 3 [Memory],
+
+    /// A consumer with a backlog takes the memory of those at the log end.
+    ReadBacklogFromTailBudget: on 1 [Memory],
+
+    /// A consumer at the log end waits for the memory of those with a backlog.
+    QueueTailBehindBacklog: on 3 [Memory],
+
+    /// Every short response to a client without a session begins with the same partition.
+    StarveLastPartitions: on 1 [Memory],
+
+    /// A fetch waits for its `min_bytes` if its memory covers less than that.
+    AwaitMinBytesDespiteBacklog: on 1 [Late],
+
+    /// A batch that exceeds the memory of its fetch is never returned.
+    OmitBatchAboveGrant: on 1 [Late, Progress],
+
+    /// A fetch does not read again after it has found a batch that exceeds its reservation.
+    OmitLargeBatchOnDisk: on 1 [Late, Progress],
+
+    /// Free memory goes to the request that has waited least.
+    ServeLastWaiterFirst: on 1 [Memory],
+
+    /// A slow reader gets responses as large as those of a fast one.
+    IgnoreReaderRate: on 1 [Memory],
+
+    /// A fetch reserves nothing for its disk reads.
+    ReadDiskWithoutReservation: on 1 [Memory, Late],
+
+    /// A request that only reads, such as Metadata, responds although its budget is spent.
+    RespondToQueryWithoutMemory: on 1 [Memory],
+}
