@@ -4,6 +4,7 @@
 //! failed or violated, 2 inconclusive, 64 usage, 70 a broken invariant of ours, 78 configuration.
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "simulator")]
 mod chaos;
 mod client;
 mod cluster;
@@ -24,6 +25,7 @@ mod runtime;
 mod security;
 mod serve;
 mod signals;
+#[cfg(feature = "simulator")]
 mod sim;
 mod start;
 mod status;
@@ -114,10 +116,19 @@ enum Command {
     /// Test your application against a failing cluster, and report the records that it loses or repeats.
     ///
     /// The brokers run in the simulator, on real ports and in real time. Exit codes: 0 passed, 1 findings, 2 inconclusive.
+    #[cfg(feature = "simulator")]
     Chaos(Box<chaos::Args>),
     /// Run and replay deterministic chaos simulations.
+    #[cfg(feature = "simulator")]
     #[command(subcommand)]
     Sim(sim::Command),
+    /// Not in this build. `cargo build` adds the simulator.
+    #[cfg(not(feature = "simulator"))]
+    #[command(visible_alias = "chaos")]
+    Sim {
+        #[arg(allow_hyphen_values = true, hide = true)]
+        _arguments: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -179,8 +190,14 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Consume(args) => tools::consume::run(&args),
         Command::Perf(args) => perf::run(&args),
         Command::Completions { shell } => print_completions(shell),
+        #[cfg(feature = "simulator")]
         Command::Chaos(args) => chaos::run(&args),
+        #[cfg(feature = "simulator")]
         Command::Sim(command) => sim::run(command),
+        #[cfg(not(feature = "simulator"))]
+        Command::Sim { .. } => Err(Failure::usage(
+            "this build has no simulator. Run `cargo build` in the clone to add it.",
+        )),
     }
 }
 
@@ -189,4 +206,18 @@ fn print_completions(shell: clap_complete::Shell) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "trialog", &mut script);
     exit::print(String::from_utf8_lossy(&script).trim_end())
+}
+
+#[cfg(all(test, not(feature = "simulator")))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_without_the_simulator_says_how_to_add_it() {
+        for line in ["trialog sim replay 1", "trialog chaos --seed 1 -- kcat -P"] {
+            let cli = Cli::try_parse_from(line.split(' ')).expect("valid arguments");
+            let failure = run(cli.command).expect_err("no simulator");
+            assert!(failure.message.contains("cargo build"), "{failure:?}");
+        }
+    }
 }

@@ -37,6 +37,10 @@ test_suite() {
     "${cargo_test[@]}" "${workspace[@]}" --test suite -- "${timed[@]}" "$@"
 }
 
+# The command without the simulator, as the quick start builds it. A test build lints that code, and
+# does not replace the binary that other tests use.
+test_minimal() { "${cargo_test[@]}" --locked --no-default-features --bin trialog -- without_the_simulator; }
+
 # The shell simulation: net's own tokio code under madsim, in a target directory of its own.
 shell_options=(
   --locked --config 'build.rustflags=["--cfg","madsim"]' --config profile.dev.opt-level=0
@@ -49,10 +53,12 @@ binary_features() {
   cargo tree --prefix none --format '{p} {f}' "$@" | sed -n '/^trialog v/,/^$/p'
 }
 
-# If the tests enabled more features than `cargo build`, they would compile everything again.
+# If the tests enabled more features than `cargo build`, they would compile everything again. The
+# same holds for the quick start's build, in which only the command itself may differ.
 check_features() {
   local plain tested
   plain=$(binary_features --locked --edges no-dev) && [ -n "$plain" ] || return
+  plain+=$'\n'$(binary_features --locked --edges no-dev --no-default-features | tail -n +2) || return
   tested=$(binary_features "${workspace[@]}") || return
   ! grep -vxF "${tested// (\*)/}" <<<"${plain// (\*)/}" && return
   echo "error: the tests enable more features of these crates: add them to tests/features/Cargo.toml"

@@ -11,7 +11,7 @@ for module in tests/tests/*/mod.rs; do suite_groups+=("$(basename "${module%/*}"
 
 quick_groups=(build unit repository codec simulation nodes commands)
 default_groups=("${quick_groups[@]}" manual clients)
-ci_groups=(build unit "${suite_groups[@]}" sample packaging site shell testkit)
+ci_groups=(build unit "${suite_groups[@]}" sample packaging site minimal shell testkit)
 full_groups=(upstream tokio sweep mutants)
 # These run late, when the previous release has been built.
 fault_groups=(clusters migrations storage tiered)
@@ -78,6 +78,7 @@ run_groups() {
   if selected testkit; then start_testkit; fi
   run_suite faults "${late[@]}"
   if selected packaging; then stage_with packaging packaging tests/packages/run; fi
+  if selected minimal; then stage minimal deny_warnings test_minimal; fi
   if selected site; then stage_with site site tests/chore site; fi
   if selected upstream; then stage_with upstream upstream tests/upstream/run --all; fi
   if selected tokio; then run_driver_tests; fi
