@@ -108,9 +108,26 @@ jobs:
           tar -xf target/amd64/*.tar.gz -C target/amd64 --strip-components 1
           bin/deploy/compare-seeds target/amd64/trialog qemu-aarch64 target/aarch64-unknown-linux-gnu/release/trialog
 
+  install:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - name: Install from git, with the README's command
+        working-directory: ${{ runner.temp }}
+        run: |
+          grep '^cargo install' "$GITHUB_WORKSPACE/README.md" | REPOSITORY="file://$GITHUB_WORKSPACE" bash -e
+          trialog sim run --seed 1
+
   publish:
     if: github.event_name == 'push'
-    needs: [test, build, cross]
+    needs: [test, build, cross, install]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -27,8 +27,8 @@ def check(output):
 
 
 def test_the_tarball(engine):
-    install = 'tar -xf "$1" --strip-components 1; PATH=$PWD:$PATH'
-    check(engine.shell(install + with_node("./trialog dev"), release_file("*.tar.gz")))
+    install = 'cp "$1" .; HOME=$PWD PATH=$PWD/.local/bin:$PATH\n' + example("README.md", "tar ")
+    check(engine.shell(install + with_node(".local/bin/trialog dev"), release_file("*.tar.gz")))
 
 
 def test_the_package(engine):

@@ -114,9 +114,12 @@ fn every_block_of_the_readme_has_a_test() {
     assert_eq!(
         starts,
         [
-            "cargo build",
-            "tests/run",
+            "cargo run --no-default-features -- dev",
             "trialog topic create greetings --partitions 4",
+            "tests/run",
+            // `tests/packages` runs this one, and the release workflow the next.
+            "tar -xzf trialog-*-linux-*.tar.gz",
+            "cargo install --locked --git \"$REPOSITORY\" trialog",
             "seq 300000 | trialog chaos --seed 1 --duration 40s -- kcat -P -b {bootstrap} -t orders -X acks=1",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
@@ -294,6 +297,24 @@ fn three_nodes_are_one_cluster() {
 }
 
 #[test]
+fn a_disk_is_replaced() {
+    let (home, suffix) = (installed(), free_suffix());
+    let steps = [
+        block(DEPLOYMENT, "cluster_id="),
+        block("docs/operations.md", "start()"),
+        block("docs/operations.md", "stop 3"),
+    ];
+    let text = steps
+        .concat()
+        .replace("9092", &format!("{suffix:04}"))
+        .replace("9093", &format!("{:04}", suffix + 1));
+    let script = format!("trap 'kill -KILL 0' EXIT\n{text}stop 3\ntrialog dump node3/orders-0");
+    let (_, printed, errors) = finish(shell(home.path(), &script).process_group(0), TIMEOUT);
+    let records = printed.matches("record offset=").count();
+    assert_eq!(records, 100, "{printed}{errors}");
+}
+
+#[test]
 fn the_secured_cluster_of_the_manual_works() {
     let (home, suffix) = (installed(), free_suffix());
     let text = blocks("docs/security.md").concat();
@@ -311,7 +332,7 @@ fn the_secured_cluster_of_the_manual_works() {
 #[test]
 fn the_quick_start_works() {
     let home = installed();
-    let dev = block(README, "cargo build").replace("cargo build\ntarget/debug/", "");
+    let dev = block(README, "cargo run").replace("cargo run --no-default-features --", "trialog");
     let (node, mut out) = Node::begin(home.path(), dev.trim_end());
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
@@ -371,6 +392,17 @@ fn seeds_pass_and_a_mutant_fails() {
     let (status, out, err) = finish(&mut shell(home.path(), &replay), TIMEOUT);
     assert_eq!(status.code(), Some(1), "{err}");
     assert!(out.contains("VIOLATED"), "{err}");
+
+    let readme = std::fs::read_to_string(root().join(README)).expect("the README");
+    let (_, after) = readme
+        .split_once(&format!("{replay}```\n```text\n"))
+        .expect("the output follows the command");
+    for line in after.lines().take_while(|line| *line != "```") {
+        assert!(
+            err.contains(line),
+            "the README's output is stale:\n{line}\nTake its lines from this:\n{err}"
+        );
+    }
 }
 
 #[test]

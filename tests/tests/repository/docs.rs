@@ -143,15 +143,17 @@ fn the_index_lists_every_page() {
     assert!(read("README.md").contains(&format!("({INDEX})")));
     let index = read(INDEX);
     for page in pages().iter().filter(|page| !page.ends_with(INDEX)) {
-        let link = format!("({})", page.file_name().expect("a name").display());
+        // The site's navigation takes one page from each row.
+        let link = format!("({}) |", page.file_name().expect("a name").display());
         assert!(index.contains(&link), "add to {INDEX}: {link}");
     }
 }
 
 #[test]
 fn links_lead_to_existing_files_and_headings() {
-    let top_level = ["README.md", "ARCHITECTURE.md"].map(|name| root().join(name));
-    for page in pages().into_iter().chain(top_level) {
+    let others = ["README.md", "ARCHITECTURE.md", ".github/SECURITY.md"];
+    let others = others.map(|name| root().join(name));
+    for page in pages().into_iter().chain(others) {
         for rest in read(&page).split("](").skip(1) {
             let (link, _) = rest.split_once(')').expect("a closed link");
             let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
