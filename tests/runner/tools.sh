@@ -11,16 +11,16 @@ needs clippy repository::tidy::clippy
 needs dpkg deployment::release::the_package
 needs fuse storage::{conformance,crashfs,disk_full,power,stalled,status_disks} tiered::lifecycle::a_cluster
 needs fuse clusters::{groups_faults::,replication::,share::kills,streams::}
-needs go clusters::chaos::go
+needs go clusters::chaos::go limits::production_day::
 needs helm deployment::helm_chart::
 needs ip nodes::joining::a_broker_joins_although_the_first_name_server_is_silent
 needs kafka oracle clients::{java::,transactions::the_transactional_message_copier}
 needs kafka clusters::{cli,cluster,groups,rebalance,replication,secure_commands,security,streams}::
 needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other}
-needs kafka {storage::power,tiered::lifecycle}::apache_kafka
+needs kafka {storage::power,tiered::lifecycle}::apache_kafka limits::production_day::no_client
 needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
 needs kcat searches::report::a_chaos_report
-needs kcat clusters::chaos_shapes::kcat
+needs kcat clusters::chaos_shapes::kcat limits::production_day::no_client
 needs loop storage::power_ext4::
 needs openssl manual::readme::the_secured_cluster
 needs packaging packaging

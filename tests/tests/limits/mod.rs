@@ -3,5 +3,6 @@
 mod coordinator_memory;
 mod hostile;
 mod many_partitions;
+mod production_day;
 mod request_limits;
 mod senders;
