@@ -74,7 +74,6 @@ mod tests {
     use super::*;
     use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn the_kernel_buffers_little_for_a_peer_that_does_not_read() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -269,6 +269,10 @@ impl Frame {
 
     async fn watch_request(&mut self, received: usize, timeout: Duration) -> Change {
         loop {
+            let deadline = self.granted_at + timeout;
+            if Instant::now() < deadline {
+                self.next_tick = self.next_tick.min(deadline);
+            }
             self.tick().await;
             let pool = &self.reservation.pool;
             if self.granted_at.elapsed() >= timeout && pool.lock().is_short() {

@@ -17,6 +17,8 @@ use trialog_tests::codec::model::Message;
 use trialog_tests::codec::random::{self, Random};
 
 const MIB: u64 = 1 << 20;
+/// A crowd has taken effect at this size. Slow senders get only half of the 256 MiB for frames.
+const FILLED_BYTES: u64 = 90 * MIB;
 /// API keys that are served, so that the bytes get further than the header.
 const SERVED: [i16; 29] = [
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 32, 33, 37, 42, 44, 47,
@@ -138,9 +140,9 @@ fn beside_a_crowd(strangers: usize, declared: usize) {
     // Until they have filled most of it, and a moment longer.
     let mut until = Instant::now() + Duration::from_secs(60);
     while Instant::now() < until {
-        let is_most = taken >= 150 * MIB;
+        let is_most = taken >= FILLED_BYTES;
         taken = taken.max(taken_now());
-        if !is_most && taken >= 150 * MIB {
+        if !is_most && taken >= FILLED_BYTES {
             until = Instant::now() + Duration::from_secs(2);
         }
         std::thread::sleep(Duration::from_millis(10));
@@ -166,7 +168,7 @@ fn beside_a_crowd(strangers: usize, declared: usize) {
     // The memory of each connection and its task comes on top.
     let most = 300 * MIB + strangers as u64 * 24 * 1024;
     assert!(
-        (150 * MIB..most).contains(&taken),
+        (FILLED_BYTES..most).contains(&taken),
         "{} MiB of the 256 that frames may hold",
         taken / MIB
     );
