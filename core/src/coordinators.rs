@@ -72,7 +72,8 @@ impl Coordinators {
 
     /// Does one chunk of loading for each coordinator. True if there was any.
     pub fn load_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> bool {
-        each!(self.resume_loading(cx, logs)).contains(&true)
+        let node_bytes = each!(self.loaded_bytes()).iter().sum();
+        each!(self.resume_loading(cx, logs, node_bytes)).contains(&true)
     }
 
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {

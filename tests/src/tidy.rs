@@ -60,7 +60,6 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             ],
             &["work", "acl", "instrumentation"],
             &[
-                "time",
                 "trigger",
                 "rng",
                 "mark",
@@ -69,6 +68,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "escape",
                 "metadata_log",
             ],
+            &["time"],
             &["collect"],
         ],
     ),

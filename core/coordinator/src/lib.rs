@@ -77,6 +77,8 @@ pub struct Coordinator<M: Machine> {
     responses: VecDeque<(Waiter, M::Response)>,
     /// The memory of the responses that were ready at once, since `responses` was last empty.
     ready_bytes: usize,
+    /// The state of the node's other coordinators, at the last step of a load.
+    sibling_bytes: usize,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
     /// The size of the state at which its reserve begins; `None` while it is below its limit.
@@ -148,6 +150,7 @@ impl<M: Machine> Coordinator<M> {
             trace: Trace::default(),
             responses: VecDeque::new(),
             ready_bytes: 0,
+            sibling_bytes: 0,
             actions: VecDeque::new(),
             reserve_start: None,
             ids_generated: 0,

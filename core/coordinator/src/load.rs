@@ -46,10 +46,17 @@ pub(super) enum Load {
 
 impl<M: Machine> Coordinator<M> {
     /// Does one bounded step of a load. Returns false if no load was ready to continue.
-    pub fn resume_loading(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
+    /// `node_bytes` is the sum of [`Coordinator::loaded_bytes`] over the coordinators of the node.
+    pub fn resume_loading(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        node_bytes: usize,
+    ) -> bool {
         let Some(index) = self.loading.pop_first() else {
             return false;
         };
+        self.sibling_bytes = node_bytes - self.loaded_bytes();
         let Some(shard) = self.shards.get_mut(&index) else {
             return true;
         };

@@ -13,7 +13,7 @@ use trialog_wire::ids::PartitionIndex;
 
 use super::{Coordinator, LOAD_RETRY_BACKOFF, Ledger, Load, Machine, Shard, log_error};
 
-/// The eighths of the node's memory that a coordinator may load.
+/// The eighths of the node's memory that its coordinators may load together.
 const MEMORY_EIGHTHS: usize = 5;
 /// A partition that has less than that memory divided by this always loads.
 const SMALL_DIVISOR: usize = 1024;
@@ -48,7 +48,7 @@ impl<M: Machine> Coordinator<M> {
             return;
         }
         let bytes_max = loaded_bytes_max(config);
-        if self.loaded_bytes() <= bytes_max {
+        if self.node_bytes() <= bytes_max {
             return;
         }
         let loading = self
@@ -92,7 +92,7 @@ impl<M: Machine> Coordinator<M> {
         if self.shards.values().any(is_growing) {
             return Some(LOAD_RETRY_BACKOFF);
         }
-        if self.loaded_bytes() + size.peak_bytes <= loaded_bytes_max(config) {
+        if self.node_bytes() + size.peak_bytes <= loaded_bytes_max(config) {
             return None;
         }
         let sizes = self
@@ -101,7 +101,7 @@ impl<M: Machine> Coordinator<M> {
             .filter_map(|(index, shard)| Some((index.0, shard.oversized?.peak_bytes)));
         let (partitions, sizes): (Vec<i32>, Vec<usize>) = sizes.unzip();
         if partitions.last() == Some(&index.0) {
-            let state_mib = (self.loaded_bytes() + sizes.iter().sum::<usize>()).div_ceil(1 << 20);
+            let state_mib = (self.node_bytes() + sizes.iter().sum::<usize>()).div_ceil(1 << 20);
             // A quarter more, because the estimate is rough and the other partitions still grow.
             let needed_mib = (state_mib + state_mib / 4) * 8 / MEMORY_EIGHTHS;
             let message = format!(
@@ -114,7 +114,13 @@ impl<M: Machine> Coordinator<M> {
         Some(REVIEW_INTERVAL)
     }
 
-    fn loaded_bytes(&self) -> usize {
+    fn node_bytes(&self) -> usize {
+        self.loaded_bytes() + self.sibling_bytes
+    }
+
+    /// The estimated memory of all its state.
+    #[must_use]
+    pub fn loaded_bytes(&self) -> usize {
         self.shards.values().map(Shard::loaded_bytes).sum()
     }
 }

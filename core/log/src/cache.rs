@@ -10,26 +10,7 @@ use trialog_wire::Parts;
 use trialog_wire::ids::{LogId, Offset};
 
 use crate::format::index::SegmentIndex;
-use crate::types::{Read, Records};
-
-/// Memory that records keep alive, also after the cache has dropped it. Equal values are the same
-/// memory, so a budget counts it once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Buffer {
-    pub(crate) source: Source,
-    /// Its size.
-    pub bytes: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
-    /// Recent batches, by the sequence number of the first.
-    Tail(u64),
-    /// By [`Block::id`].
-    Block(u64),
-    /// A block from the object store, by its end.
-    Remote(LogId, Offset),
-}
+use crate::types::{BLOCK_BYTES_MAX, Buffer, READ_AHEAD_FACTOR, Read, Records, Source};
 
 /// Accounts for the recent batches that the logs keep in memory.
 #[derive(Clone, Debug, Default)]
@@ -80,9 +61,6 @@ struct Extent {
     positions: Range<u64>,
 }
 
-pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
-/// The size of the largest block, unless a single batch is larger.
-pub const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// After this time, the reader of a block that was read ahead is assumed to have stopped.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 const RESERVATIONS_MAX: u64 = 256;
@@ -98,9 +76,6 @@ pub struct BlockBatch {
     /// Compaction has removed all its records.
     pub is_empty: bool,
 }
-
-/// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.
-pub const READ_AHEAD_FACTOR: usize = 8;
 
 /// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
 pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {

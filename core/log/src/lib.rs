@@ -65,7 +65,6 @@ mod partition;
 mod store;
 mod types;
 
-pub use cache::Buffer;
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
@@ -75,8 +74,9 @@ pub use partition::{
 };
 pub use store::{IdleFuture, LogStore, MoveView, RemoteBlock, RemoteCache, RemoteRequest};
 pub use types::{
-    Append, AppendError, Appended, DiskUsage, FoundTimestamp, LogEvent, Lookup, LookupOutcome,
-    NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+    Append, AppendError, Appended, Buffer, DiskUsage, FoundTimestamp, LogEvent, Lookup,
+    LookupOutcome, NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records,
+    TimestampQuery,
 };
 
 #[cfg(test)]

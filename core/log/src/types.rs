@@ -9,7 +9,6 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 
 use super::config::LogConfig;
-use crate::cache::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Buffer, READ_AHEAD_FACTOR};
 
 /// The error message for a log that no longer exists.
 pub(super) const DELETED: &str = "the log was deleted";
@@ -193,6 +192,12 @@ pub struct Read {
     pub component: Component,
 }
 
+pub const BLOCK_BYTES_MIN: u64 = 256 << 10;
+/// The size of the largest block, unless a single batch is larger.
+pub const BLOCK_BYTES_MAX: u64 = 1 << 20;
+/// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.
+pub const READ_AHEAD_FACTOR: usize = 8;
+
 /// The most segments that one read takes a slice from.
 const SEGMENTS_PER_READ: usize = 32;
 
@@ -273,6 +278,25 @@ impl Records {
             self.buffer = None;
         }
     }
+}
+
+/// Memory that records keep alive, also after the cache has dropped it. Equal values are the same
+/// memory, so a budget counts it once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Buffer {
+    pub(crate) source: Source,
+    /// Its size.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// Recent batches, by the sequence number of the first.
+    Tail(u64),
+    /// A block from disk, by its id.
+    Block(u64),
+    /// A block from the object store, by its end.
+    Remote(LogId, Offset),
 }
 
 /// Identifies a request whose result arrives later, in a [`LogEvent`].

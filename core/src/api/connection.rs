@@ -114,6 +114,9 @@ struct Connection {
 struct Limits {
     /// `queued.max.request.bytes`.
     request_bytes: u64,
+    /// The size of running Produce requests at which connections stop pipelining. The rest of the
+    /// budget is for those without a pending request, so one stalled partition does not stop them.
+    pipelined_bytes: u64,
     /// `connections.max.idle.ms`.
     idle: Duration,
     /// `socket.request.max.bytes`.
@@ -157,6 +160,8 @@ impl Connections {
         let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
         let limits = Limits {
             request_bytes: config.budget(Budget::Requests),
+            pipelined_bytes: positive(config.queued_max_request_bytes())
+                .unwrap_or(config.budget(Budget::Requests) / 2),
             idle: positive(config.connections_max_idle_ms())
                 .map_or(Duration::MAX, Duration::from_millis),
             frame_bytes: config.socket_request_max_bytes(),
@@ -595,7 +600,9 @@ impl Connections {
     /// True if requests exceed their budget.
     fn is_full(&self) -> bool {
         let waiting = self.waiting.saturating_sub(self.throttles.queued);
-        self.held > self.limits.request_bytes || waiting > self.limits.requests
+        self.held > self.limits.request_bytes
+            || self.produce_bytes > self.limits.pipelined_bytes
+            || waiting > self.limits.requests
     }
 
     /// Resumes starved connections while requests are within their budget.

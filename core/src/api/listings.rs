@@ -18,8 +18,7 @@ use super::context::RequestContext;
 use super::controller::auto_creation::AutoCreation;
 use crate::instrumentation::Mutant;
 
-/// Above this size of all unfinished responses, a Metadata response is finished before the next
-/// one grows. DescribeConfigs shortens its response instead.
+/// Above this size of all unfinished responses, one is finished before the next one grows.
 const INTERLEAVED_BYTES_MAX: u64 = 32 << 20;
 
 /// The responses under construction.
@@ -99,15 +98,14 @@ impl Listings {
                     .config
                     .budget(Budget::Responses)
                     .max(INTERLEAVED_BYTES_MAX);
-                let free_bytes = limit_bytes.saturating_sub(self.bytes);
-                configs.resume(&ctx, (file, view.image), &mut chunks, free_bytes)
+                configs.resume(&ctx, (file, view.image), &mut chunks, limit_bytes)
             }
         };
         match result.unwrap_or_else(|error| Some(Response::unencodable(cx, &ctx, &error))) {
             Some(response) => conns.complete(cx, &ctx, response),
             None => {
                 self.bytes += chunks.len();
-                if self.bytes > INTERLEAVED_BYTES_MAX && matches!(source, Source::Topics(_)) {
+                if self.bytes > INTERLEAVED_BYTES_MAX {
                     self.queue.push_front((ctx, source, chunks));
                 } else {
                     self.queue.push_back((ctx, source, chunks));

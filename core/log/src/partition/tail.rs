@@ -7,8 +7,8 @@ use trialog_wire::Parts;
 use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
-use crate::cache::{Buffer, Source, TailBudget};
-use crate::types::{Read, Records};
+use crate::cache::TailBudget;
+use crate::types::{Buffer, Read, Records, Source};
 
 /// A response may copy a smaller batch instead of sharing it.
 const SHARED_BYTES_MIN: usize = 2048;

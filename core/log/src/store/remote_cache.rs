@@ -12,9 +12,8 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 
-use crate::cache::{Buffer, Source};
 use crate::format::transaction_index::Aborted;
-use crate::types::{Read, ReadId, Records, TimestampQuery};
+use crate::types::{Buffer, Read, ReadId, Records, Source, TimestampQuery};
 
 /// An unused block is dropped after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);

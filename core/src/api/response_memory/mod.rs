@@ -43,7 +43,7 @@ pub const SMALL_BYTES_MAX: u64 = 64 << 10;
 /// does not time out. A longer `max_wait_ms` takes precedence.
 pub const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The next fetch of such a client keeps its position in the queue if it comes within this time.
-const TICKET_LIFETIME: Duration = Duration::from_secs(5);
+const TICKET_LIFETIME: Duration = Duration::from_secs(1);
 
 const BUDGETS: [Budget; 6] = [
     Budget::ReplicaFetches,

@@ -93,14 +93,16 @@ pub fn respond(
 fn send(cx: &mut Cx, env: &mut Env, ctx: &RequestContext, response: ShareFetchResponse) {
     match ctx.api {
         ApiKey::ShareFetch => {
-            let mut payload = Payload::new(Budget::ShareFetches, None);
-            for partition in response
+            let partitions = response
                 .responses
                 .iter()
-                .flat_map(|topic| &topic.partitions)
-            {
-                payload.add(partition.records.len() as u64, None);
-            }
+                .flat_map(|topic| &topic.partitions);
+            let bytes = partitions.map(|each| each.records.len() as u64).sum();
+            // A response that fills the smallest window must be timed, or that would never grow.
+            let grant = env.conns.memory.grant(ctx.conn, Budget::ShareFetches);
+            let shortened_to = grant.filter(|grant| bytes > grant / 2);
+            let mut payload = Payload::new(Budget::ShareFetches, shortened_to);
+            payload.add(bytes, None);
             env.conns.respond_with_records(cx, ctx, &response, payload);
         }
         _ => env.conns.respond(cx, ctx, &acknowledgements_of(response)),

@@ -106,6 +106,29 @@ fn short_responses_rotate_and_ignore_min_bytes() {
 }
 
 #[test]
+fn the_rotation_reaches_a_batch_above_the_limit_of_its_partition() {
+    let (mut world, topic) = backlog(5, 1, 6_000, Sizes::default());
+    let conn = world.connect();
+    let mut request = fetch_of(topic, 0..5);
+    request.topics[0].partitions[1].partition_max_bytes = 100;
+    let is_served =
+        [(); 2].map(|()| bytes(&world.call(conn, 17, &request).responses[0].partitions[1]) > 0);
+    assert_eq!(is_served, [false, true]);
+}
+
+#[test]
+fn a_producer_whose_writes_stall_leaves_memory_to_others() {
+    let mut world = World::with(&[("trialog.memory.bytes", "67108864")]);
+    let conn = world.connect();
+    let topic = create_topic(&mut world, conn, "t", 1);
+    let request = produce(-1, topic, 0, &["x".repeat(500_000).leak()]);
+    while !world.paused(conn) {
+        world.send(conn, 13, &request);
+    }
+    assert!(world.node.accepts_large_produce());
+}
+
+#[test]
 fn a_large_batch_is_reserved_before_it_is_read_from_disk() {
     let uncached = Sizes {
         hot_bytes: 0,

@@ -6,11 +6,12 @@ use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
 use super::state::{Change, Log};
-use crate::cache::BLOCK_BYTES_MAX;
 use crate::disk::{Io, Signal};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::read::{Goal, Progress, ReadInput, Reads, Search};
-use crate::types::{LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery};
+use crate::types::{
+    BLOCK_BYTES_MAX, LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+};
 
 /// [`Log::bytes_between`] adds up at most this many segments.
 const SUMMED_SEGMENTS_MAX: usize = 32;

@@ -10,14 +10,14 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lookup::Search;
 use super::rebuild::Rebuild;
-use crate::cache::{BLOCK_BYTES_MIN, Block, BlockBatch, part_of};
+use crate::cache::{Block, BlockBatch, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
-use crate::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
+use crate::types::{BLOCK_BYTES_MIN, FoundTimestamp, Read, ReadError, ReadId, Records};
 
 #[derive(Clone, Debug)]
 pub enum Goal {

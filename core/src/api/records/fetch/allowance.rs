@@ -16,6 +16,10 @@ use super::slot::{Limits, Slot};
 use crate::api::response_memory::ResponseMemory;
 use crate::instrumentation::Mutant;
 
+/// The most partitions for which one fetch requests a block from the object store. More blocks
+/// could evict each other before short responses have delivered them.
+const REMOTE_LOADS_MAX: usize = 8;
+
 pub(super) struct Allowance<'a> {
     memory: &'a ResponseMemory,
     budget: Budget,
@@ -28,6 +32,8 @@ pub(super) struct Allowance<'a> {
     spare_bytes: u64,
     /// Each disk read must be able to load a batch of this size.
     batch_bytes: u32,
+    /// The partitions so far whose records have to come from the object store.
+    remote_misses: usize,
 }
 
 impl<'a> Allowance<'a> {
@@ -46,6 +52,7 @@ impl<'a> Allowance<'a> {
             used_bytes: 0,
             spare_bytes: memory.small_bytes(budget),
             batch_bytes,
+            remote_misses: 0,
         }
     }
 
@@ -59,11 +66,20 @@ impl<'a> Allowance<'a> {
         requested: Limits,
     ) {
         let requested = requested.at_most(slot.result.position.max_bytes.into());
-        if self.used_bytes < self.granted_bytes {
+        if self.remote_misses >= REMOTE_LOADS_MAX
+            && logs.store.awaits_remote(log, slot.result.position.offset)
+        {
+            slot.read_offsets(cx, logs, log, self.reader);
+        } else if self.used_bytes < self.granted_bytes {
             self.read_within_grant(cx, logs, slot, log, requested);
         } else {
             self.read_beyond_grant(cx, logs, slot, log, requested);
         }
+        self.remote_misses += usize::from(slot.awaits_remote(logs));
+    }
+
+    pub fn has_skipped_loads(&self) -> bool {
+        self.remote_misses > REMOTE_LOADS_MAX
     }
 
     fn read_within_grant(

@@ -40,6 +40,8 @@ pub(super) struct FetchMemory {
     grant: Option<u64>,
     /// The slot that it began with.
     first_slot: usize,
+    /// It has left the blocks of some partitions in the object store to a later fetch.
+    has_skipped_loads: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,7 @@ impl Default for FetchMemory {
             hints: Hints::default(),
             grant: None,
             first_slot: 0,
+            has_skipped_loads: false,
         }
     }
 }
@@ -133,6 +136,20 @@ impl PendingFetch {
         listed.unwrap_or_else(|| {
             (keyed(self.ctx.id.0, 0, [0; 4]) % self.slots.len().max(1) as u64) as usize
         })
+    }
+
+    /// Where the next fetch should begin, if the memory has limited this one. That may be a
+    /// partition whose batch exceeds the client's own limit, and so is served only as the first.
+    fn first_unserved(&self) -> Option<LogId> {
+        if !self.is_shortened() && !self.memory.has_skipped_loads {
+            return None;
+        }
+        let slots = self.reading_order().map(|index| &self.slots[index]);
+        // With a grant, the first slot has had its turn, even if it could return nothing.
+        let mut slots = slots.skip(usize::from(self.memory.grant.is_some()));
+        slots
+            .find(|slot| slot.result.more && slot.result.records.is_empty())?
+            .log
     }
 
     fn reading_order(&self) -> impl Iterator<Item = usize> + use<> {
@@ -224,6 +241,7 @@ impl Fetches {
                 (cx.mutants).instead(Mutant::ForgetSpentBytes, unspent, || left.max_bytes);
             left.at_least_one &= slot.bytes == 0;
         }
+        fetch.memory.has_skipped_loads = allowance.has_skipped_loads();
         let used_bytes = allowance.used_bytes;
         if !fetch.reads.is_empty() {
             let used_bytes =
@@ -242,7 +260,7 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         self.drop_records(cx, &mut fetch);
-        conns.reserve(&fetch.ctx, fetch.waiting_bytes());
+        fetch.charge_wait(conns);
         // It reads as soon as it gets its turn, and reserves the exact size then.
         conns.memory.wait(cx, &fetch.ctx, fetch.memory.budget, 0);
         fetch.memory.stage = Stage::Queued;
@@ -263,9 +281,7 @@ impl Fetches {
     /// Keeps what the next fetch of the connection should know of this one, which is complete.
     pub(super) fn save_hints(&mut self, conns: &Connections, fetch: &PendingFetch) {
         let mut hints = fetch.memory.hints;
-        let mut slots = fetch.reading_order().map(|index| &fetch.slots[index]);
-        let unserved = slots.find(|slot| slot.is_shortened && slot.result.records.is_empty());
-        hints.resume_at = unserved.and_then(|slot| slot.log);
+        hints.resume_at = fetch.first_unserved();
         if hints.batch_bytes > 0 && fetch.memory.grant.is_some() {
             let largest = fetch
                 .slots

@@ -48,6 +48,8 @@ pub struct PendingFetch {
     pub(super) has_committed: bool,
     /// The follower's offset, log start or broker epoch is below that of its previous fetch.
     pub(super) has_regressed: bool,
+    /// The budget for requests pays for its waits already.
+    has_waited: bool,
     /// The slots before this index have reported the follower's progress.
     reported: usize,
 }
@@ -89,6 +91,7 @@ impl PendingFetch {
             long_poll: None,
             has_committed: false,
             has_regressed: false,
+            has_waited: false,
             reported: 0,
         }
     }
@@ -177,10 +180,15 @@ impl PendingFetch {
         !conns.is_gone(&self.ctx) && self.waiting_bytes() <= conns.free_request_bytes()
     }
 
-    /// The memory that it needs while waiting, if significant. A fetch in a session is always small.
-    pub(super) fn waiting_bytes(&self) -> u64 {
+    pub(super) fn charge_wait(&mut self, conns: &mut Connections) {
+        conns.reserve(&self.ctx, self.waiting_bytes());
+        self.has_waited = true;
+    }
+
+    /// The further memory that it needs while waiting, if significant. A fetch in a session is always small.
+    fn waiting_bytes(&self) -> u64 {
         let partitions = self.slots.len();
-        if partitions > PARTITIONS_PER_FETCH {
+        if partitions > PARTITIONS_PER_FETCH && !self.has_waited {
             partitions as u64 * WAITING_PARTITION_BYTES
         } else {
             0

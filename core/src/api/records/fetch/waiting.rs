@@ -26,7 +26,7 @@ impl Fetches {
         delayed: &mut DelayedOperations,
         mut fetch: PendingFetch,
     ) {
-        conns.reserve(&fetch.ctx, fetch.waiting_bytes());
+        fetch.charge_wait(conns);
         let mut long_poll = LongPoll::default();
         if let Some(id) = fetch.session.session() {
             self.session_waits.insert(id, fetch.ctx.id);
