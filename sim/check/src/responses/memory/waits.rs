@@ -116,7 +116,8 @@ impl NodeMemory {
         }
     }
 
-    /// A request waits only while its budget is spent, and a node never for a budget of clients.
+    /// A request waits only while its budget is spent, and a node only in a fetch. Its reader of
+    /// the remote metadata is a consumer, so the budget of a fetch is checked with its response.
     fn check_cause(&self, conn: ConnId, wait: Wait, model: &mut Model) {
         let name = wait.budget.name();
         let spent_at = self.spent_at.get(&wait.budget).copied().unwrap_or(0);
@@ -125,7 +126,7 @@ impl NodeMemory {
             let problem = format!("waits for {name}, which has space: {overdue}");
             violate(conn, &problem, model);
         }
-        if conn_role(conn) == ConnRole::ServesNode && wait.budget != Budget::ReplicaFetches {
+        if conn_role(conn) == ConnRole::ServesNode && wait.budget == Budget::Responses {
             violate(
                 conn,
                 &format!("is from a node, but waits for {name}"),
