@@ -66,6 +66,6 @@ pub(super) fn log(limiter: &mut Limiter, event: &DeletionEvent) {
 fn fields(reason: DeletionReason) -> (&'static str, Option<i64>) {
     match reason {
         DeletionReason::Retention(property, value) => (property, Some(value)),
-        DeletionReason::LogStart => ("log_start", None),
+        DeletionReason::LogStart => ("log.start", None),
     }
 }

@@ -17,7 +17,7 @@ const LIMIT: usize = 160_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn readers_wait_their_turn_and_none_is_closed() {
+fn readers_wait_in_order_and_none_is_closed() {
     let (mut world, topic) = backlog(8, 1, 100_000, Sizes::default());
     let readers = start_readers(&mut world, topic, 8);
     assert_eq!(usage(&world, Budget::SlowFetches).waiting, 6);
