@@ -24,6 +24,8 @@ fn status_of(kind: Kind) -> Value {
     said["cluster_id"].take();
     let kafka_brokers = said["kafka_brokers"].take();
     assert_eq!(kafka_brokers == Value::from([1]), kind == Kind::Kafka);
+    let budgets = said["nodes"][0]["memory_budgets"].take();
+    assert_eq!(budgets == Value::Array(Vec::new()), kind == Kind::Kafka);
     said
 }
 
