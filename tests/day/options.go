@@ -45,7 +45,7 @@ func parseOptions() (o options, err error) {
 	memoryMiB := flag.Int64("memory", 1024, "the memory limit of each node, in `MiB`")
 	flag.StringVar(&o.cluster.ParentCgroup, "cgroup", cluster.CurrentCgroup(),
 		"create the cgroups of the nodes in this `directory`; if empty, create none")
-	flag.Float64Var(&o.loadMegabytesPerSecond, "load", 19, "the base load in `MB/s`: half of what Kafka reaches in the phase capacity")
+	flag.Float64Var(&o.loadMegabytesPerSecond, "load", 8, "the base load in `MB/s`: half of what Kafka reaches in the phase capacity")
 	flag.Float64Var(&o.seconds, "seconds", 6, "the length of an ordinary phase")
 	flag.Float64Var(&o.warmUpSeconds, "warm-up", 30, "the `seconds` of base load before the first phase")
 	flag.Float64Var(&o.scale, "scale", 1, "a `factor` for the size of each workload")
