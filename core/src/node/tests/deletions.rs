@@ -80,7 +80,8 @@ fn each_deletion_reports_its_client_or_its_reason() {
 /// It compares the entire state of each node, so it also covers the tables that are added later.
 #[test]
 fn no_state_grows_while_topics_are_created_and_deleted() {
-    const TOPICS: usize = 24;
+    // A `LogCounts` swings by up to 64 values between its sweeps.
+    const TOPICS: usize = 80;
     let mut cluster = Cluster::with(&[
         ("connections.max.idle.ms", "3000"),
         ("max.incremental.fetch.session.cache.slots", "2"),
@@ -104,7 +105,7 @@ fn no_state_grows_while_topics_are_created_and_deleted() {
     for (before, mut after) in before.into_iter().zip(after) {
         // The cache bounds the recent batches of the metadata log, but is far from full.
         after.retain(|path, _| !path.contains("/data/tail/"));
-        after.retain(|path, count| *count >= before.get(path).unwrap_or(&0) + TOPICS / 2);
+        after.retain(|path, count| *count >= before.get(path).unwrap_or(&0) + TOPICS - 8);
         assert!(after.is_empty(), "these fields grow: {after:#?}");
     }
 }
