@@ -33,10 +33,11 @@ type canary struct {
 	isFlushed bool
 }
 
-func startCanary(classPath string, bootstrap []string, log io.Writer) (c *canary, err error) {
+func startCanary(o options, bootstrap []string, log io.Writer) (c *canary, err error) {
 	c = &canary{log: log, unread: map[int64]bool{}}
 	c.ledger = ledger{acknowledged: map[int64]position{}, committed: map[int32]int64{}}
-	words := process.Java(classPath, "-Xmn16m", "Canary", strings.Join(bootstrap, ","))
+	rate := fmt.Sprint(o.canaryRecordsPerSecond)
+	words := process.Java(o.cluster.ClassPath, "-Xmn16m", "Canary", strings.Join(bootstrap, ","), rate)
 	c.child, err = process.Start(words, log, c.onLine)
 	return c, err
 }

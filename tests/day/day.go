@@ -52,7 +52,7 @@ func (d *day) start() (err error) {
 	if _, err := setup.finish(); err != nil {
 		return err
 	}
-	if d.canary, err = startCanary(d.options.cluster.ClassPath, d.cluster.Bootstrap(), d.clientLog); err != nil {
+	if d.canary, err = startCanary(d.options, d.cluster.Bootstrap(), d.clientLog); err != nil {
 		return err
 	}
 	if d.baseLoad, err = startJob(d.workloadConfig("base-load", phase{}), 0, d.clientLog); err != nil {

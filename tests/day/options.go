@@ -32,6 +32,7 @@ type options struct {
 	phases                                 []phase
 	seconds, warmUpSeconds, minutes, scale float64
 	loadMegabytesPerSecond                 float64
+	canaryRecordsPerSecond                 int
 	niceness                               int
 	keep                                   string
 }
@@ -47,6 +48,7 @@ func parseOptions() (o options, err error) {
 		"create the cgroups of the nodes in this `directory`; if empty, create none")
 	flag.Float64Var(&o.loadMegabytesPerSecond, "load", 8, "the base load in `MB/s`: half of what Kafka reaches in the phase capacity")
 	flag.Float64Var(&o.seconds, "seconds", 6, "the length of an ordinary phase")
+	flag.IntVar(&o.canaryRecordsPerSecond, "canary-rate", 20, "the `records` that the canary writes each second")
 	flag.Float64Var(&o.warmUpSeconds, "warm-up", 30, "the `seconds` of base load before the first phase")
 	flag.Float64Var(&o.scale, "scale", 1, "a `factor` for the size of each workload")
 	flag.Float64Var(&o.minutes, "minutes", 0, "repeat the phases for this long; restarts run once, at the end")
@@ -64,8 +66,8 @@ func parseOptions() (o options, err error) {
 	for flag.Parse(); flag.NArg() > 0; flag.CommandLine.Parse(flag.Args()[1:]) {
 		names = append(names, flag.Arg(0))
 	}
-	if *memoryMiB <= 0 || o.scale <= 0 || o.seconds <= 0 || o.loadMegabytesPerSecond < 0 {
-		return o, errors.New("--memory, --scale and --seconds must be positive, and --load at least 0")
+	if *memoryMiB <= 0 || o.canaryRecordsPerSecond <= 0 || o.scale <= 0 || o.seconds <= 0 || o.loadMegabytesPerSecond < 0 {
+		return o, errors.New("--memory, --canary-rate, --scale and --seconds must be positive, and --load at least 0")
 	}
 	if len(names) == 0 {
 		names = namesOf(fullDay)

@@ -13,14 +13,13 @@ import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
 
 /**
- * Canary BOOTSTRAP: writes, reads and commits. It stops writing when its input closes.
+ * Canary BOOTSTRAP RECORDS_PER_SECOND: writes, reads and commits. It stops writing when its input closes.
  *
  * <p>Each line of output is "canary EVENT MICROSECONDS DETAILS". Records are sent on a fixed
  * schedule, and their latency counts from when they were due, so a stall delays many samples.
  */
 public class Canary {
     static final String NAME = "canary";
-    static final long RECORD_INTERVAL_NANOS = 50_000_000;
     static final long COMMIT_INTERVAL_NANOS = 500_000_000;
     static volatile boolean isStopping;
 
@@ -29,19 +28,19 @@ public class Canary {
             error.printStackTrace();
             Runtime.getRuntime().halt(1);
         });
-        new Thread(() -> produce(arguments[0])).start();
+        new Thread(() -> produce(arguments[0], 1_000_000_000 / Long.parseLong(arguments[1]))).start();
         new Thread(() -> consume(arguments[0])).start();
         System.in.readAllBytes();
         isStopping = true;
     }
 
-    static void produce(String bootstrap) {
+    static void produce(String bootstrap, long intervalNanos) {
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "client.id", NAME);
         try (var producer = new KafkaProducer<>(settings, new LongSerializer(), new LongSerializer())) {
             producer.partitionsFor(NAME);
             long start = System.nanoTime();
             for (long id = 0; !isStopping; id++) {
-                long due = start + id * RECORD_INTERVAL_NANOS;
+                long due = start + id * intervalNanos;
                 while (System.nanoTime() < due) {
                     LockSupport.parkNanos(due - System.nanoTime());
                 }
