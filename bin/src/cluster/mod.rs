@@ -4,6 +4,7 @@
 
 mod balance;
 mod check;
+mod check_store;
 mod config;
 mod elect;
 mod execute;
@@ -18,6 +19,7 @@ mod planner;
 mod progress;
 mod rebind_store;
 mod snapshot;
+mod store_request;
 mod throttle;
 mod wait;
 
@@ -65,6 +67,8 @@ enum Command {
     Config(config::Args),
     /// Make the object store of one broker the store of the cluster, after a move or a restore. Trialog only.
     RebindStore(rebind_store::Args),
+    /// Check that the object store of a broker has every remote segment. Trialog only.
+    CheckStore(check_store::Args),
     /// List what blocks the migration of an Apache Kafka cluster to Trialog, and the commands that clear it.
     Check(check::Args),
 }
@@ -86,6 +90,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         Command::Unregister(node) => nodes::unregister(node, options),
         Command::Config(args) => config::run(args, options),
         Command::RebindStore(args) => rebind_store::run(args, options),
+        Command::CheckStore(args) => check_store::run(args, options),
         Command::Check(args) => check::run(args, options),
     }
 }

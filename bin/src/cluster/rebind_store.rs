@@ -1,17 +1,14 @@
 //! `trialog cluster rebind-store`: makes the object store of one broker the cluster's store.
 //!
-//! The command sets `trialog.remote.rebind`, waits for the broker's report, and removes the
-//! property: first for a dry run, and then for the rebind. So it needs no access to the store. The
-//! request of an interrupted command expires after `--timeout`.
+//! A sample rejects a wrong store at once, and a check of every segment an incomplete one. If the
+//! operator accepts missing segments, the check follows the rebind: it can take long, and the other
+//! brokers upload to the previous store until the rebind.
 
-use std::time::SystemTime;
+use trialog_core::remote::{RebindMode, Sample};
 
-use trialog_core::config::tiering::REBIND;
-use trialog_core::remote::{RebindMode, RebindRequest, Sample, StoreReport};
-
-use crate::client::configs::{self, Changes, Operation};
-use crate::client::offsets::epoch_ms;
-use crate::client::{Client, Error, store_report};
+use super::check_store::{Findings, check};
+use super::store_request::Target;
+use crate::client::Client;
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::confirm::confirm;
@@ -23,7 +20,10 @@ pub struct Args {
     /// The running broker whose trialog.remote.url is the right one.
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     broker: i32,
-    /// Accept a store that has none of the sampled remote segments.
+    /// Accept a store that lacks remote segments: rebind at once, and check them afterwards.
+    #[arg(long)]
+    allow_missing: bool,
+    /// Accept a store that has none of the sampled remote segments. Implies --allow-missing.
     #[arg(long)]
     allow_empty: bool,
     /// Rebind without a confirmation.
@@ -38,27 +38,17 @@ struct Rebound {
     url: String,
     sampled_segments: usize,
     found_segments: usize,
+    /// `None` if the check after the rebind did not end.
+    check: Option<serde_json::Value>,
 }
 
 /// Binds the store, and prints its new id.
 pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     let broker = args.broker;
     let client = &mut options.connect()?;
-    let address = client.retry(|client| client.brokers())?.remove(&broker);
-    let address = address
-        .ok_or_else(|| Failure::failed("that broker is not running. See `trialog status`."))?;
-    let target = Target { broker, address };
-    let report = client.retry(|client| target.report(client))?.ok_or_else(|| {
-        Failure::failed("that broker reports no object store. It needs Trialog 0.5.0 or later with tiered storage, and you need DescribeConfigs on the cluster.")
-    })?;
+    let (target, report) = Target::open(client, broker)?;
     let url = plain(&report.binding.url);
-    exit::say(format_args!(
-        "checking the object store {url} of broker {broker}."
-    ));
-    let sample = target.submit(client, RebindMode::DryRun, |request, report| {
-        let binding = &report.binding;
-        binding.sample.filter(|_| binding.rebind == Some(request))
-    })?;
+    let (sample, _) = target.sample(client, RebindMode::DryRun)?;
     let Sample { sampled, found } = sample;
     if sampled == 0 {
         exit::say("the cluster has no remote segments to look for.");
@@ -72,6 +62,11 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
             "nothing was changed. Correct the broker's store, or copy the objects there. If the remote records are lost for good, pass --allow-empty.",
         ));
     }
+    let findings = if args.allow_missing || args.allow_empty {
+        None
+    } else {
+        Some(check_before_rebind(client, &target)?)
+    };
     if !args.yes {
         for problem in &report.problems {
             exit::say(plain(&problem.what));
@@ -89,55 +84,50 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
     let store = target.submit(client, mode, |request, report| {
         report.store.filter(|store| *store == request.id)
     })?;
+    let findings = findings.or_else(|| check_after_rebind(client, &target));
     let rebound = Rebound {
         broker,
         store_id: store.to_string(),
         url: report.binding.url,
         sampled_segments: sampled,
         found_segments: found,
+        check: findings.as_ref().map(Findings::json),
     };
     options.print(&rebound, |_| {
         format!("The object store {url} of broker {broker} is now the store of the cluster.")
     })
 }
 
-/// The broker that has the store.
-struct Target {
-    broker: i32,
-    address: String,
+fn check_before_rebind(client: &mut Client, target: &Target) -> Result<Findings, Failure> {
+    let findings = check(client, target)?;
+    exit::say(findings.text());
+    if findings.report.missing > 0 {
+        return Err(Failure::failed(format_args!(
+            "nothing was changed. {} To rebind without them, pass --allow-missing: do that now if other brokers still upload to the previous store.",
+            findings.report.remedy()
+        )));
+    }
+    Ok(findings)
 }
 
-impl Target {
-    fn report(&self, client: &mut Client) -> Result<Option<StoreReport>, Error> {
-        let response = client.call(&self.address, &store_report::request(self.broker))?;
-        Ok(store_report::read(&response))
+/// The rebind has succeeded, so no result of this check fails the command.
+fn check_after_rebind(client: &mut Client, target: &Target) -> Option<Findings> {
+    exit::say("the store is rebound. Checking its segments.");
+    let again = format!("`trialog cluster check-store --broker {}`", target.broker);
+    match check(client, target) {
+        Ok(findings) => {
+            exit::say(findings.text());
+            if findings.report.missing > 0 {
+                exit::say(format_args!(
+                    "{} Then run {again}.",
+                    findings.report.remedy()
+                ));
+            }
+            Some(findings)
+        }
+        Err(error) => {
+            exit::say(format_args!("{}. Run {again}.", plain(&error.message)));
+            None
+        }
     }
-
-    /// Keeps a request in the property until the broker's report has its result.
-    fn submit<T>(
-        &self,
-        client: &mut Client,
-        mode: RebindMode,
-        result_of: impl Fn(RebindRequest, &StoreReport) -> Option<T>,
-    ) -> Result<T, Error> {
-        let broker = self.broker;
-        let deadline_ms = epoch_ms(SystemTime::now() + client.timeout());
-        let request = RebindRequest::new(broker, mode, deadline_ms, rand::random());
-        change(client, Operation::Set(request.encode()))?;
-        let unconfirmed = format!(
-            "broker {broker} has not confirmed the request. It needs a reachable store, all partitions of __remote_log_metadata, and a clock that agrees with this machine's; see `trialog status`"
-        );
-        let outcome = client.retry(|client| {
-            let report = self.report(client)?;
-            let result = report.and_then(|report| result_of(request, &report));
-            result.ok_or_else(|| Error::retriable(&unconfirmed))
-        });
-        change(client, Operation::Delete)?;
-        outcome
-    }
-}
-
-fn change(client: &mut Client, operation: Operation) -> Result<(), Error> {
-    let changes = Changes::from([(REBIND.to_owned(), operation)]);
-    configs::alter_broker(client, None, &changes).map(drop)
 }

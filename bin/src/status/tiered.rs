@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use trialog_core::config::tiering::{METADATA_TOPIC, REBIND};
-use trialog_core::remote::{Obstacle, RebindMode, StoreProblem, StoreReport};
+use trialog_core::remote::{Obstacle, StoreProblem, StoreReport};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use trialog_core::wire::{ErrorCode, ListOffsetsRequest};
 
@@ -117,7 +117,7 @@ fn split_store(reports: &Reports) -> Option<StoreProblem> {
 
 fn pending_rebind(reports: &Reports) -> Option<StoreProblem> {
     let mut requests = reports.values().filter_map(|report| report.binding.rebind);
-    let request = requests.find(|request| request.mode() != RebindMode::DryRun)?;
+    let request = requests.find(|request| request.mode().binds())?;
     let deadline = UNIX_EPOCH + Duration::from_millis(request.deadline_ms().unsigned_abs());
     let left = deadline
         .duration_since(SystemTime::now())

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use trialog_base::mutant::Mutants;
 use trialog_base::time::Instant;
@@ -92,6 +92,13 @@ impl RemoteLog {
         self.segments.values()
     }
 
+    /// The segment that follows this end offset and id in [`RemoteLog::segments`], or the first.
+    pub fn segment_after(&self, position: Option<(Offset, Uuid)>) -> Option<&Segment> {
+        let start = position.map_or(Bound::Unbounded, Bound::Excluded);
+        let (_, segment) = self.segments.range((start, Bound::Unbounded)).next()?;
+        Some(segment)
+    }
+
     /// The segments that end above `offset`, by end offset.
     pub fn above(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
         self.segments
@@ -118,6 +125,15 @@ impl RemoteLog {
             other.is_finished()
                 && (other.start, other.end, &other.epochs)
                     == (segment.start, segment.end, &segment.epochs)
+        })
+    }
+
+    /// The finished segments that have `offset` in the history of `segment`, including that one.
+    /// Two logs with the same epoch at an offset are equal up to there.
+    pub fn equivalents(&self, segment: &Segment, offset: Offset) -> impl Iterator<Item = &Segment> {
+        self.covering(offset).filter(move |other| {
+            let last = Offset(other.end.min(segment.end).0 - 1);
+            other.is_finished() && other.epoch_at(last) == segment.epoch_at(last)
         })
     }
 

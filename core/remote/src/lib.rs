@@ -42,7 +42,10 @@ mod uploads;
 mod verification;
 mod writer;
 
-pub use binding::{BindingReport, ObservedClaim, Obstacle, RebindMode, RebindRequest, Sample};
+pub use binding::{
+    BindingReport, CheckReport, MissingSegment, ObservedClaim, Obstacle, RebindMode, RebindRequest,
+    Sample,
+};
 pub use health::StoreGauges;
 pub use instrumentation::{Mark, Mutant};
 pub use offline::{RemoteHistory, RemoteListing};

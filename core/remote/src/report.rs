@@ -71,11 +71,17 @@ pub struct StoreReport {
 
 impl StoreReport {
     /// Collects the problems, and logs those that are new and have no warning of their own.
-    pub(crate) fn update(&mut self, ctx: &mut Context, binding: BindingReport, audits: &Audits) {
+    pub(crate) fn update(
+        &mut self,
+        ctx: &mut Context,
+        binding: BindingReport,
+        check: Option<StoreProblem>,
+        audits: &Audits,
+    ) {
         let obstacle = binding.problem(ctx.logs.config.node_id(), "See `trialog status`.");
         let missing = audits.missing(ctx).take(PARTITIONS_MAX);
         let missing = missing.filter_map(|(log, found)| StoreProblem::of_missing(ctx, log, found));
-        let mut problems = Vec::from_iter(obstacle.into_iter().chain(missing));
+        let mut problems = Vec::from_iter(obstacle.into_iter().chain(check).chain(missing));
         for problem in problems.iter().filter(|new| !self.problems.contains(new)) {
             ctx.cx.out.event(Event::Note {
                 level: Level::Warn,

@@ -12,6 +12,7 @@ use trialog_log::LogView;
 use trialog_wire::ids::{Offset, Uuid};
 
 use crate::binding::Marker;
+use crate::catalog::PartitionKey;
 use crate::checks::{Checks, bytes_of, is_conclusive};
 use crate::context::{Context, Ticket};
 use crate::instrumentation::Mutant;
@@ -29,15 +30,19 @@ pub struct Candidate {
 
 impl Candidate {
     pub fn of(view: &LogView, segment: &Segment) -> Candidate {
+        Candidate::new(view.topic, (view.topic_id, view.partition), segment)
+    }
+
+    pub fn new(topic: &str, key: PartitionKey, segment: &Segment) -> Candidate {
         Candidate {
             id: segment.id,
             offsets: segment.start..segment.end,
             size: segment.size,
-            names: ObjectNames::of(view, segment),
+            names: ObjectNames::new(topic, key, segment),
         }
     }
 
-    fn inspect(&self, ctx: &mut Context) -> Checks {
+    pub fn inspect(&self, ctx: &mut Context) -> Checks {
         let requests = [
             (self.names.manifest(), ObjectOp::Get(0..1 << 20)),
             (self.names.indexes(), ObjectOp::Head),
@@ -46,7 +51,7 @@ impl Candidate {
         Checks::start(ctx, requests)
     }
 
-    fn is_intact(&self, ctx: &mut Context, results: &[ObjectResult]) -> bool {
+    pub fn is_intact(&self, ctx: &mut Context, results: &[ObjectResult]) -> bool {
         let is_intact = Manifest::decode(bytes_of(&results[0])).is_ok_and(|manifest| {
             let sizes = [manifest.indexes_bytes() as u64, self.size.into()];
             results[1..] == sizes.map(|size| Ok(ObjectDone::Size(size)))
@@ -55,6 +60,12 @@ impl Candidate {
         let mutants = &mut ctx.cx.mutants;
         mutants.instead(Mutant::IgnoreObjectSizes, is_intact, exists)
     }
+}
+
+/// Whether the results of [`Candidate::inspect`] show a denied, compressed or encrypted copy.
+pub fn is_inaccessible(results: &[ObjectResult]) -> bool {
+    results.contains(&Err(ObjectError::Denied))
+        || Manifest::decode(bytes_of(&results[0])).err() == Some(UNSUPPORTED)
 }
 
 pub enum Verdict {
@@ -108,8 +119,7 @@ impl Search {
                 if candidate.is_intact(ctx, &results) {
                     self.found.push(candidate.clone());
                 } else {
-                    self.has_inaccessible |= results.contains(&Err(ObjectError::Denied))
-                        || Manifest::decode(bytes_of(&results[0])).err() == Some(UNSUPPORTED);
+                    self.has_inaccessible |= is_inaccessible(&results);
                 }
                 let Some(stage) = next_stage(ctx, self.uncovered(), &mut self.untried) else {
                     return Some(Verdict::Unknown);

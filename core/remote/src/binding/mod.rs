@@ -6,8 +6,10 @@
 //! the store with the [`stamps`] in the metadata topic. Reads of records depend on neither.
 //!
 //! The operator overrides both with a [`rebind`]. A copy of the store passes both checks: only a
-//! comparison of the brokers' [`report`]s reveals it.
+//! comparison of the brokers' [`report`]s reveals it, and only a [`check`] shows what it lacks.
 
+mod check;
+mod check_report;
 mod identity;
 mod objects;
 mod ownership;
@@ -23,11 +25,14 @@ use trialog_wire::ids::Uuid;
 
 use crate::consumer::Consumer;
 use crate::context::Context;
+use crate::report::StoreProblem;
+use check::StoreCheck;
 use identity::Identity;
 use objects::Names;
 use ownership::Ownership;
 use rebind::Rebind;
 
+pub use check_report::{CheckReport, MissingSegment};
 pub use objects::Marker;
 pub use rebind::{RebindMode, RebindRequest};
 pub use report::{BindingReport, ObservedClaim};
@@ -65,6 +70,7 @@ pub struct Binding {
     identity: Identity,
     ownership: Ownership,
     rebind: Rebind,
+    check: StoreCheck,
     /// The current obstacle, and when to report it.
     obstacle: Option<(Obstacle, Instant)>,
 }
@@ -75,10 +81,12 @@ impl Binding {
             *self = Binding::default();
             self.topic = consumer.topic;
         }
+        // Before any early return: a run drops the results that are not taken.
+        self.check.poll(ctx, consumer);
         consumer.replayed_at(STAMP_SHARD)?;
         let names = Names::new(ctx.logs.store.cluster_id()?, self.topic);
         let stamps = &consumer.catalog.stamps;
-        self.rebind.poll(ctx, consumer, &names);
+        self.rebind.poll(ctx, consumer, &names, &mut self.check);
         if let Some(store) = self.identity.poll(ctx, consumer, &names) {
             let is_binder = self.identity.has_bound(stamps) || self.rebind.has_bound(stamps);
             self.ownership.start_check(ctx, &names, store, is_binder);
@@ -107,6 +115,11 @@ impl Binding {
         self.ownership.request_stamp(stamps);
     }
 
+    /// The missing segments that a check has found.
+    pub fn check_problem(&self) -> Option<StoreProblem> {
+        self.check.problem()
+    }
+
     pub fn report(&self, ctx: &Context, stamps: &Stamps) -> BindingReport {
         let url = ctx.logs.config.trialog_remote_url().unwrap_or_default();
         let obstacle = self.obstacle.filter(|(_, at)| *at <= ctx.now());
@@ -117,6 +130,7 @@ impl Binding {
             claim: self.ownership.observed_claim(ctx),
             rebind,
             sample: rebind.and_then(|request| self.rebind.sample(request)),
+            check: self.check.report(),
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Carries out `trialog.remote.rebind`: the operator's request to bind one broker's store.
+//! Carries out `trialog.remote.rebind`: the operator's request to check or bind one broker's store.
 
 use trialog_base::config::tiering::{REBIND, requested_rebind};
 use trialog_base::event::{Event, Level};
 use trialog_base::time::Instant;
 use trialog_wire::ids::Uuid;
 
+use super::check::StoreCheck;
 use super::objects::Names;
 use super::survey::{Findings, Sample, Survey};
 use super::{Stamp, Stamps, check_interval};
@@ -24,6 +25,16 @@ pub enum RebindMode {
     RequireCopies = 1,
     /// Binds the store whatever it holds.
     AllowEmpty = 2,
+    /// Starts a check of every segment. Release 0.5.0 takes this for a dry run.
+    Check = 3,
+}
+
+impl RebindMode {
+    /// Whether the request may change the cluster's store.
+    #[must_use]
+    pub fn binds(self) -> bool {
+        matches!(self, RebindMode::RequireCopies | RebindMode::AllowEmpty)
+    }
 }
 
 /// The value of `trialog.remote.rebind`.
@@ -64,10 +75,14 @@ impl RebindRequest {
     /// An unknown mode changes nothing.
     #[must_use]
     pub fn mode(self) -> RebindMode {
-        [RebindMode::RequireCopies, RebindMode::AllowEmpty]
-            .into_iter()
-            .find(|mode| *mode as u8 == self.id.0[6])
-            .unwrap_or(RebindMode::DryRun)
+        [
+            RebindMode::RequireCopies,
+            RebindMode::AllowEmpty,
+            RebindMode::Check,
+        ]
+        .into_iter()
+        .find(|mode| *mode as u8 == self.id.0[6])
+        .unwrap_or(RebindMode::DryRun)
     }
 
     /// The request for any broker that is neither carried out nor expired.
@@ -118,7 +133,13 @@ impl Rebind {
         self.sample.filter(|_| self.request == Some(request))
     }
 
-    pub fn poll(&mut self, ctx: &mut Context, consumer: &Consumer, names: &Names) -> Option<()> {
+    pub fn poll(
+        &mut self,
+        ctx: &mut Context,
+        consumer: &Consumer,
+        names: &Names,
+        check: &mut StoreCheck,
+    ) -> Option<()> {
         let stamps = &consumer.catalog.stamps;
         let request = RebindRequest::unfulfilled(ctx, stamps)
             .filter(|request| request.broker == ctx.logs.config.node_id());
@@ -143,6 +164,10 @@ impl Rebind {
             Stage::Idle => Survey::start(ctx, consumer, names).map(Stage::Surveying),
             Stage::Surveying(survey) => {
                 let findings = survey.poll(ctx)?;
+                // In the same run as the sample: a sample without a check identifies release 0.5.0.
+                if findings.is_conclusive && request.mode() == RebindMode::Check {
+                    check.start(ctx, &consumer.catalog);
+                }
                 self.on_survey(ctx, stamps, names, &findings)
             }
             Stage::Writing(ticket, stamp) => {
@@ -173,7 +198,7 @@ impl Rebind {
         let request = self.request.filter(|_| findings.is_conclusive)?;
         self.sample = Some(findings.sample);
         Some(match request.mode() {
-            RebindMode::DryRun => Stage::Ended,
+            RebindMode::DryRun | RebindMode::Check => Stage::Ended,
             RebindMode::RequireCopies if findings.sample.lacks_all() => Stage::Ended,
             RebindMode::RequireCopies | RebindMode::AllowEmpty => {
                 let owned = findings.owner.map_or(0, |owner| owner.sequence);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Obstacle, RebindRequest, Sample};
+use super::{CheckReport, Obstacle, RebindRequest, Sample};
 use crate::report::StoreProblem;
 
 /// The wall clocks of two brokers may differ by so much.
@@ -28,6 +28,8 @@ pub struct BindingReport {
     pub rebind: Option<RebindRequest>,
     /// What this broker has found for that request.
     pub sample: Option<Sample>,
+    /// The running or last check of every segment since the broker started.
+    pub check: Option<CheckReport>,
 }
 
 /// A period of wall-clock time in which the claim object did not change.
@@ -100,6 +102,7 @@ impl BindingReport {
             "claim": self.claim.map(|claim| (claim.fingerprint, claim.from_ms, claim.until_ms)),
             "rebind": self.rebind.map(|request| (request.broker, request.id.to_string())),
             "sample": self.sample.map(|sample| (sample.sampled, sample.found)),
+            "check": self.check.as_ref().map(CheckReport::encode),
         })
     }
 
@@ -122,6 +125,7 @@ impl BindingReport {
             rebind: rebind
                 .and_then(|(broker, id)| id.parse().ok().map(|id| RebindRequest { broker, id })),
             sample: sample.map(|(sampled, found)| Sample { sampled, found }),
+            check: CheckReport::decode(&report["check"]),
         }
     }
 }

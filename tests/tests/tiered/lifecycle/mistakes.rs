@@ -94,6 +94,68 @@ fn a_leader_with_the_wrong_store_loses_nothing() {
 }
 
 #[test]
+fn a_move_to_a_copy_without_the_last_uploads_is_reported() {
+    let home = tempfile::tempdir().expect("a home");
+    let (store, copy) = (Store::directory(), Store::directory());
+    let copy_objects = |from: &Path, to: &Path| {
+        run(Command::new("cp").arg("-a").args([from, to]), TIMEOUT);
+    };
+    let setup = single_node(home.path(), &store);
+    let mut broker = setup.start();
+    let mut topic = Topic::create(broker.bootstrap(), 1, 1 << 20);
+    // More segments than the check inspects at once.
+    topic.cli.text("topic alter t -X segment.ms=1");
+    for _ in 0..21 {
+        topic.cli.pipe("produce t", "a\n");
+        topic.lines += "a\n";
+    }
+    await_remote(setup.data(), 19);
+    broker.stop();
+
+    // Each segment has one record. The copy lacks those from offset 18 on.
+    copy_objects(&store.root(), &copy.root());
+    let first_lost = format!("{:020}", 18);
+    for file in segment_files(&copy.root()) {
+        let name = file.file_name().and_then(|name| name.to_str());
+        if name >= Some(first_lost.as_str()) {
+            fs::remove_file(&file).expect("an object");
+        }
+    }
+    let _broker = copy.configure(setup.clone()).start();
+    let cli = &topic.cli;
+    let markers = || {
+        let mut objects = files(&copy.root());
+        objects.retain(|file| file.extension().is_some_and(|end| end == "marker"));
+        objects.len()
+    };
+    let rebind = "cluster rebind-store --broker 1 --yes";
+    cli.spawn(rebind).fails(1, "offsets 19 to 19 of t-0");
+    await_problem(cli, "such as the offsets 18 to 18 of t-0");
+    let mut check = cli.spawn("cluster check-store --json");
+    check.fails(1, "the store is incomplete");
+    let result: serde_json::Value = serde_json::from_str(&check.stdout()).expect("JSON");
+    let count = |name: &str| result["check"][name].as_u64().expect("a count");
+    // Local retention may also have closed the last segment.
+    assert!(count("checked_segments") >= 20);
+    assert!((2..=3).contains(&count("missing_segments")));
+    assert_eq!(markers(), 1);
+
+    let rebound = cli.json(&format!("{rebind} --allow-missing"));
+    assert_eq!(rebound["check"]["first_missing"][0]["first_offset"], 18);
+    assert_eq!(markers(), 2);
+    await_problem(cli, "such as the offsets 18 to 18 of t-0");
+
+    let objects = segment_files(&store.root());
+    let topic_dir = objects[0].ancestors().nth(2).expect("a directory");
+    copy_objects(topic_dir, &copy.root());
+    let result = cli.json("cluster check-store --broker 1");
+    assert_eq!(result["check"]["missing_segments"], 0);
+    assert_eq!(result["check"]["sample_only"], false);
+    await_health(cli);
+    topic.check();
+}
+
+#[test]
 fn a_follower_uploads_the_records_that_only_it_has() {
     lose_copies_while_a_follower_is_down(0);
 }
@@ -131,6 +193,8 @@ fn lose_copies_while_a_follower_is_down(missed_segments: usize) {
     await_remote(cluster.data(follower), last);
     topic.check();
     await_health(&topic.cli);
+    // The lost copies are still listed, but others have their records.
+    topic.cli.text("cluster check-store");
 }
 
 #[test]
@@ -155,6 +219,7 @@ fn status_names_expired_offsets_and_the_command_that_skips_them() {
     let command = format!("topic delete-records t --partition 0 --before {end}");
     assert!(output.contains(&command), "{output}");
     topic.cli.text(&command);
+    topic.cli.text("cluster check-store");
     await_health(&topic.cli);
     topic.lines = topic.lines.split_inclusive('\n').skip(end).collect();
     topic.check();
