@@ -22,7 +22,7 @@ pub use self::thread_cache::ThreadCache;
 /// fresh pages each time.
 const LARGE: usize = 2 << 20;
 /// A block that is reused all the time faults its pages in at most once in this time.
-const TRIM_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const TRIM_INTERVAL: Duration = Duration::from_secs(2);
 
 /// See the file's header. A binary makes it its own with `#[global_allocator]`.
 pub struct Allocator;
@@ -46,6 +46,20 @@ pub fn start_trimming() -> io::Result<()> {
         .name("trialog-trim".into())
         .spawn(trim)
         .map(drop)
+}
+
+/// Returns the free pages of the calling thread.
+///
+/// mimalloc gives each thread pages of up to 4 MiB for each block size. If another thread frees the
+/// blocks, as with those that were read from disk, only the owner can release the page. A thread
+/// that rarely allocates would otherwise keep one for every size that it has ever used.
+pub(crate) fn trim_thread() {
+    // The `mimalloc` crate links this, but does not export it.
+    unsafe extern "C" {
+        fn mi_collect(force: bool);
+    }
+    // SAFETY: any thread may call it, and it touches only memory that is free.
+    unsafe { mi_collect(false) };
 }
 
 fn is_large(layout: Layout) -> bool {

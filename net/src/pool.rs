@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Instant;
+
+use crate::allocator::{TRIM_INTERVAL, trim_thread};
 
 /// The state of one thread of a [`Pool`]. It is created on that thread.
 pub(crate) trait Worker<T> {
@@ -120,15 +123,23 @@ impl<T: Send + 'static> Queue<T> {
 
     fn serve(self: &Arc<Self>) {
         let mut worker = (self.new_worker)();
+        let mut trimmed_at = Instant::now();
         let mut state = lock(&self.state);
         state.waking = false;
         while !state.closed {
             let queued = state.tasks.len();
+            if queued == 0 && trimmed_at.elapsed() >= TRIM_INTERVAL {
+                drop(state);
+                trim_thread();
+                trimmed_at = Instant::now();
+                state = lock(&self.state);
+                continue;
+            }
             if queued == 0 {
                 state.idle += 1;
-                state = self
+                (state, _) = self
                     .filled
-                    .wait(state)
+                    .wait_timeout(state, TRIM_INTERVAL)
                     .unwrap_or_else(PoisonError::into_inner);
                 state.idle -= 1;
                 state.waking = false;

@@ -15,6 +15,9 @@ use crate::fetch::{FetchKey, TopicRef};
 
 /// Kafka's `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`.
 const EVICTION: Duration = Duration::from_mins(2);
+/// A session that was not used for so long is removed even while the cache has space. Its client has
+/// probably died; any other opens a new one.
+const EXPIRATION: Duration = Duration::from_mins(10);
 /// An upper estimate of the memory for one partition of a session, without its topic's name.
 pub(super) const PARTITION_BYTES: usize = 448;
 /// No topic has a longer name.
@@ -70,6 +73,11 @@ impl Sessions {
 
     /// Frees a slot for a session of `size` partitions. False if no session yields to it.
     pub(super) fn free_slot(&mut self, now: Instant, size: usize, is_follower: bool) -> bool {
+        if let Some(&(used, id)) = self.by_use.first()
+            && now.since(used) > EXPIRATION
+        {
+            self.remove(id);
+        }
         if self.sessions.len() < self.slots {
             return true;
         }
