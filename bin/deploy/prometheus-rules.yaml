@@ -92,6 +92,14 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} offline replicas."
           description: "It repairs a corrupt replica once another one leads. Its log names the damaged files."
 
+      - alert: TrialogDamagedReplicas
+        expr: trialog_damaged_replicas > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas that it cannot repair yet."
+          description: "A repair needs enough other replicas in sync. trialog status names the partitions."
+
       - alert: TrialogOfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         for: 1m

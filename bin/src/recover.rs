@@ -3,6 +3,7 @@
 //! It changes only `__cluster_metadata-0`, in one rename, and deletes nothing. `--join` prepares the other nodes for the new quorum.
 //! `--partitions` instead recovers the node's damaged partitions.
 
+pub mod corrupt_metadata;
 pub mod files;
 pub mod lost_metadata;
 mod partitions;

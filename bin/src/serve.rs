@@ -5,7 +5,9 @@ use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::OnceLock;
 
 use tokio::sync::{mpsc, oneshot};
@@ -28,7 +30,7 @@ use trialog_net::{machine, metrics, platform};
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
-use crate::recover::lost_metadata;
+use crate::recover::{corrupt_metadata, lost_metadata};
 use crate::runtime::{self, IoDriver};
 use crate::{format, listeners, security, signals};
 
@@ -228,7 +230,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     if let Some(endpoint) = &serve.options.metrics {
         serve_metrics(endpoint, &config, &mut world.hooks)?;
     }
-    let node = Node::new(config, seed, boot);
+    let node = Node::new(config.clone(), seed, boot);
     let announce = async {
         if is_ready.await.is_ok() {
             notify_systemd("READY=1\n");
@@ -249,11 +251,43 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             tracing::info!("Stopped: everything is synced.");
             Ok(())
         }
-        Ended::Halted(Halt::Fatal(message)) => Err(Failure::failed(message)),
+        Ended::Halted(Halt::Fatal(message)) => {
+            if let Err(failure) = restart_if_metadata_is_corrupt(&config, &message) {
+                tracing::error!("{}", failure.message);
+            }
+            Err(Failure::failed(message))
+        }
         Ended::Forced => Err(Failure::failed(
             "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),
     }
+}
+
+/// Replaces this process with one that fetches the metadata log again. That happens only once, so a
+/// disk that corrupts every copy does not fill up with them.
+fn restart_if_metadata_is_corrupt(config: &Config, cause: &str) -> Result<(), Failure> {
+    const HAS_RESTARTED: &str = "_TRIALOG_REFETCHES_METADATA";
+    if std::env::var_os(HAS_RESTARTED).is_some() {
+        return Ok(());
+    }
+    let Some(kept) = corrupt_metadata::set_aside(config)? else {
+        return Ok(());
+    };
+    tracing::error!(
+        "The metadata log is corrupt ({cause}). The node starts again, and fetches it from the controllers: no command is needed. Check the disk, and then remove the old log, {}.",
+        kept.display()
+    );
+    crate::logging::flush();
+    let error = match std::env::current_exe() {
+        Ok(binary) => Command::new(binary)
+            .args(std::env::args_os().skip(1))
+            .env(HAS_RESTARTED, "1")
+            .exec(),
+        Err(error) => error,
+    };
+    Err(Failure::failed(format_args!(
+        "cannot start again: {error}. Start the node."
+    )))
 }
 
 /// The path as Kafka reports it: absolute and without redundant slashes, but with its `.`, `..` and symbolic links.

@@ -1,13 +1,13 @@
 # Builds the release that the upgrade and rollback tests use, from the git history. That commit never
 # changes, so all clones of a user share the binary.
 
-previous_commit=043d72b1
+previous_commit=b31994d2
 previous_binary=${XDG_CACHE_HOME:-${HOME:-$PWD}/.cache}/trialog/trialog-$previous_commit
 
 has_previous_release() { [ -n "${TRIALOG_PREVIOUS_BINARY:-}" ] || [ -x "$previous_binary" ]; }
 
 install_previous() {
-  ln -sf "$previous_binary" .cache/trialog-0.4.0
+  ln -sf "$previous_binary" .cache/trialog-0.5.0
   has_previous_release || git cat-file -e $previous_commit ||
     missing[previous]="commit $previous_commit is not in this clone: fetch the full history, or set TRIALOG_PREVIOUS_BINARY"
 }

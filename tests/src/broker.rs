@@ -70,7 +70,7 @@ pub fn binary() -> PathBuf {
 /// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else the one that `tests/run` builds from the git history.
 pub fn previous_release() -> PathBuf {
     let binary = std::env::var_os("TRIALOG_PREVIOUS_BINARY")
-        .map_or_else(|| root().join(".cache/trialog-0.4.0"), PathBuf::from);
+        .map_or_else(|| root().join(".cache/trialog-0.5.0"), PathBuf::from);
     assert!(
         binary.exists(),
         "no {}: `tests/run migrations` builds it",

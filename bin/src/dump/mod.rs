@@ -3,6 +3,7 @@
 //! Never writes or locks a file. All bytes are untrusted, and segments are streamed.
 
 mod decode;
+pub mod evidence;
 mod fields;
 pub mod files;
 mod indexes;

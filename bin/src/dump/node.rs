@@ -73,7 +73,12 @@ pub fn vanished(dir: &LogDir, dirs: &[LogDir], image: Option<&Image>) -> Vec<Van
     let logs = dir.journal.check.manifest.logs.iter();
     let vanished = logs.filter_map(|(key, topic)| {
         let name = format!("{topic}-{}", key.1);
-        let exists = dirs.iter().any(|dir| dir.listing.names.contains(&name));
+        // A start discards an empty directory as that of an interrupted creation.
+        let exists = dirs.iter().any(|dir| {
+            let is_empty = |log: Listing| log.names.is_empty();
+            dir.listing.names.contains(&name)
+                && !Listing::read(&dir.listing.path.join(&name)).is_ok_and(is_empty)
+        });
         // The name comes from a file, and must not lead out of the directory.
         let is_valid = key.0 != Uuid::METADATA_TOPIC && !name.contains('/');
         (!exists && is_valid && is_assigned(*key)).then(|| Vanished {

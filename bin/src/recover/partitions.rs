@@ -34,6 +34,7 @@ use crate::format;
 use crate::output::counted;
 use journals::Journals;
 use remote::{Listings, Remote};
+pub use replace::prepare;
 use salvage::Salvage;
 
 /// A partition that the node would not open, or not serve completely.
@@ -204,6 +205,9 @@ impl<'a> Survey<'a> {
             }
             let image = self.metadata.as_ref().map(|copy| &copy.image);
             for node::Vanished { path, key } in node::vanished(dir, &self.dirs, image) {
+                if found.iter().any(|(log, ..)| log.path == path) {
+                    continue;
+                }
                 let names = BTreeSet::new();
                 let cause = "its directory is missing".to_owned();
                 found.push((Listing { path, names }, dir, (key, cause)));

@@ -6,6 +6,7 @@ mod cluster;
 mod memory;
 mod mixed;
 mod outages;
+mod replicas;
 mod show;
 mod stalled;
 mod tiered;
@@ -17,6 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use trialog_core::api::memory_report::{self, BudgetReport};
+use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
@@ -66,6 +68,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
     tiered::check(&mut cluster, &responses, &probes);
     memory::check(&mut cluster, &probes);
+    replicas::check(&mut cluster, &probes);
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,
@@ -85,6 +88,7 @@ pub struct Probe {
     is_kafka: bool,
     /// Empty if the broker does not report them.
     budgets: Vec<BudgetReport>,
+    concerns: Vec<ConcernReport>,
 }
 
 /// One broker's description of its cluster.
@@ -161,7 +165,7 @@ fn probe_brokers(responses: &Responses) -> Probes {
     })
 }
 
-/// Reads the memory budgets only if the `id` of the broker is known.
+/// Reads the reports only if the `id` of the broker is known.
 fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<Probe, String> {
     let opened = Connection::open(address, connector, PROBE_TIMEOUT);
     let mut broker = opened.map_err(|error| error.message)?;
@@ -170,15 +174,16 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
         ..Default::default()
     });
     let is_kafka = mixed::is_kafka(&broker);
-    let report = id
-        .filter(|_| !is_kafka && response.is_ok())
-        .and_then(|id| broker.call(&memory_report::request(id)).ok());
+    let id = id.filter(|_| !is_kafka && response.is_ok());
+    let [memory, replicas] = [memory_report::request, replica_report::request]
+        .map(|request| broker.call(&request(id?)).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
             .unwrap_or_default(),
         is_kafka,
-        budgets: report.as_ref().map(memory_report::read).unwrap_or_default(),
+        budgets: memory.iter().flat_map(memory_report::read).collect(),
+        concerns: replicas.iter().flat_map(replica_report::read).collect(),
     })
 }
 

@@ -113,7 +113,9 @@ impl Controller {
             {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
-            let ended = self.end_incarnation(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
+            let ended = self
+                .end_incarnation(id, now)
+                .ok_or(ErrorCode::NOT_CONTROLLER)?;
             if ended.iter().any(|other| *other != id) {
                 self.fence(ended);
             }
@@ -201,14 +203,33 @@ impl Controller {
     ///
     /// When all brokers fail at once and leave the ISR one by one, only the last stays electable, and that one may be dead or damaged. So a new
     /// controller waits until every broker has contacted it or the sessions of the missing ones have expired, and then fences them together.
-    fn end_incarnation(&mut self, id: i32) -> Option<BTreeSet<i32>> {
+    ///
+    /// The time that its election has waited for a missing node counts too. Such a broker is fenced only here, with
+    /// the others: fenced before all have made contact, it could leave a restored broker alone in the ISR.
+    fn end_incarnation(&mut self, id: i32, now: Instant) -> Option<BTreeSet<i32>> {
         self.contacted.insert(id);
         self.restarted.insert(id, self.broker_epoch(NodeId(id)));
         let is_known =
             |other: &i32| self.contacted.contains(other) || Some(*other) == self.local_broker();
-        let mut brokers = self.image.brokers.iter();
-        let knows_all = brokers.all(|(other, broker)| broker.fenced || is_known(other));
-        knows_all.then(|| self.take_restarted())
+        let unfenced = self
+            .image
+            .brokers
+            .iter()
+            .filter(|(_, broker)| !broker.fenced);
+        let mut missing = set_of(
+            unfenced
+                .map(|(other, _)| *other)
+                .filter(|other| !is_known(other)),
+        );
+        let has_expired = |since: &Instant| now.since(*since) >= self.session_timeout();
+        if !missing
+            .iter()
+            .all(|other| self.absent.get(other).is_some_and(has_expired))
+        {
+            return None;
+        }
+        missing.extend(self.take_restarted());
+        Some(missing)
     }
 
     /// Unfenced brokers that are known to have restarted since they registered.
@@ -283,7 +304,7 @@ impl Controller {
             (true, (true, false)) | (false, (false, false)) => false,
             // It has restarted and is still reading its logs, or its disk has stalled.
             (false, (true, false)) => {
-                if let Some(ended) = self.end_incarnation(id) {
+                if let Some(ended) = self.end_incarnation(id, now) {
                     self.fence(ended);
                 }
                 false
@@ -319,6 +340,15 @@ impl Controller {
     pub fn session_timeout(&self) -> Duration {
         let ms = self.config.broker_session_timeout_ms();
         Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+    }
+
+    /// Notes the brokers that were known to be silent before this controller became active.
+    /// `absent_since` returns that time.
+    pub fn note_absent_brokers(&mut self, absent_since: impl Fn(NodeId) -> Option<Instant>) {
+        let ids = self.image.brokers.keys().copied();
+        self.absent = ids
+            .filter_map(|id| Some((id, absent_since(NodeId(id))?)))
+            .collect();
     }
 
     /// Fences all brokers whose sessions have expired, in one change. This node's broker never expires.

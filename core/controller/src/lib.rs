@@ -127,6 +127,8 @@ pub struct Controller {
     sessions: brokers::Sessions,
     /// Brokers that have contacted this controller since it became active.
     contacted: BTreeSet<i32>,
+    /// The brokers that this controller's election has waited for, each with the start of that wait.
+    absent: BTreeMap<i32, Instant>,
     /// Restarted brokers that wait to register again, each with the epoch of its previous incarnation.
     restarted: BTreeMap<i32, i64>,
     /// By the id of a broker that was fenced early.
@@ -163,6 +165,7 @@ impl Controller {
             jobs: VecDeque::new(),
             sessions: brokers::Sessions::new(),
             contacted: BTreeSet::new(),
+            absent: BTreeMap::new(),
             restarted: BTreeMap::new(),
             reservations: BTreeMap::new(),
             balance_at: None,

@@ -272,6 +272,8 @@ pub struct StoreConfig {
     pub producer_check_interval_ms: u64,
     /// The time between two checks for a stalled directory, while changes are in flight.
     pub stall_check_interval_ms: u64,
+    /// `trialog.scrub.period.ms`; 0 disables the scrubber.
+    pub scrub_period_ms: u64,
     /// The properties of log compaction.
     pub cleaner: CleanerConfig,
 }
@@ -324,6 +326,7 @@ impl Default for StoreConfig {
             first_retention_check_ms: None,
             producer_check_interval_ms: 600_000,
             stall_check_interval_ms: 1_000,
+            scrub_period_ms: 0,
             cleaner: CleanerConfig::default(),
         }
     }

@@ -2,6 +2,8 @@
 
 trialog_base::mutants! {
     ForgetRemoteStart = 480,
+    ReadAcrossHole = 660,
+    NeverScrub = 661,
     RestoreWithoutProducers = 481,
     KeepUploadedSegments = 482,
     AckBeforeSync = 0,
@@ -169,6 +171,10 @@ trialog_base::mutants! {
 }
 
 trialog_base::marks! {
+    /// A log lacked offsets that nothing had deleted.
+    HoleFound = 496,
+    /// No other replica had those offsets.
+    HoleAccepted = 497,
     /// Recovery truncated a torn tail that was never acknowledged as durable.
     TornTailCut = 0,
     /// Recovery found corruption below the durable frontier and took the partition offline.

@@ -49,6 +49,7 @@
 //! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
 //! | `cache` | The memory budgets that all logs share |
+//! | `verdict` | Whether a finding is a torn write or corruption, as pure functions |
 //! | `format` | File names and contents, as pure functions |
 //! | `types`, `config` | The values in the public interface |
 #![forbid(unsafe_code)]
@@ -64,6 +65,8 @@ pub mod format;
 mod partition;
 mod store;
 mod types;
+#[doc(hidden)]
+pub mod verdict;
 
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;

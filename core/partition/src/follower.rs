@@ -47,7 +47,7 @@ use crate::instrumentation::Mutant;
 
 pub use catch_up::CatchUp;
 pub use requests::Bound;
-pub use tail_copy::TAIL_FILE_PREFIX;
+pub use trialog_log::format::names::TAIL_FILE_PREFIX;
 pub use truncation_guard::TruncationGuard;
 
 /// The `max_wait_ms` of a fetch that omits replicas which are still syncing or truncating.
@@ -436,7 +436,13 @@ impl Followers {
                     let last_epoch = last_epoch
                         .filter(|_| sends_epoch)
                         .unwrap_or(LeaderEpoch::NONE);
-                    requested.push((entry, last_epoch, view.durable_start));
+                    // Without a start, the replica cannot join the ISR before it has compared that.
+                    let start = if view.lacks_head {
+                        Offset(-1)
+                    } else {
+                        view.durable_start
+                    };
+                    requested.push((entry, last_epoch, start));
                 }
                 _ => forgotten.extend(fetcher.partitions.remove(&log)),
             }
@@ -664,6 +670,14 @@ impl Followers {
             self.diverged.push((log, common_end));
             return self.set_phase(cx, log, Phase::Truncating);
         }
+        if view.lacks_head && !partition.is_verifying() {
+            let start = view.log_start;
+            if !cx.mutants.has(Mutant::SpreadRemovedHead) {
+                store.compare_start(cx, log, Offset(data.log_start_offset));
+            }
+            store.accept_holes(cx, log, start);
+            return self.back_off(cx, log, RETRY_BACKOFF);
+        }
         // A fetch cannot show whether a log that ends at the leader's log start has diverged. Advancing only the log start, as Kafka does,
         // would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
         if view.end == Offset(data.log_start_offset)
@@ -822,7 +836,11 @@ impl Followers {
 /// Deletes the records below the leader's log start offset, once the replica's high watermark has reached it.
 fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start: Offset) {
     let (log, committed) = (partition.log, partition.high_watermark());
-    if start <= committed && store.view(log).is_some_and(|view| view.log_start < start) {
+    // The source of an elected replica may be the one that has lost its oldest segments.
+    if start <= committed
+        && !partition.is_verifying()
+        && store.view(log).is_some_and(|view| view.log_start < start)
+    {
         store.note_high_watermark(log, committed);
         // If the store rejects this, the next fetch tries again.
         let _ = store.delete_records(cx, log, start);

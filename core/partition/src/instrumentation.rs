@@ -61,6 +61,10 @@ trialog_base::mutants! {
     ForgetBatchBeforeLeading = 636,
     SkipChangedPartition = 637,
     RejectFollowerAhead = 638,
+    LeadAloneAfterTimeout = 662,
+    TrustLastKnownLeader = 663,
+    SpreadRemovedHead = 664,
+    IgnoreLateWitness = 666,
 }
 
 trialog_base::marks! {
@@ -78,4 +82,6 @@ trialog_base::marks! {
     LedUnverified = 201,
     /// A follower kept a copy of the records that it truncated.
     TailSetAside = 202,
+    /// An elected replica found no other in time, and served only reads.
+    LeaderReadOnly = 498,
 }

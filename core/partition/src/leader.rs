@@ -76,7 +76,7 @@ pub struct Partition {
     pub log: LogId,
     node: NodeId,
     assignment: Assignment,
-    verification: Verification,
+    pub(super) verification: Verification,
     /// `min.insync.replicas` of the topic.
     min_insync_replicas: u32,
     /// The log is open and can be read and written.
@@ -171,7 +171,6 @@ impl Partition {
 
     /// Begins to lead the current epoch, with a log that ends at `end`.
     pub(super) fn begin_leading(&mut self, end: Offset, now: Instant) {
-        self.verification = Verification::Verified;
         self.epoch_start = end;
         self.low_watermark = self.durable_start;
         self.in_sync.begin_epoch(now);
@@ -225,6 +224,23 @@ impl Partition {
     #[must_use]
     pub fn is_verifying(&self) -> bool {
         self.verification.comparison().is_some()
+    }
+
+    /// Has such a replica found no other in time, so that it serves consumers meanwhile?
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.verification
+            .comparison()
+            .is_some_and(Comparison::is_read_only)
+    }
+
+    /// The replica that should lead instead, because it has records that this leader may have lost.
+    #[must_use]
+    pub fn successor(&self) -> Option<NodeId> {
+        let Verification::Provisional { successor, .. } = self.verification else {
+            return None;
+        };
+        successor
     }
 
     pub(super) fn comparison_mut(&mut self) -> Option<&mut Comparison> {
@@ -313,7 +329,7 @@ impl Partition {
     pub fn readable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         // Without a leader, the high watermark may be that of an old checkpoint.
         let has_leader = self.assignment.leader != NodeId::NONE && !self.is_verifying();
-        self.check_use(epoch, has_leader)
+        self.check_use(epoch, has_leader || self.is_read_only())
     }
 
     fn check_use(&self, epoch: Option<LeaderEpoch>, can_serve: bool) -> Result<(), ErrorCode> {
@@ -595,7 +611,8 @@ impl Partition {
         mutants: &mut Mutants,
         may_join: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Vec<(NodeId, i64)>> {
-        if self.usable(None).is_err() {
+        // A larger ISR would take the successor out of the ELR.
+        if self.usable(None).is_err() || self.successor().is_some_and(|id| may_join(id, -1)) {
             return None;
         }
         let min_end = self.high_watermark.max(self.epoch_start);

@@ -88,6 +88,13 @@ pub fn read(
     }
     let view = store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
     let (start, written) = (view.log_start, view.written);
+    // The log may lack the reader's records, which must not make that reader reset its position.
+    if partition.is_read_only() {
+        let agrees = |epoch| diverges(store, log, start, epoch, request.from) == Ok(None);
+        if view.lacks_head || request.from > view.end || !request.last_epoch.is_none_or(agrees) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+    }
     let committed = partition.high_watermark();
     let rule = Mutant::ServeAboveHighWatermark;
     let last_stable_offset = store.last_stable_offset(log, committed);

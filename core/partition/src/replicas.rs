@@ -181,7 +181,11 @@ impl Replicas {
                 if partition.configure(min_isr) {
                     released.insert(partition.log, Wakeups::default());
                 }
-                store.configure(partition.log, topic);
+                let log = partition.log;
+                store.configure(log, topic);
+                if partition.is_verifying() {
+                    partitions.review(log);
+                }
             } else {
                 break;
             }
@@ -517,6 +521,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
             .map(positive),
         producer_check_interval_ms: positive(config.producer_id_expiration_check_interval_ms()),
         stall_check_interval_ms: config.disk_stall_timeout_ms() / 3,
+        scrub_period_ms: positive(config.trialog_scrub_period_ms()),
         cleaner: config.into(),
         ..defaults
     }

@@ -496,7 +496,8 @@ impl Quorum {
         }
         following.verified_until = verified_until;
         self.role.on_leader_contact(cx);
-        self.reports.clear();
+        self.reports
+            .on_leader(cx.now.mono, &self.membership, self.state.epoch());
         self.withdraw_vote_requests();
         self.leader_loss.clear();
         Some(partition)

@@ -101,7 +101,8 @@ impl Quorum {
             self.state.epoch()
         );
         self.state.lead(me);
-        self.reports.clear();
+        self.reports
+            .on_leader(cx.now.mono, &self.membership, self.state.epoch());
         self.withdraw_vote_requests();
         self.reports.end_restart_wait();
         self.become_role(Role::Leader(Leading {

@@ -110,6 +110,15 @@ pub(super) struct VoteCopy {
     pub min_log_end: Option<LogEnd>,
 }
 
+/// The text of a [`COPY_NAME`] with which its voter votes only for logs that reach `end`; `None` if
+/// `copy` is damaged. A voter that discards its log needs that until it has fetched it again.
+#[must_use]
+pub fn require_log_end(copy: &str, end: (LeaderEpoch, Offset)) -> Option<String> {
+    let mut copy = VoteCopy::parse(copy)?;
+    copy.min_log_end = copy.min_log_end.max(Some(end));
+    Some(copy.to_text())
+}
+
 impl VoteCopy {
     pub fn to_text(self) -> String {
         let (state, fingerprint) = (self.state.to_text(1, []), self.fingerprint);

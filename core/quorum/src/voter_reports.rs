@@ -10,6 +10,9 @@
 //! than an election needs, so an intact voter among them has each committed record. It then votes
 //! only for a log that reaches the greatest end. A voter may stay down, so both conditions end
 //! after `trialog.leader.verification.timeout.ms`.
+//!
+//! The broker of such a voter is absent too. Its session and the comparisons of its replicas count
+//! from the start of this wait, so that the three timeouts do not add up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +22,7 @@ use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
+use super::Quorum;
 use super::local_log::LogEnd;
 use super::membership::Membership;
 use crate::instrumentation::Mutant;
@@ -37,15 +41,65 @@ pub(super) struct VoterReports {
     /// The log end that each voter has reported since this node last had a leader.
     ends: BTreeMap<NodeId, LogEnd>,
     restart_wait: RestartWait,
+    absence: Absence,
+}
+
+/// The voters that the first election after this node's start has done without.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Absence {
+    /// No majority of the voters is present yet.
+    #[default]
+    Unknown,
+    /// A majority has been present since this time.
+    Waiting(Instant),
+    Known {
+        voters: Vec<NodeId>,
+        since: Instant,
+        /// The epoch and the time of that election.
+        election: (LeaderEpoch, Instant),
+    },
+}
+
+impl Quorum {
+    /// Since when the running voters have waited for `node`, if they have just elected their first
+    /// leader without it.
+    #[must_use]
+    pub fn absent_since(&self, now: Instant, node: NodeId) -> Option<Instant> {
+        let Absence::Known {
+            voters,
+            since,
+            election: (epoch, elected_at),
+        } = &self.reports.absence
+        else {
+            return None;
+        };
+        let is_current = *epoch == self.state.epoch()
+            && now.since(*elected_at) < self.config.verification_timeout;
+        (is_current && voters.contains(&node)).then_some(*since)
+    }
 }
 
 impl VoterReports {
-    pub fn insert(&mut self, voter: NodeId, end: LogEnd) {
+    pub fn insert(&mut self, now: Instant, membership: &Membership, voter: NodeId, end: LogEnd) {
         self.ends.insert(voter, end);
+        if self.absence == Absence::Unknown && self.ends.len() + 1 >= membership.voters().majority()
+        {
+            self.absence = Absence::Waiting(now);
+        }
     }
 
     /// The quorum has a leader, so the logs may grow beyond the reports.
-    pub fn clear(&mut self) {
+    pub fn on_leader(&mut self, now: Instant, membership: &Membership, epoch: LeaderEpoch) {
+        let known = |voters, since| Absence::Known {
+            voters,
+            since,
+            election: (epoch, now),
+        };
+        match self.absence {
+            Absence::Unknown => self.absence = known(Vec::new(), now),
+            Absence::Waiting(since) => self.absence = known(self.unreported(membership), since),
+            Absence::Known { .. } => {}
+        }
         self.ends.clear();
     }
 

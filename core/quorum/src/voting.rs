@@ -348,6 +348,26 @@ impl Quorum {
         }
     }
 
+    /// A new voter whose log does not list it yet starts no election either, so a removed voter has
+    /// no reason to report to its survey. It sends those pre-votes when a candidate needs its vote.
+    fn request_reports<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &L,
+        candidate: NodeId,
+        candidate_end: LogEnd,
+    ) {
+        if candidate_end > (self.last_written_epoch(store), self.log.end())
+            && self.state.is_surveying(&self.log, &self.membership)
+            && !self.membership.may_campaign(self.log.high_watermark())
+        {
+            let unreported = self.reports.unreported(&self.membership);
+            self.request_votes(cx, store, true, |voter| {
+                voter != candidate && unreported.contains(&voter)
+            });
+        }
+    }
+
     /// Records that the log of `voter` ends at or before `end`. This node must already be in that voter's epoch, or a later one.
     fn on_voter_report<L: MetadataLog>(
         &mut self,
@@ -359,7 +379,8 @@ impl Quorum {
         if !self.voters().contains(voter) {
             return;
         }
-        self.reports.insert(voter.id, end);
+        self.reports
+            .insert(cx.now.mono, &self.membership, voter.id, end);
         let Some(log) = self
             .log
             .id()
@@ -576,6 +597,7 @@ impl Quorum {
                 self.postpone_candidacy(cx, candidate.id);
             } else if requested.pre_vote {
                 self.report_longer_log(cx, store, candidate.id, end);
+                self.request_reports(cx, store, candidate.id, end);
             }
             if vote_granted && !requested.pre_vote {
                 invariant!(

@@ -13,7 +13,7 @@ use trialog_base::trigger::Trigger;
 use trialog_metadata::{Image, Partition};
 use trialog_partition::LocalLogs;
 use trialog_wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use trialog_wire::ids::{LogId, NodeId, Uuid};
+use trialog_wire::ids::{LogId, NodeId, Offset, Uuid};
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
 use super::disk_space::{DiskSpace, is_unwritable, min_isr};
@@ -106,40 +106,18 @@ impl DirectoryReports {
         if self.due.is_empty() {
             self.due.append(&mut self.to_repeat);
         }
-        let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
+        let mut assignments = Vec::new();
         for _ in 0..CHUNK {
             let Some(log) = self.due.pop_first() else {
                 break;
             };
-            let Some((directory, topic, index)) = self.correction(cx, logs, node, log) else {
+            let Some(assignment) = self.correction(cx, logs, node, log) else {
                 continue;
             };
             self.in_flight.insert(log);
-            let topics = directories.entry(directory).or_default();
-            topics.entry(topic).or_default().push(PartitionData {
-                partition_index: index,
-                ..Default::default()
-            });
+            assignments.push(assignment);
         }
-        if directories.is_empty() {
-            return None;
-        }
-        let topic = |(topic_id, partitions)| TopicData {
-            topic_id,
-            partitions,
-            ..Default::default()
-        };
-        let directories = directories.into_iter().map(|(id, topics)| DirectoryData {
-            id,
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        });
-        Some(AssignReplicasToDirsRequest {
-            broker_id: node.0,
-            broker_epoch: logs.image.broker_epoch(node),
-            directories: directories.collect(),
-            ..Default::default()
-        })
+        request(logs.image, node, assignments)
     }
 
     /// The directory to report for a log, with its topic and partition; `None` if the metadata is right.
@@ -163,6 +141,9 @@ impl DirectoryReports {
         let unconfirmed = unconfirmed.filter(|id| *id != assigned && is_online(logs, *id));
         if unconfirmed.is_none() {
             self.unconfirmed.remove(&log);
+        }
+        if must_accept_hole(logs, log, known, node) {
+            logs.store.accept_holes(cx, log, Offset(i64::MAX));
         }
         let actual = self.location(cx, logs, log, known, assigned)?;
         if actual == Uuid::LOST
@@ -213,7 +194,7 @@ impl DirectoryReports {
                 .filter(|_| is_online(logs, assigned));
         }
         let lost = (known.replicas.len() > 1).then_some(Uuid::LOST);
-        if view.offline.is_some() {
+        if view.offline.is_some() || view.has_hole {
             return lost;
         }
         // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
@@ -228,7 +209,15 @@ impl DirectoryReports {
         {
             return Some(Uuid::LOST);
         }
-        let topic = &logs.partitions.of(log)?.topic;
+        let partition = logs.partitions.of(log)?;
+        // That is the only way to hand the leadership to an eligible leader replica.
+        if partition
+            .successor()
+            .is_some_and(|id| logs.image.is_unfenced(id.0))
+        {
+            return lost;
+        }
+        let topic = &partition.topic;
         if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
@@ -288,11 +277,56 @@ impl DirectoryReports {
     }
 }
 
+/// The request for these directories, each with a topic and a partition; `None` if there are none.
+pub(super) fn request(
+    image: &Image,
+    node: NodeId,
+    assignments: impl IntoIterator<Item = (Uuid, Uuid, i32)>,
+) -> Option<AssignReplicasToDirsRequest> {
+    let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
+    for (directory, topic, partition_index) in assignments.into_iter().take(CHUNK) {
+        let topics = directories.entry(directory).or_default();
+        topics.entry(topic).or_default().push(PartitionData {
+            partition_index,
+            ..Default::default()
+        });
+    }
+    let topic = |(topic_id, partitions)| TopicData {
+        topic_id,
+        partitions,
+        ..Default::default()
+    };
+    let directories = directories.into_iter().map(|(id, topics)| DirectoryData {
+        id,
+        topics: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    });
+    (directories.len() > 0).then(|| AssignReplicasToDirsRequest {
+        broker_id: node.0,
+        broker_epoch: image.broker_epoch(node),
+        directories: directories.collect(),
+        ..Default::default()
+    })
+}
+
 fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
     let dir = logs.store.directory_of(directory);
     dir.is_some_and(|dir| logs.store.directory_online(dir))
 }
 
+/// A hole that only a read has found may be in all replicas, which must not all leave the ISR.
+fn must_accept_hole(logs: &LocalLogs, log: LogId, known: &Partition, node: NodeId) -> bool {
+    let view = logs.store.view(log).filter(|view| view.has_hole);
+    view.zip(logs.partitions.of(log))
+        .is_some_and(|(view, partition)| {
+            let is_needed = known.isr.contains(&node.0)
+                && !repair::can_be_spared(known, node, partition.effective_min_isr());
+            repair::is_last_resort(known, node) || (is_needed && !view.has_removed_segment)
+        })
+}
+
 fn is_corrupt(logs: &LocalLogs, log: LogId) -> bool {
-    logs.store.view(log).is_some_and(|view| view.is_corrupt)
+    logs.store
+        .view(log)
+        .is_some_and(|view| view.is_corrupt || view.has_hole)
 }

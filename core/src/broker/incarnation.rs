@@ -15,6 +15,7 @@ use trialog_wire::ids::{NodeId, PartitionIndex, Uuid};
 
 use super::conflict::Conflict;
 use super::previous_epoch::{PreviousEpoch, has_kept_directories, previous_epoch};
+use super::relaxed_replicas::{RelaxedReplicas, Withdrawal};
 use crate::instrumentation::{Mark, Mutant};
 
 #[derive(Clone, Debug)]
@@ -27,6 +28,7 @@ pub struct Incarnation {
     /// The log directories have been checked for lost data, and the result is being written to them.
     is_verified: bool,
     pub(super) conflict: Conflict,
+    pub(super) relaxed_replicas: RelaxedReplicas,
 }
 
 impl Incarnation {
@@ -37,6 +39,7 @@ impl Incarnation {
             identity: None,
             is_verified: false,
             conflict: Conflict::default(),
+            relaxed_replicas: RelaxedReplicas::default(),
         }
     }
 
@@ -106,8 +109,19 @@ impl Incarnation {
             return Ok(PreviousEpoch::Reading);
         }
         let online = self.online_directories(logs.store);
-        if !std::mem::replace(&mut self.is_verified, true) {
-            let since = intact_incarnation(cx, logs, &online);
+        if !self.is_verified {
+            let withdrawal = if !has_synced_data(cx, logs, &online) {
+                Withdrawal::Impossible
+            } else if cx.mutants.has(Mutant::KeepRelaxedReplicasElectable) {
+                Withdrawal::Complete
+            } else {
+                self.relaxed_replicas.withdraw(cx.now.mono, logs)
+            };
+            if withdrawal == Withdrawal::InProgress {
+                return Ok(PreviousEpoch::Reading);
+            }
+            self.is_verified = true;
+            let since = claim_incarnation(cx, logs, withdrawal == Withdrawal::Complete);
             logs.store.add_incarnation(cx, incarnation, since);
             return Ok(PreviousEpoch::Reading);
         }
@@ -187,8 +201,8 @@ impl Incarnation {
     }
 }
 
-/// The registered incarnation, if the directories `online` still have all its synced data.
-fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<Uuid> {
+/// Whether the directories `online` still have all synced data of the registered incarnation.
+fn has_synced_data(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> bool {
     let (store, image, node) = (&*logs.store, logs.image, logs.config.node_id());
     let known = image.brokers.get(&node);
     let found = store.found_all_synced_records(|log| is_assigned(store, image, node, log));
@@ -205,7 +219,13 @@ fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<
     });
     let rule = Mutant::TrustWholeLogs;
     let listed = cx.mutants.instead(rule, listed, || known.is_some());
-    let is_intact = found && listed;
+    found && listed
+}
+
+/// Reports whether the broker `is_intact`. If so, returns the registered incarnation.
+fn claim_incarnation(cx: &mut Cx, logs: &LocalLogs, is_intact: bool) -> Option<Uuid> {
+    let (store, image, node) = (&*logs.store, logs.image, logs.config.node_id());
+    let known = image.brokers.get(&node);
     if known.is_some() {
         decision!(
             cx.out,

@@ -11,6 +11,7 @@ mod incarnation;
 mod lifecycle;
 mod previous_epoch;
 mod readiness;
+mod relaxed_replicas;
 mod repair;
 mod shutdown;
 mod stall;
@@ -57,6 +58,7 @@ pub enum Call {
     Heartbeat,
     IsrChanges,
     Directories,
+    RelaxedReplicas,
 }
 
 /// Connects the state machines that report to the controller with their shared channel.
@@ -137,6 +139,10 @@ impl Broker {
             settled,
         };
         let timeout = self.request_timeout;
+        if let Some(request) = self.incarnation.relaxed_replicas.take_request() {
+            self.client
+                .send(cx, Call::RelaxedReplicas, request, timeout);
+        }
         match self.lifecycle.next_request(now, status, alone) {
             Some(LifecycleRequest::Registration(request)) => {
                 self.client.send(cx, Call::Registration, request, timeout)
@@ -217,6 +223,7 @@ impl Broker {
                     partitions,
                     reply.decode::<AlterPartitionRequest>(),
                 )),
+                Call::RelaxedReplicas => self.incarnation.relaxed_replicas.on_response(now),
                 Call::Directories => self
                     .directories
                     .on_response(now, reply.decode::<AssignReplicasToDirsRequest>()),

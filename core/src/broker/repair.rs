@@ -20,7 +20,7 @@ pub(super) fn may_start(image: &Image, state: &Partition, node: NodeId) -> bool 
         && image.is_unfenced(state.leader.0)
 }
 
-/// Whether a replica that still serves, although the cleaner has found a corrupt batch, should be reported as lost. It leaves only an ISR
+/// Whether a replica that still serves, although background work has found a corrupt batch, should be reported as lost. It leaves only an ISR
 /// that keeps `min_isr` members, so that writes continue.
 pub(super) fn can_be_spared(state: &Partition, node: NodeId, min_isr: usize) -> bool {
     state.leader != NodeId::NONE
@@ -31,6 +31,12 @@ pub(super) fn can_be_spared(state: &Partition, node: NodeId, min_isr: usize) -> 
 pub(super) fn is_counted_on(state: &Partition, node: NodeId) -> bool {
     let sets = [&state.isr, &state.elr, &state.last_known_elr];
     sets.iter().any(|set| set.contains(&node.0))
+}
+
+/// Whether no other replica could lead in the place of that of `node`, and repair it.
+pub(super) fn is_last_resort(state: &Partition, node: NodeId) -> bool {
+    let mut electable = state.isr.iter().chain(&state.elr);
+    is_counted_on(state, node) && electable.all(|id| *id == node.0)
 }
 
 #[cfg(test)]

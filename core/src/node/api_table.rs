@@ -15,7 +15,9 @@ use crate::api::authorization::{
 use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
-use crate::api::configs::{alter, describe_quotas, list_resources, memory_report, store_report};
+use crate::api::configs::{
+    alter, describe_quotas, list_resources, memory_report, replica_report, store_report,
+};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
@@ -197,6 +199,7 @@ api_table! {
         DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
             match store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || node.budget_reports()))
+                .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
             {
                 Some(response) => node.conns.respond(cx, &ctx, &response),
                 None => node.api.listings.describe_configs(cx, &mut node.conns, ctx, request),

@@ -41,6 +41,8 @@ pub struct Gauges {
     pub fenced_brokers: usize,
     /// Open connections, in the order of `listeners`.
     pub connections: Vec<u32>,
+    /// The bytes that the scrubber has verified.
+    pub scrubbed_bytes: u64,
     /// The memory budgets.
     pub budgets: Vec<BudgetReport>,
     /// The log directories.
@@ -103,6 +105,8 @@ pub struct Totals {
     pub moving_replicas: usize,
     /// Those whose last cleaning pass failed.
     pub uncleanable_replicas: usize,
+    /// Replicas that have a corrupt batch or a hole, and are not being repaired yet.
+    pub damaged_replicas: usize,
     /// The closed segments without a copy, in the tiered partitions that this broker leads.
     pub upload_lag_bytes: u64,
     /// Partitions whose leader is this broker, although its replica is offline.
@@ -211,6 +215,7 @@ impl Scan {
             active_brokers: brokers.len() - fenced_brokers,
             fenced_brokers,
             connections: node.connections_by_listener().to_vec(),
+            scrubbed_bytes: node.store().scrubbed_bytes(),
             budgets: node.budget_reports(),
             directories: directories.collect(),
             throttles: node.throttles(),
@@ -336,6 +341,7 @@ impl Gauges {
         self.limits[Limit::ProducerIds as usize].used += log.producers;
         let fullest = &mut self.limits[Limit::PartitionProducerIds as usize].used;
         *fullest = log.producers.max(*fullest);
+        totals.damaged_replicas += usize::from(log.is_corrupt || log.has_hole);
         totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));
         let leader = local

@@ -69,6 +69,8 @@ impl Node {
                         .incarnation
                         .identity(cx, &self.config, &self.store, &self.quorum);
                 self.controller.activate(identity, self.quorum.bootstrap());
+                self.controller
+                    .note_absent_brokers(|node| self.quorum.absent_since(cx.now.mono, node));
                 if self.controller.image().in_transaction() {
                     cx.out.mark(Mark::TransactionAborted);
                 }
@@ -168,6 +170,9 @@ impl Node {
         };
         let delta = Delta::between(&self.image, &incoming);
         self.image = incoming;
+        self.followers
+            .guard
+            .on_snapshot(self.id, &self.image, &delta);
         let controller = &mut self.controller;
         controller.deactivate(&self.image, cx.mutants);
         self.on_changed(cx, delta);

@@ -44,7 +44,8 @@ impl Node {
 
     /// Lets the elected replicas lead whose logs are verified.
     pub(super) fn verify_leaders(&mut self, cx: &mut Cx) {
-        if logs!(self).verify_leaders(cx) {
+        let (quorum, now) = (&self.quorum, cx.now.mono);
+        if logs!(self).verify_leaders(cx, &|node| quorum.absent_since(now, node)) {
             self.on_replicas_changed(cx);
         }
     }

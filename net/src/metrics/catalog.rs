@@ -529,6 +529,16 @@ impl Snapshot {
             "Replicas whose last cleaning pass failed, at a corrupt batch or a full disk.",
             self.gauges.totals.uncleanable_replicas,
         )?;
+        out.gauge(
+            "trialog_damaged_replicas",
+            "Replicas with a corrupt or missing batch whose repair has not begun.",
+            self.gauges.totals.damaged_replicas,
+        )?;
+        out.counter(
+            "trialog_scrubbed_bytes_total",
+            "Bytes of segments that the scrubber has verified.",
+            self.gauges.scrubbed_bytes,
+        )?;
         out.counter(
             "trialog_cleaner_passes_total",
             "Completed cleaning passes.",

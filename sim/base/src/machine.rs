@@ -145,6 +145,8 @@ pub struct Machine {
     pub contended_until: u64,
     /// Until this simulated time, its network traffic is delayed or stalled.
     pub unreachable_until: u64,
+    /// When the latest process started.
+    pub started_at: u64,
     /// When the process that runs began to serve; 0 before that.
     pub ready_at: u64,
     /// The process was serving, and has just completed a requested shutdown.
@@ -425,6 +427,7 @@ impl Machine {
             starved_until: 0,
             contended_until: 0,
             unreachable_until: 0,
+            started_at: 0,
             ready_at: 0,
             halted: false,
             failing: None,
@@ -618,6 +621,7 @@ impl Machine {
 
     /// The process starts; it has not been stepped yet.
     pub fn start(&mut self, now: u64) {
+        self.started_at = now;
         if !self.powered || self.boots == 0 {
             self.powered = true;
             self.boots += 1;

@@ -11,8 +11,8 @@ use trialog_sim_model::medium;
 pub fn equals_original(disk: &Disk, source: usize, log: &LogView<'_>) -> Result<(), String> {
     let dir = format!("{}-{}", log.topic, log.partition);
     let is_needed = |name: &&str| {
-        name.contains(".length-")
-            || name.contains(".txnindex-")
+        name.contains("trialog-length-")
+            || name.contains("trialog-aborted-")
             || ![".deleted", ".tmp", ".cleaned"]
                 .iter()
                 .any(|end| name.ends_with(end))

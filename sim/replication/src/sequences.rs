@@ -153,8 +153,9 @@ impl World {
         self.reassign(None)
     }
 
-    /// All nodes lose power, and one disk returns to an older state. The guarantee for one damaged
-    /// broker needs the others back in time, so no fault follows until it has caught up.
+    /// All nodes lose power, and one disk returns to an older state. The other brokers may return
+    /// much later, but a lagging one not long before the others. No fault follows until the damaged
+    /// one has caught up.
     pub fn damage_broker(&mut self, _: MachineId) -> Option<()> {
         // A voter would lose metadata too.
         (self.setup.cluster.controllers == 1).then_some(())?;
@@ -172,11 +173,17 @@ impl World {
         logs.iter()
             .all(|log| host.protection.is_protected(victim, log))
             .then_some(())?;
+        const LATENESS: u64 = 15 * SECOND;
+        let is_late = host.protection.outlasts_timeout() && self.draws.one_in(3);
+        let state = self.state()?;
+        let is_any_order = self.setup.partitions == 1 && state.isr.len() == state.replicas.len();
         for node in 0..self.env.machines.len() {
             let downtime = if node == victim || node >= self.env.brokers {
                 MILLISECOND
             } else {
-                self.draws.pick(&[SECOND / 10, 5 * SECOND / 2, FAULT_MAX])
+                let is_last = is_late && is_any_order && self.draws.one_in(2);
+                let lateness = (u64::from(is_late) + u64::from(is_last)) * LATENESS;
+                lateness + self.draws.pick(&[SECOND / 10, 5 * SECOND / 2, FAULT_MAX])
             };
             self.inject(Fault::PowerCut, node, downtime);
         }
@@ -199,6 +206,11 @@ impl World {
             path: format!("/data/0 ({cell})"),
             byte: None,
         });
+        if is_late {
+            self.run_for(LATENESS - SECOND);
+            self.produce();
+            self.run_for(LATENESS);
+        }
         self.recover()?;
         self.repeat("a damaged replica has not caught up", |world| {
             protection::audit(&world.env.machines, &mut world.env.host.model).then_some(())

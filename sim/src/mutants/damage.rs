@@ -11,6 +11,17 @@ bank! {
     /// A missing first segment passes for one that retention has deleted.
     TakeLostSegmentForDeleted: on storage [Lost],
 
+    /// A read skips the offsets of a segment that was removed by hand.
+    ReadAcrossHole: on storage [Lost],
+
+    /// A replica whose oldest segment was removed by hand makes the others delete those records.
+    SpreadRemovedHead: on 3 [Lost]
+        missed "few seeds remove the oldest segment of a later leader; a scenario covers it",
+
+    /// No segment is verified in the background.
+    NeverScrub: on 3 [Progress]
+        missed "damage that no client reads breaks no invariant; a scenario covers it",
+
     /// Retention deletes a segment before the removal of its length marker is durable, so a power loss makes the log look corrupt.
     DeleteSegmentBeforeItsMarker: on storage [Damaged],
 

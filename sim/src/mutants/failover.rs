@@ -69,6 +69,21 @@ bank! {
     /// Such a replica compares its log with any follower, also with one that lagged.
     TrustAnyWitness: on replication [Lost],
 
+    /// Such a replica leads after the timeout, although it could commit nothing alone.
+    LeadAloneAfterTimeout: on replication [Lost],
+
+    /// A leader that has committed nothing since its timeout makes a late witness truncate.
+    IgnoreLateWitness: on 3 [Lost]
+        missed "a lagging replica must return in time, and yet fail to catch up; a scenario uses two replicas",
+
+    /// The last known leader leads without a comparison.
+    TrustLastKnownLeader: on 3 [Lost]
+        missed "every broker must register as unclean, which excuses a loss; a scenario does it",
+
+    /// After a power loss, a replica with relaxed flushing stays electable.
+    KeepRelaxedReplicasElectable: on replication [Lost, Isr]
+        missed "few seeds lose acknowledged records of a replica that is in the ELR; a scenario covers it",
+
     /// Such a replica leads after the timeout although it knows a longer log, because it could not write the difference.
     LeadWhileBlocked: on 3 [Lost]
         missed "the disk that has lost a tail must also be full for the whole timeout; a scenario does it",

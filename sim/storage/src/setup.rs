@@ -62,6 +62,7 @@ fn store(draws: &mut Draws, log: LogConfig) -> StoreConfig {
         reserve_bytes: draws.pick(&[0, 2_000, 20_000]),
         checkpoint_interval_ms: draws.pick(&[100, 1_000, 60_000]),
         retention_check_interval_ms: 100,
+        scrub_period_ms: 500,
         cleaner: CleanerConfig {
             backoff_ms: 100,
             map_bytes: 4_096,

@@ -104,8 +104,18 @@ impl World {
                 continue;
             }
             // A leader takes such a log offline, and a follower fetches again from the gap.
-            if view.gap.is_some() && partition.may_be_rejected() {
+            // A log without its oldest segments is compared with another replica first.
+            if (view.gap.is_some() || view.lacks_head) && partition.may_be_rejected() {
                 continue;
+            }
+            require!(
+                !(view.has_hole || view.lacks_head) || partition.may_be_rejected(),
+                Damaged,
+                "{partition} has a hole after recovery"
+            );
+            // Such a log is repaired before it takes a write, but must serve no wrong read.
+            if view.has_hole {
+                partition.damage = Outcome::WrongProducers;
             }
             require!(
                 view.online,

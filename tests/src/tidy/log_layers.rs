@@ -6,12 +6,13 @@ use super::code::{code_only, is_word, without_tests};
 use super::{Complaint, complaint, group_heads};
 
 /// Top layer first.
-const LAYERS: [&str; 9] = [
+const LAYERS: [&str; 10] = [
     "store",
     "directory",
     "partition",
     "disk",
     "cache",
+    "verdict",
     "format",
     "types",
     "config",

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use trialog_tests::broker::{Broker, Kind, Setup, previous_release, run};
+use trialog_tests::cli::Cli;
 use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::compaction::{EAGER_CLEANER, wait_until_clean};
 use trialog_tests::load::Load;
 
 /// One log directory, and the records that were acknowledged in it.
@@ -93,6 +95,38 @@ fn other_software_opens_the_directory_after_a_clean_stop() {
         directory.end_under_load(directory.open(other), stop);
         broker = directory.open(CURRENT);
     }
+}
+
+/// Apache Kafka merges the cleaner's checkpoints of all log directories, and fails on a repeated line.
+#[test]
+fn kafka_compacts_the_logs_of_two_directories() {
+    let home = tempfile::tempdir().expect("a directory");
+    let dirs = ["one", "two"].map(|name| home.path().join(name));
+    let log_dirs = format!("{},{}", dirs[0].display(), dirs[1].display());
+    let setup = Setup::new(Kind::Trialog, home.path(), &dirs[0]).with("log.dirs", &log_dirs);
+    let setup = (EAGER_CLEANER.iter()).fold(setup, |setup, (name, value)| setup.with(name, value));
+    setup.format();
+    let cli = Cli(setup.bootstrap());
+    let compact = || {
+        for topic in ["a", "b", "c"] {
+            cli.text(&format!(
+                "topic create {topic} --if-not-exists -X cleanup.policy=compact -X segment.ms=1"
+            ));
+            for _ in 0..3 {
+                cli.pipe(&format!("produce {topic} --key-separator :"), "key:value\n");
+            }
+            let dir = dirs
+                .iter()
+                .find(|dir| dir.join(format!("{topic}-0")).exists());
+            wait_until_clean(dir.expect("a log"), topic);
+        }
+    };
+    let mut broker = PREVIOUS(setup.clone()).start();
+    compact();
+    stop(&mut broker);
+    stop(&mut CURRENT(setup.clone()).start());
+    let _kafka = KAFKA(setup).start();
+    compact();
 }
 
 /// Acknowledged records may be only in the journal, which Apache Kafka cannot read.

@@ -91,3 +91,9 @@ fn the_small_worlds_find_and_shrink_mutants() {
         assert!(shrunk[work].as_u64() < original[work].as_u64(), "{replay}");
     }
 }
+
+/// A new voter whose log does not list it loses its vote files, and another voter is removed.
+#[test]
+fn a_new_voter_completes_its_survey() {
+    assert_eq!(Home::new().json(0, "quorum --seed 7700002").len(), 1);
+}

@@ -2,6 +2,9 @@
 //!
 //! Every acknowledged record must then be read back, and the damaged replicas must return to their ISRs.
 
+mod agreement;
+mod mistakes;
+
 use std::fs;
 use std::path::Path;
 
@@ -124,10 +127,19 @@ fn properties(verification_timeout_ms: &str) -> [(&str, &str); 4] {
 }
 
 /// Which of a cell's files is damaged.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Target {
     Newest,
     Oldest,
+}
+
+impl Target {
+    fn of<'a>(self, paths: &[&'a str]) -> Option<&'a str> {
+        match self {
+            Target::Newest => paths.last().copied(),
+            Target::Oldest => paths.first().copied(),
+        }
+    }
 }
 
 struct Site {
@@ -192,10 +204,7 @@ impl Site {
             if cell.kind.scope() == Scope::Partition {
                 targets.retain(|path| path.starts_with(&format!("{topic}-{index}/")));
             }
-            let path = match target {
-                Target::Newest => targets.last(),
-                Target::Oldest => targets.first(),
-            };
+            let path = target.of(&targets);
             let damage = path.map(|path| now.damage(*cell, path, EXTENT, &older));
             let Some(damage) = damage.filter(|damage| damage.outcome != Outcome::Hole) else {
                 let is_essential = matches!(cell.kind, Kind::Journal | Kind::PartitionFolder);

@@ -209,7 +209,7 @@ fn a_segment_that_has_lost_records_is_not_uploaded() {
     // As in a log that an earlier release has written, no marker reveals the loss at the start.
     for file in fs::read_dir(setup.data().join("t-0")).expect("a log") {
         let path = file.expect("a file").path();
-        if path.to_string_lossy().contains(".length-") {
+        if path.to_string_lossy().contains("trialog-length-") {
             fs::remove_file(path).expect("a marker");
         }
     }

@@ -12,7 +12,7 @@ final class Differences {
                 "if (TestContext.current().name.contains(\"#testAlterReplicaLogDirs\")) NodeProcess.awaitMoves();");
         // It counts deleted segments by their suffix, which Trialog's length markers also have.
         patcher.replaceCalls("kafka.server.AlterReplicaLogDirsRequestTest", "java.lang.String.endsWith",
-                "$_ = $proceed($$) && !$0.contains(\".length-\");");
+                "$_ = $proceed($$) && !$0.contains(\"trialog-length-\");");
         // A follower serves its own leader. The test sends broker 0's id, and the leader is drawn.
         patcher.replaceCalls("kafka.server.ListOffsetsRequestTest", ".*Builder.forReplica", "$_ = $proceed($1, $2 < 0 ? $2 : 99);");
     }

@@ -1,6 +1,6 @@
 //! `trialog dump --verify`: checks a log directory or a partition, and reports every fault.
 
-mod evidence;
+mod findings;
 mod indexes;
 mod partition;
 mod report;

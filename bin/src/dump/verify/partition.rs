@@ -15,17 +15,19 @@ use trialog_core::log::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, parse_topic_marker,
 };
 use trialog_core::log::format::truncation::{self, TruncationFile};
+use trialog_core::log::verdict::{JournalEvidence, Proof, Verdict};
 use trialog_core::log::{Epochs, decode_producer_snapshot};
 use trialog_core::quorum::{QuorumState, state_file};
 use trialog_core::wire::batch::BatchView;
 use trialog_core::work::ValidBatch;
 
-use super::evidence::{Evidence, Shutdown};
+use super::findings::Findings;
 use super::indexes::{Abort, Indexes};
 use super::report::{Kind, Report};
 use super::sequence::Sequence;
 use super::snapshot;
 use crate::dump::decode::Decoder;
+use crate::dump::evidence::LogEvidence;
 use crate::dump::files::{self, Listing};
 use crate::dump::log_dir::LogDir;
 use crate::dump::node;
@@ -46,38 +48,40 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
         let message = format!("it may lack acknowledged records, because {cause}");
         report.fault(Kind::Corruption, &log.path, 0, &message);
     }
-    let gap_limit = log.names.contains(gaps::FILE).then(|| {
-        let limit = small_file(log, gaps::FILE, Kind::Checkpoint, report, gaps::decode);
-        limit.unwrap_or(Offset(i64::MAX))
-    });
-    let truncation = small_file(
+    small_file(log, gaps::FILE, Kind::Checkpoint, report, gaps::decode);
+    small_file(
         log,
         truncation::FILE,
         Kind::Corruption,
         report,
         TruncationFile::decode,
     );
-    let journaled = dir.and_then(|dir| dir.journaled(&log.path));
-    let evidence = Evidence::new(
-        log,
-        dir,
-        journaled.as_ref(),
-        gap_limit,
-        truncation.unwrap_or_default(),
-    );
-    if evidence.is_truncating || evidence.is_swapping {
+    let journaled = dir
+        .and_then(|dir| dir.journaled(&log.path))
+        .unwrap_or_default();
+    let journal = JournalEvidence::from(&journaled);
+    let findings = Findings::new(log, LogEvidence::read(log, dir, journal));
+    if findings.is_truncating() || findings.is_swapping {
         report.note(
             &log.path,
             "a truncation or compaction was interrupted, and the next start completes it",
         );
     }
-    for mismatch in log.mismatches(truncation.and_then(|file| file.pending)) {
+    for (mismatch, verdict) in &findings.evidence.mismatches {
         let path = log.file(mismatch.marker.base, LOG);
-        let message = format!("the segment {mismatch}");
-        report.fault(Kind::Corruption, &path, 0, &message);
+        if *verdict == Verdict::Hole && mismatch.next_base.as_ref() == bases.first() {
+            report.note(&path, "the oldest segment was removed by hand. Its records count as deleted, unless another replica has them");
+        } else {
+            report.fault(
+                Kind::Corruption,
+                &path,
+                0,
+                &format!("the segment {mismatch}"),
+            );
+        }
     }
     for offset in log.offsets(PRODUCER_SNAPSHOT) {
-        if evidence.trusts_indexes(Some(offset)) {
+        if findings.trusts_indexes(Some(offset)) {
             let path = log.file(offset, PRODUCER_SNAPSHOT);
             small_file(
                 log,
@@ -96,9 +100,9 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
     let start = bases.first().copied().unwrap_or_default();
     let mut scan = Scan {
         log,
-        evidence: &evidence,
-        journaled: journaled.unwrap_or_default(),
-        sequence: Sequence::new(&evidence, start, epochs.unwrap_or_default()),
+        findings: &findings,
+        journaled,
+        sequence: Sequence::new(&findings, start, epochs.unwrap_or_default()),
         open_transactions: BTreeSet::new(),
     };
     for (index, base) in bases.iter().enumerate() {
@@ -118,7 +122,7 @@ pub fn verify(log: &Listing, dir: Option<&LogDir>, dirs: &[LogDir], report: &mut
 
 struct Scan<'a> {
     log: &'a Listing,
-    evidence: &'a Evidence,
+    findings: &'a Findings,
     journaled: JournaledLog,
     sequence: Sequence<'a>,
     /// The producers with transactional records after their last marker.
@@ -144,11 +148,11 @@ impl Scan<'_> {
         // The segment that ends at the recovery point may have rolled without being sealed.
         let beyond = next_base.map(|next| Offset(next.0.saturating_add(1)));
         // After an unclean stop, as after `trialog recover`, a start builds indexes that are missing.
-        let is_unindexed = !matches!(self.evidence.shutdown, Shutdown::Clean)
+        let is_unindexed = !self.findings.evidence.records.is_clean()
             && [OFFSET_INDEX, TIME_INDEX]
                 .iter()
                 .all(|suffix| !self.log.file(base, suffix).exists());
-        let is_trusted = self.evidence.trusts_indexes(beyond) && !is_unindexed;
+        let is_trusted = self.findings.trusts_indexes(beyond) && !is_unindexed;
         report.unchecked_indexes += usize::from(segment.length > 0 && !is_trusted);
         // Dropped at the first fault of the segment, which the indexes would only repeat.
         let mut indexes = (segment.length > 0 && is_trusted).then(|| Indexes::open(self.log, base));
@@ -157,7 +161,7 @@ impl Scan<'_> {
                 Ok(None) => break,
                 Ok(Some(Item::Batch(position, batch))) => {
                     let abort = self.track_transactions(&batch);
-                    if !self.batch(&path, base, position, &batch, report) {
+                    if !self.batch(&path, position, &batch, report) {
                         indexes = None;
                     } else if let Some(indexes) = &mut indexes {
                         indexes.batch(position, &batch.header, abort);
@@ -166,7 +170,7 @@ impl Scan<'_> {
                 Ok(Some(Item::Damage(damage))) => {
                     let (offset, length) = (self.sequence.end, damage.length);
                     let is_incomplete_end = damage.is_incomplete_end && next_base.is_none();
-                    let (kind, reason) = self.evidence.classify(offset, is_incomplete_end);
+                    let (kind, reason) = self.findings.invalid(base, offset, is_incomplete_end);
                     let message = format!(
                         "{} (offset {offset}, {length} bytes). {reason}",
                         damage.cause
@@ -185,13 +189,9 @@ impl Scan<'_> {
         let end = self.sequence.end;
         let is_short = match next_base {
             Some(next) => {
-                end < next
-                    && self
-                        .evidence
-                        .classify_gap(end, next)
-                        .is_some_and(|(kind, _)| kind == Kind::Corruption)
+                end < next && matches!(self.findings.gap(next), Some((Kind::Corruption, _)))
             }
-            None => end < self.evidence.synced,
+            None => self.findings.evidence.records.disproves_end(end).is_some(),
         };
         if let Some(indexes) = indexes.filter(|_| !is_short) {
             indexes.finish(next_base.is_none(), report);
@@ -202,13 +202,12 @@ impl Scan<'_> {
     fn batch(
         &mut self,
         path: &Path,
-        segment: Offset,
         position: u64,
         batch: &BatchView,
         report: &mut Report<'_>,
     ) -> bool {
         let header = &batch.header;
-        if let Some((kind, message)) = self.sequence.offsets(segment, batch) {
+        if let Some((kind, message)) = self.sequence.offsets(position, batch) {
             report.fault(kind, path, position, &message);
             return false;
         }
@@ -234,7 +233,7 @@ impl Scan<'_> {
             return None;
         }
         if !header.is_control() {
-            if header.count > 0 && header.last_offset() >= self.evidence.log_start {
+            if header.count > 0 && header.last_offset() >= self.findings.evidence.gaps.log_start {
                 self.open_transactions.insert(header.producer_id);
             }
             return None;
@@ -255,16 +254,24 @@ impl Scan<'_> {
     }
 
     fn check_end(&self, last: Option<Offset>, report: &mut Report<'_>) {
-        let (end, evidence) = (self.sequence.end, self.evidence);
-        if self.sequence.follows_damage || evidence.is_truncating {
+        let (end, findings) = (self.sequence.end, self.findings);
+        if self.sequence.follows_damage || findings.is_truncating() {
             return;
         }
-        let cause = if end < evidence.synced {
-            format!("it was synced up to offset {}", evidence.synced)
-        } else if end < evidence.log_start {
-            format!("its log start offset is {}", evidence.log_start)
+        let (records, log_start) = (&findings.evidence.records, findings.evidence.gaps.log_start);
+        let proof = if last.is_some() || findings.is_swapping {
+            records.disproves_end(end)
         } else {
-            return;
+            let snapshot = self.log.last_producer_snapshot().unwrap_or_default();
+            records.disproves_no_segments(log_start, snapshot)
+        };
+        let cause = match proof.or((end < log_start).then_some(Proof::LogStart(log_start))) {
+            None => return,
+            Some(Proof::Synced(synced) | Proof::Journaled(synced)) => format!(
+                "it was synced up to offset {}",
+                synced.max(records.proven_end())
+            ),
+            Some(proof) => proof.to_string(),
         };
         let path = last.map_or_else(|| self.log.path.clone(), |base| self.log.file(base, LOG));
         let length = last.map_or(0, |_| file_length(&path));

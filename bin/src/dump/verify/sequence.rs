@@ -3,16 +3,21 @@
 use trialog_core::ids::{LeaderEpoch, Offset};
 use trialog_core::log::Epochs;
 use trialog_core::log::format::index::relative;
+use trialog_core::log::verdict::Jump;
 use trialog_core::wire::batch::{BatchHeader, BatchView, Compression};
 
-use super::evidence::{Evidence, Shutdown};
+use super::findings::Findings;
 use super::report::Kind;
 
 /// The kind of a fault, and its message.
 pub type Fault = (Kind, String);
 
 pub struct Sequence<'a> {
-    evidence: &'a Evidence,
+    findings: &'a Findings,
+    /// The base of the current segment.
+    segment: Offset,
+    /// The last batch, if it follows a gap.
+    jump: Option<Jump>,
     /// The offset after the last batch.
     pub end: Offset,
     /// After a wrong offset it is unknown whether that batch or the one before it is wrong. The next batch may also start here.
@@ -29,9 +34,11 @@ pub struct Sequence<'a> {
 }
 
 impl<'a> Sequence<'a> {
-    pub fn new(evidence: &'a Evidence, start: Offset, epochs: Epochs) -> Sequence<'a> {
+    pub fn new(findings: &'a Findings, start: Offset, epochs: Epochs) -> Sequence<'a> {
         Sequence {
-            evidence,
+            findings,
+            segment: start,
+            jump: None,
             end: start,
             other_end: None,
             follows_damage: false,
@@ -45,11 +52,12 @@ impl<'a> Sequence<'a> {
 
     pub fn start_segment(&mut self, base: Offset) -> Option<Fault> {
         let expected = std::mem::replace(&mut self.end, base);
+        self.segment = base;
         let follows_damage = std::mem::take(&mut self.follows_damage);
         if self.other_end.take() == Some(base) {
             return None;
         }
-        if self.evidence.is_swapping {
+        if self.findings.is_swapping {
             self.last_epoch = LeaderEpoch::NONE;
             return None;
         }
@@ -59,12 +67,19 @@ impl<'a> Sequence<'a> {
             );
             return Some(self.fault(base, &cause));
         }
-        self.gap(expected, base).filter(|_| !follows_damage)
+        let is_invalid = self
+            .findings
+            .evidence
+            .records
+            .is_unsynced_gap(&(expected..base));
+        self.gap(expected, base, is_invalid)
+            .filter(|_| !follows_damage)
     }
 
-    /// Checks the next batch of the segment at `segment`.
-    pub fn offsets(&mut self, segment: Offset, batch: &BatchView) -> Option<Fault> {
+    /// Checks the next batch, which is at `position`.
+    pub fn offsets(&mut self, position: u64, batch: &BatchView) -> Option<Fault> {
         let (header, base) = (&batch.header, batch.header.base_offset);
+        let (evidence, segment, jump) = (&self.findings.evidence, self.segment, self.jump.take());
         let expected = match self.other_end.take() {
             Some(end) if end == base => end,
             _ => self.end,
@@ -79,6 +94,12 @@ impl<'a> Sequence<'a> {
                 "the batch has the offsets {base} to {}, but offset {expected} is next",
                 header.last_offset()
             );
+            if jump.is_some_and(|jump| jump.is_disproved_by(base, evidence.records.synced)) {
+                return Some((
+                    Kind::Corruption,
+                    format!("{cause}. The previous batch has a wrong base offset."),
+                ));
+            }
             return Some(self.fault(expected, &cause));
         }
         self.end = header.next_offset();
@@ -87,7 +108,16 @@ impl<'a> Sequence<'a> {
         {
             return None;
         }
-        let fault = self.gap(expected, base)?;
+        self.jump = (base > expected).then_some(Jump {
+            segment,
+            position,
+            expected,
+            header: *header,
+        });
+        let is_invalid = evidence
+            .records
+            .rejects_gap(expected, header, &evidence.gaps);
+        let fault = self.gap(expected, base, is_invalid)?;
         self.other_end = Some(end_if_wrong);
         Some(fault)
     }
@@ -97,9 +127,9 @@ impl<'a> Sequence<'a> {
         if epoch == LeaderEpoch::NONE {
             return None;
         }
-        let is_trusted = self.evidence.shutdown == Shutdown::Clean
-            || header.next_offset() <= self.evidence.recovery_point;
-        let is_unlisted = self.has_checkpoint && is_trusted && Some(epoch) > self.epochs.latest();
+        let records = &self.findings.evidence.records;
+        let is_unlisted =
+            self.has_checkpoint && records.rejects_epoch(header, self.epochs.entries());
         let cause = if epoch < self.last_epoch {
             format!("an earlier batch has {}", self.last_epoch)
         } else if is_unlisted || !self.epochs.allows(base, epoch) {
@@ -115,11 +145,15 @@ impl<'a> Sequence<'a> {
         (self.wrong_epoch.replace(epoch) != Some(epoch)).then(|| self.fault(base, &cause))
     }
 
-    fn gap(&mut self, expected: Offset, found: Offset) -> Option<Fault> {
+    fn gap(&mut self, expected: Offset, found: Offset, is_invalid: bool) -> Option<Fault> {
         if found == expected {
             return None;
         }
-        let (kind, reason) = self.evidence.classify_gap(expected, found)?;
+        let (kind, reason) = if is_invalid {
+            self.findings.invalid(self.segment, expected, false)
+        } else {
+            self.findings.gap(found)?
+        };
         if kind == Kind::Damage && std::mem::replace(&mut self.has_unexplained_gap, true) {
             return None;
         }
@@ -131,7 +165,7 @@ impl<'a> Sequence<'a> {
     }
 
     fn fault(&self, offset: Offset, cause: &str) -> Fault {
-        let (kind, reason) = self.evidence.classify(offset, false);
+        let (kind, reason) = self.findings.invalid(self.segment, offset, false);
         (kind, format!("{cause}. {reason}"))
     }
 }

@@ -24,14 +24,15 @@ use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 use trialog_core::log::Epochs;
 use trialog_core::log::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
 use trialog_core::log::format::frontier::LogKey;
-use trialog_core::log::format::gaps;
 use trialog_core::log::format::index::relative;
 use trialog_core::log::format::names::{CLEANED, LOG, SWAP, parse_log_name};
-use trialog_core::log::format::truncation::{self, Target, TruncationFile};
+use trialog_core::log::format::truncation::{Target, TruncationFile};
+use trialog_core::log::verdict::{Evidence, JournalEvidence};
 use trialog_core::remote::{RemoteHistory, RemoteListing};
 use trialog_core::wire::batch::{self, BatchHeader, BatchView, NO_SEQUENCE, PREFIX_LEN};
 
 use super::journals::Journaled;
+use crate::dump::evidence::LogEvidence;
 use crate::dump::files::{self, Listing};
 use crate::dump::log_dir::LogDir;
 use crate::dump::segment::{Item, Segment, count_records};
@@ -93,8 +94,7 @@ struct Planner<'a> {
     journal: Option<&'a BTreeMap<Offset, BatchView>>,
     /// The entries of `leader-epoch-checkpoint`.
     listed_epochs: Epochs,
-    /// That file has every epoch of the log.
-    is_clean: bool,
+    evidence: &'a Evidence,
     log_start: Offset,
     /// A batch with a base offset up to this one may follow a gap that compaction has left.
     gap_limit: Offset,
@@ -140,37 +140,43 @@ impl Salvage {
         start: Option<Offset>,
     ) -> io::Result<Salvage> {
         let (log, dir, journaled) = (input.log, input.dir, input.journaled);
-        let small_file = |name: &str| files::read(&log.path.join(name)).ok();
         let partition = parse_log_name(files::name(&log.path));
         let checkpoint = |kind| dir.checkpoint(kind, partition.as_ref()?);
-        let recorded = small_file(truncation::FILE).and_then(TruncationFile::decode);
-        let truncations = recorded.map_or(journaled.truncations, |file| file.truncations);
-        let recorded = recorded.unwrap_or_default();
-        let pending = recorded.pending.filter(|_| !dir.is_clean);
+        let journal = JournalEvidence {
+            truncations: journaled.truncations,
+            synced: None,
+            durable: journaled.durable,
+        };
+        let LogEvidence {
+            records,
+            gaps,
+            mismatches,
+            truncations,
+        } = LogEvidence::read(log, Some(dir), journal);
+        let truncations = truncations.unwrap_or(journaled.truncations);
+        let pending = records.target().filter(|_| !records.is_clean());
         let is_current = truncations == journaled.truncations;
-        let log_start = input.log_start();
-        let gap_limit = small_file(gaps::FILE).map(|file| gaps::decode(file).unwrap_or(MAX));
-        let gap_limit = gap_limit.max(checkpoint(CheckpointKind::CleanerOffsets));
+        let log_start = gaps.log_start;
         let mut planner = Planner {
             plan: Salvage::default(),
             journal: is_current.then_some(&journaled.batches),
             listed_epochs: input.listed_epochs(),
-            is_clean: dir.is_clean,
+            evidence: &records,
             log_start,
             gap_limit: if input.is_compacted {
                 MAX
             } else {
-                gap_limit.unwrap_or_default()
+                gaps.compacted_end()
             },
-            cleaned: gap_limit.unwrap_or_default(),
+            cleaned: gaps.compacted_end(),
             truncated_at: pending.map_or(MAX, Target::offset),
             follows_damage: false,
             last_epoch: LeaderEpoch::NONE,
             last_timestamp: 0,
         };
         let sources = segment_files(log);
-        let mismatches = log.mismatches(pending).into_iter();
-        let damaged = BTreeSet::from_iter(mismatches.map(|mismatch| mismatch.marker.base));
+        let damaged =
+            BTreeSet::from_iter(mismatches.iter().map(|(mismatch, _)| mismatch.marker.base));
         let bases = BTreeSet::from_iter(sources.keys().chain(&damaged).copied());
         let start = start.or(bases.first().copied()).unwrap_or(log_start);
         planner.start_at(start, history);
@@ -188,12 +194,9 @@ impl Salvage {
         }
 
         let recovery_point = checkpoint(CheckpointKind::RecoveryPoints);
-        let mut durable = recovery_point.unwrap_or_default().max(recorded.synced);
-        if dir.is_clean || sources.is_empty() {
+        let mut durable = records.proven_end();
+        if sources.is_empty() {
             durable = durable.max(log.last_producer_snapshot().unwrap_or_default());
-        }
-        if is_current {
-            durable = durable.max(journaled.durable);
         }
         // A crash leaves a torn tail by itself, but a clean stop does not.
         let has_lost_tail = sources.is_empty() || (dir.is_clean && planner.follows_damage);
@@ -397,7 +400,7 @@ impl Planner<'_> {
     fn epoch_of(&self, header: &BatchHeader, successor: Successor) -> LeaderEpoch {
         let (epoch, last, listed) = (header.leader_epoch, self.last_epoch, &self.listed_epochs);
         let next = successor.epoch.filter(|next| *next >= last);
-        let is_unlisted = self.is_clean && listed.latest().is_some_and(|latest| latest < epoch);
+        let is_unlisted = self.evidence.rejects_epoch(header, listed.entries());
         let is_plausible = match next {
             Some(next) => epoch <= next,
             None => listed.allows(header.base_offset, epoch) && !is_unlisted,

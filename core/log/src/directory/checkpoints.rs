@@ -34,6 +34,8 @@ pub struct Checkpoints {
 struct Checkpoint {
     /// Entries of logs that are not open yet, or are deleted. Each has the last version that may contain it.
     orphans: BTreeMap<Key, (Offset, u64)>,
+    /// The file that was found at startup has entries.
+    had_entries: bool,
     is_requested: bool,
     activity: Activity,
     started_version: u64,
@@ -80,6 +82,7 @@ impl Checkpoints {
 
     /// Adds entries of the file that was found at startup.
     pub(super) fn load(&mut self, kind: CheckpointKind, entries: Vec<(Key, Offset)>) {
+        self.files[kind as usize].had_entries |= !entries.is_empty();
         self.files[kind as usize]
             .orphans
             .extend(entries.into_iter().map(|(key, offset)| (key, (offset, 0))));
@@ -180,6 +183,12 @@ impl Checkpoints {
     pub fn are_durable(&self, versions: Versions) -> bool {
         let mut files = self.files.iter().zip(versions);
         files.all(|(file, version)| file.durable_version >= version)
+    }
+
+    /// Whether the file has entries, and this process has not written it yet.
+    pub(super) fn is_inherited(&self, kind: CheckpointKind) -> bool {
+        let checkpoint = &self.files[kind as usize];
+        checkpoint.had_entries && checkpoint.started_version == 0
     }
 
     pub fn is_building(&self) -> bool {
@@ -295,10 +304,10 @@ impl Checkpoints {
             checkpoint.started_generation = checkpoint.started_generation.saturating_add(1);
             draft.file.add_generation(checkpoint.started_generation);
         }
-        // A wrong recovery point loses no record, so that file needs no checksum: the log is scanned, or goes offline.
-        if !has_recovery_points {
+        if kind.has_checksum() {
             draft.file.add_checksum();
-        } else if draft.needs_marks {
+        }
+        if has_recovery_points && draft.needs_marks {
             self.retired.append(&mut self.retiring);
         }
         let mut stages = files::replace(cx, io, self.root, kind.file(), draft.file.finish());

@@ -4,6 +4,8 @@
 //! if every directory lists the last registered incarnation and all logs are intact. A startup that may have lost records resets the list,
 //! so that no later startup takes the remainder for complete.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, LogDirBoot};
@@ -14,6 +16,8 @@ use crate::format::incarnations::{self, List};
 
 /// Incarnations that crash before they register accumulate. Beyond this count the oldest are dropped.
 const LENGTH_MAX: usize = 1_000;
+/// With more relaxed topics than this, all logs count as relaxed.
+const RELAXED_TOPICS_MAX: usize = 1_000;
 
 /// A log that a checkpoint or the journal mentions, but that is not on disk. Unless its topic was deleted, its records are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub struct Incarnations {
     is_copy: bool,
     /// The missing logs, if startup found no other sign of lost records.
     intact_except: Option<Vec<Missing>>,
+    /// The relaxed topics, if the page cache was lost since they were listed.
+    lossy_topics: BTreeSet<Uuid>,
     /// The list on disk may be wrong. The evidence for that must stay on disk until the list is rewritten.
     is_doubted: bool,
 }
@@ -54,6 +60,7 @@ impl Incarnations {
             requested: List::default(),
             is_copy: boot.copied,
             intact_except: None,
+            lossy_topics: BTreeSet::new(),
             is_doubted: false,
         }
     }
@@ -75,9 +82,13 @@ impl Incarnations {
     /// Records what startup has found.
     pub(super) fn assess(&mut self, logs_are_intact: bool, was_clean: bool, missing: Vec<Missing>) {
         let is_same_boot = self.boot_id != [0; 16] && self.durable.boot_id == self.boot_id;
-        let is_intact = logs_are_intact && (was_clean || is_same_boot || !self.durable.relaxed);
-        self.is_doubted =
-            !self.durable.ids.is_empty() && (!is_intact || !missing.is_empty() || self.is_copy);
+        let has_lost_cache = !was_clean && !is_same_boot;
+        let is_intact = logs_are_intact && !(has_lost_cache && self.durable.relaxed);
+        if has_lost_cache {
+            self.lossy_topics = self.durable.relaxed_topics.clone();
+        }
+        let has_loss = !is_intact || !missing.is_empty() || !self.lossy_topics.is_empty();
+        self.is_doubted = !self.durable.ids.is_empty() && (has_loss || self.is_copy);
         self.intact_except = is_intact.then_some(missing);
     }
 
@@ -85,6 +96,10 @@ impl Incarnations {
         self.intact_except
             .as_ref()
             .is_some_and(|missing| !missing.iter().any(is_needed))
+    }
+
+    pub fn lossy_topics(&self) -> &BTreeSet<Uuid> {
+        &self.lossy_topics
     }
 
     pub fn is_copy(&self) -> bool {
@@ -129,6 +144,7 @@ impl Incarnations {
         self.requested = List {
             boot_id: self.boot_id,
             relaxed: false,
+            relaxed_topics: BTreeSet::new(),
             fingerprint: self.fingerprint,
             ids,
         };
@@ -136,12 +152,17 @@ impl Incarnations {
     }
 
     /// Whether a log may acknowledge unsynced records. The file must say so first, because a power loss can then take records.
-    pub fn permit_relaxed_flush(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
+    pub fn permit_relaxed_flush(&mut self, cx: &mut Cx<'_>, io: &mut Io, topic: Uuid) -> bool {
+        let permits = |list: &List| list.relaxed || list.relaxed_topics.contains(&topic);
         let is_unused = self.durable.ids.is_empty() && self.requested.ids.is_empty();
-        if is_unused || (self.durable.relaxed && self.requested.relaxed) {
+        if is_unused || (permits(&self.durable) && permits(&self.requested)) {
             return true;
         }
-        self.requested.relaxed = true;
+        if self.requested.relaxed_topics.len() < RELAXED_TOPICS_MAX {
+            self.requested.relaxed_topics.insert(topic);
+        } else {
+            self.requested.relaxed = true;
+        }
         self.write(cx, io);
         false
     }

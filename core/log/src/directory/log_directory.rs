@@ -32,8 +32,9 @@ use crate::format::journal::Entry;
 use crate::format::journal_marker::JournalId;
 use crate::format::names::{name, parse_log_name};
 use crate::instrumentation::{Mark, Mutant};
-use crate::partition::{Evidence, Identity, Log, Logs};
+use crate::partition::{Identity, Log, Logs};
 use crate::types::{LogEvent, NewLog};
+use crate::verdict::{Evidence, Shutdown};
 
 #[derive(Clone, Debug)]
 pub struct Directory {
@@ -265,8 +266,7 @@ impl Directory {
         let checkpointed = self.checkpoints.adopt(&key);
         let evidence = Evidence::new(
             checkpointed.or_zero(CheckpointKind::RecoveryPoints),
-            startup.was_clean,
-            startup.had_frontier,
+            Shutdown::of_directory(startup.was_clean, startup.had_frontier),
         );
         let (topic, partition) = key;
         let identity = Identity {
@@ -464,8 +464,10 @@ impl Directory {
 
     pub fn write_all_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
         for kind in CheckpointKind::ALL {
-            // Each cleaning pass writes its own checkpoint, so that file only needs to lose the entries of deleted logs.
+            // Each cleaning pass writes its own checkpoint, so that file only needs to lose the entries of deleted logs,
+            // and the checksum line of a release before 0.6.0.
             let is_due = kind != CheckpointKind::CleanerOffsets
+                || self.checkpoints.is_inherited(kind)
                 || self.checkpoints.orphans(kind).next().is_some();
             if is_due && self.is_ready() {
                 self.write_checkpoint(cx, io, logs, kind, None);

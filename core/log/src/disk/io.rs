@@ -35,6 +35,8 @@ pub struct Io {
     pub held: BTreeMap<LogId, Held>,
     /// Shutdown has begun.
     pub stopping: bool,
+    /// The bytes that the scrubber has verified.
+    pub scrubbed_bytes: u64,
     plans: BTreeMap<PlanId, Plan>,
     file_reads: FileReads,
     signals: Vec<Signal>,
@@ -57,6 +59,7 @@ impl Io {
             throttle: Throttle::default(),
             held: BTreeMap::new(),
             stopping: false,
+            scrubbed_bytes: 0,
             plans: BTreeMap::new(),
             file_reads: FileReads::default(),
             signals: Vec::new(),

@@ -17,6 +17,8 @@ pub enum Timer {
     Checkpoint,
     /// The check for idle logs continues with this one.
     IdleLogs(LogId),
+    /// The scrubber continues.
+    Scrub,
     /// `log.cleaner.backoff.ms` has passed.
     Cleaner,
     /// A throttled cleaning pass may continue.
@@ -89,6 +91,7 @@ impl Schedule {
             Timer::Retention
             | Timer::Producers
             | Timer::Cleaner
+            | Timer::Scrub
             | Timer::Throttle(_)
             | Timer::Removal(_)
             | Timer::Unlink(..)

@@ -213,6 +213,8 @@ pub enum FileUse {
     Recovery(LogId, Name),
     /// For a read from disk, with the suffix of the index.
     Index(ReadId, &'static str),
+    /// To find out whether the log's tail file still exists.
+    Tail(LogId),
 }
 
 impl FileUse {
@@ -220,7 +222,7 @@ impl FileUse {
     pub(super) fn log(&self) -> Option<LogId> {
         match self {
             FileUse::External(read) | FileUse::Index(read, _) => read.log,
-            FileUse::Recovery(id, _) => Some(*id),
+            FileUse::Recovery(id, _) | FileUse::Tail(id) => Some(*id),
             FileUse::Startup(_) => None,
         }
     }

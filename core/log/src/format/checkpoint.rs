@@ -1,6 +1,6 @@
 //! The small text files of a log directory and of a partition, in Kafka's formats.
 //!
-//! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So all but the recovery points
+//! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So [some](CheckpointKind::has_checksum)
 //! end with the line `#crc32c 0 N`, where N covers the other entries. Kafka takes it for a partition that it does not have,
 //! and leaves it out when it writes the file. A file without the line is trusted.
 //!
@@ -32,6 +32,16 @@ impl CheckpointKind {
         CheckpointKind::HighWatermarks,
         CheckpointKind::CleanerOffsets,
     ];
+
+    /// A wrong recovery point loses no record: the log is scanned, or goes offline. A wrong cleaner
+    /// offset is limited by [`trialog-compacted`](super::compacted). Apache Kafka also merges that
+    /// file across log directories, and its cleaner fails on a line that two of them have.
+    pub fn has_checksum(self) -> bool {
+        matches!(
+            self,
+            CheckpointKind::StartOffsets | CheckpointKind::HighWatermarks
+        )
+    }
 
     pub fn file(self) -> &'static str {
         match self {

@@ -1,14 +1,16 @@
 //! `trialog-incarnations`: the broker incarnations whose synced data is all still in a log directory.
 //!
-//! Format, big-endian: version, boot id, relaxed flag, count, fingerprint (since version 2), incarnation ids from the oldest on, CRC.
-//! A release ignores versions that it does not know.
+//! Format, big-endian: version, boot id, relaxed flag, count, fingerprint (since version 2), incarnation ids from the oldest on,
+//! the ids of the relaxed topics (since version 3), CRC. A release ignores versions that it does not know, so a list without such
+//! topics is written as version 2.
+
+use std::collections::BTreeSet;
 
 use bytes::{Buf, Bytes};
 use trialog_wire::batch::crc32c;
 use trialog_wire::ids::Uuid;
 
 pub const FILE: &str = "trialog-incarnations";
-const VERSION: u16 = 2;
 const HEAD_LEN: usize = 2 + 16 + 1 + 4;
 const CRC_LEN: usize = 4;
 
@@ -16,8 +18,10 @@ const CRC_LEN: usize = 4;
 pub struct List {
     /// The machine's boot id when the file was written.
     pub boot_id: [u8; 16],
-    /// Since then, a log may have acknowledged records that were only in the page cache.
+    /// Since then, any log may have acknowledged records that were only in the page cache.
     pub relaxed: bool,
+    /// Without that flag, only the logs of these topics may have done so.
+    pub relaxed_topics: BTreeSet<Uuid>,
     /// The directory's fingerprint when the file was written; 0 if unknown.
     pub fingerprint: u64,
     pub ids: Vec<Uuid>,
@@ -25,13 +29,14 @@ pub struct List {
 
 pub fn encode(list: &List) -> Bytes {
     let mut file = Vec::with_capacity(HEAD_LEN + size_of::<u64>() + list.ids.len() * 16 + CRC_LEN);
-    file.extend_from_slice(&VERSION.to_be_bytes());
+    let version: u16 = if list.relaxed_topics.is_empty() { 2 } else { 3 };
+    file.extend_from_slice(&version.to_be_bytes());
     file.extend_from_slice(&list.boot_id);
     file.push(u8::from(list.relaxed));
     let count = u32::try_from(list.ids.len()).unwrap_or(u32::MAX);
     file.extend_from_slice(&count.to_be_bytes());
     file.extend_from_slice(&list.fingerprint.to_be_bytes());
-    for id in &list.ids {
+    for id in list.ids.iter().chain(&list.relaxed_topics) {
         file.extend_from_slice(&id.0);
     }
     file.extend_from_slice(&crc32c(&file).to_be_bytes());
@@ -51,10 +56,11 @@ pub fn decode(mut file: Bytes) -> Option<List> {
     let (relaxed, count) = (file.get_u8() != 0, file.get_u32() as usize);
     let fingerprint = match version {
         1 => 0,
-        VERSION => file.try_get_u64().ok()?,
+        2 | 3 => file.try_get_u64().ok()?,
         _ => return None,
     };
-    if file.len() != count.checked_mul(16)? {
+    let topic_bytes = file.len().checked_sub(count.checked_mul(16)?)?;
+    if !topic_bytes.is_multiple_of(16) || (topic_bytes > 0) != (version == 3) {
         return None;
     }
     let ids = file.chunks_exact(16).map(|id| {
@@ -66,7 +72,8 @@ pub fn decode(mut file: Bytes) -> Option<List> {
         boot_id,
         relaxed,
         fingerprint,
-        ids: ids.collect(),
+        ids: ids.clone().take(count).collect(),
+        relaxed_topics: ids.skip(count).collect(),
     })
 }
 
@@ -81,6 +88,7 @@ mod tests {
         let expected = List {
             boot_id: [3; 16],
             relaxed: true,
+            relaxed_topics: BTreeSet::new(),
             fingerprint: 0,
             ids: vec![Uuid([9; 16])],
         };
@@ -92,6 +100,7 @@ mod tests {
         let list = List {
             boot_id: [3; 16],
             relaxed: true,
+            relaxed_topics: [Uuid([5; 16])].into(),
             fingerprint: 7,
             ids: vec![Uuid([1; 16]), Uuid([2; 16])],
         };

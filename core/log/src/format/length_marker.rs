@@ -1,12 +1,8 @@
-//! `BASE.length-BYTES.deleted`: an empty file that records the length of a closed segment.
+//! `trialog-length-BASE-BYTES.deleted`: a [marker](super::marker_name) of the length of a closed segment.
 //!
 //! Without it, a lost segment would look like the work of retention, and a shortened one like that
 //! of compaction. The marker is created after its segment is synced, and is durably removed before
 //! anything deletes or replaces the segment.
-//!
-//! Apache Kafka and releases before 0.5.0 remove all files that end in `.deleted` when they open a
-//! log, so no marker outlives a change that they make. The name begins like those of the segment's
-//! other files, so an operator who removes `BASE.*` to free a full disk removes the marker too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,15 +10,19 @@ use std::fmt;
 use trialog_base::io::Name;
 use trialog_wire::ids::Offset;
 
-use super::names::{DELETED, file_name, parse_file_name};
+use super::marker_name::{MarkerName, Version};
 use super::truncation::Target;
 
-const PREFIX: &str = ".length-";
+const NAME: MarkerName = MarkerName {
+    infix: ".length-",
+    prefix: "trialog-length-",
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LengthMarker {
     pub base: Offset,
     pub bytes: u64,
+    version: Version,
 }
 
 /// A closed segment that contradicts its marker.
@@ -31,19 +31,32 @@ pub struct Mismatch {
     pub marker: LengthMarker,
     /// `None` if the segment is missing.
     pub found_bytes: Option<u64>,
+    /// The base of the next segment that exists.
+    pub next_base: Option<Offset>,
 }
 
 impl LengthMarker {
+    pub fn new(base: Offset, bytes: u64) -> LengthMarker {
+        LengthMarker {
+            base,
+            bytes,
+            version: Version::Two,
+        }
+    }
+
     pub fn name(self) -> Name {
-        file_name(self.base, &format!("{PREFIX}{}{DELETED}", self.bytes))
+        NAME.format(self.version, self.base, &self.bytes.to_string())
     }
 
     /// The inverse of [`name`](LengthMarker::name).
     pub fn parse(text: &str) -> Option<LengthMarker> {
-        let (base, suffix) = parse_file_name(text)?;
-        let digits = suffix.strip_prefix(PREFIX)?.strip_suffix(DELETED)?;
+        let (version, base, digits) = NAME.parse(text)?;
         let bytes = digits.parse().ok()?;
-        let marker = LengthMarker { base, bytes };
+        let marker = LengthMarker {
+            base,
+            bytes,
+            version,
+        };
         (marker.name().as_str() == text).then_some(marker)
     }
 
@@ -66,6 +79,7 @@ impl LengthMarker {
         (!is_truncated && found_bytes != Some(self.bytes)).then_some(Mismatch {
             marker: self,
             found_bytes,
+            next_base: next.map(|(base, _)| *base),
         })
     }
 }
@@ -86,18 +100,26 @@ mod tests {
     use super::*;
 
     fn marker(base: i64, bytes: u64) -> LengthMarker {
-        let base = Offset(base);
-        LengthMarker { base, bytes }
+        LengthMarker::new(Offset(base), bytes)
     }
 
     #[test]
     fn only_the_exact_name_is_a_marker() {
-        let name = "00000000000000000007.length-300.deleted";
+        let name = "trialog-length-7-300.deleted";
         assert_eq!(marker(7, 300).name().as_str(), name);
         assert_eq!(LengthMarker::parse(name), Some(marker(7, 300)));
-        for (from, to) in [("300", "0300"), ("300", ""), ("length-300", "log")] {
+        for (from, to) in [("300", "0300"), ("300", ""), ("length", "log")] {
             assert_eq!(LengthMarker::parse(&name.replace(from, to)), None);
         }
+    }
+
+    #[test]
+    fn version_1_is_read() {
+        let marker = LengthMarker::parse("00000000000000000007.length-300.deleted");
+        assert_eq!(
+            marker.map(|marker| (marker.base, marker.bytes)),
+            Some((Offset(7), 300))
+        );
     }
 
     #[test]

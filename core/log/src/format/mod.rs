@@ -14,6 +14,7 @@ pub mod journal_marker;
 pub mod journal_summary;
 pub mod length_marker;
 pub mod manifest;
+pub mod marker_name;
 pub mod names;
 pub mod recovery_snapshot;
 pub mod transaction_index;

@@ -25,6 +25,8 @@ pub const SWAP: &str = ".swap";
 pub const DELETE_SUFFIX: &str = "-delete";
 /// Ends the name of a directory whose topic is not in the metadata. Only the operator removes it.
 pub const STRAY_SUFFIX: &str = "-stray";
+/// Begins the name of each file with records that a follower has set aside.
+pub const TAIL_FILE_PREFIX: &str = "trialog-tail-";
 /// Ends the name of the directory that a log is being moved to.
 pub const FUTURE_SUFFIX: &str = "-future";
 /// End the names of files that an interrupted or delayed operation has left.

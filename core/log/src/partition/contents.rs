@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::decision::Subject;
+use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
 use trialog_base::mutant::Mutants;
 use trialog_wire::batch::BatchHeader;
@@ -13,6 +14,7 @@ use trialog_wire::ids::{FileId, LogId, Offset, PartitionIndex, Uuid};
 use super::checkpointed::Checkpointed;
 use super::epoch_cache::EpochCache;
 use super::gaps::Gaps;
+use super::holes::{Hole, Holes};
 use super::offsets::Offsets;
 use super::producers::Producers;
 use super::segment::Segment;
@@ -20,7 +22,7 @@ use super::tail::Tail;
 use super::tier::{RestorePoint, Tier};
 use crate::config::LogConfig;
 use crate::disk::{Folder, Io, LogPlan, Purpose, Stage, Step, files};
-use crate::format::checkpoint::LEADER_EPOCHS;
+use crate::format::checkpoint::{CheckpointKind, LEADER_EPOCHS};
 use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::frontier::LogKey;
 use crate::format::gaps;
@@ -29,8 +31,9 @@ use crate::format::length_marker::LengthMarker;
 use crate::format::names::METADATA_TOPIC;
 use crate::format::transaction_index::AbortedTransactions;
 use crate::format::truncation::{self, Target, TruncationFile};
-use crate::instrumentation::Mutant;
+use crate::instrumentation::{Mark, Mutant};
 use crate::types::{Read, ReadError};
+use crate::verdict::{GapEvidence, Verdict};
 
 /// Which partition a log holds, and where.
 #[derive(Clone, Debug)]
@@ -84,6 +87,11 @@ pub struct Contents {
     /// The first offsets that are missing between two segments, if nothing on disk explains that.
     /// Only the topic's configuration can, by showing that it is compacted.
     pub unexplained_gap: Option<Range<Offset>>,
+    pub holes: Holes,
+    /// See [`GapEvidence::has_topic_marker`].
+    pub has_topic_marker: bool,
+    /// The last file with records that this replica has set aside.
+    pub tail_file: Option<Name>,
     pub tail: Tail,
     pub epochs: EpochCache,
     pub producers: Producers,
@@ -128,6 +136,7 @@ pub struct IndexFlush {
 impl Contents {
     pub fn new(identity: Identity, config: LogConfig) -> Contents {
         Contents {
+            has_topic_marker: !identity.is_metadata(),
             identity,
             tier: config.tiering.map(|_| Tier::new(Offset(0), Offset(0))),
             restore: None,
@@ -136,6 +145,8 @@ impl Contents {
             segments: Vec::new(),
             pending_rolls: VecDeque::new(),
             unexplained_gap: None,
+            holes: Holes::default(),
+            tail_file: None,
             tail: Tail::default(),
             epochs: EpochCache::default(),
             producers: Producers::default(),
@@ -184,6 +195,64 @@ impl Contents {
             let stages = files::replace(cx, io, self.folder(), gaps::FILE, gaps::encode(limit));
             self.run(cx, io, stages, LogPlan::GapsRecorded(limit));
         }
+    }
+
+    pub fn gap_evidence(&self) -> GapEvidence {
+        GapEvidence {
+            recorded: self.gaps.limit,
+            cleaned: self.checkpointed.or_zero(CheckpointKind::CleanerOffsets),
+            log_start: self.offsets.start,
+            is_compacted: self.config.compact,
+            has_topic_marker: self.has_topic_marker,
+        }
+    }
+
+    /// Whether a read must not skip the offsets in `gap`, which no batch has.
+    pub fn is_hole(&self, gap: &Range<Offset>) -> bool {
+        let is_new = || {
+            self.gap_evidence().classify(gap.end) == Some(Verdict::Hole)
+                && !self.holes.is_accepted(gap)
+        };
+        !gap.is_empty() && (self.holes.overlap(gap) || is_new())
+    }
+
+    /// Whether a hole is above the log start. The oldest local segments of a tiered log count only
+    /// once the object store is known to lack them.
+    pub fn has_hole(&self) -> bool {
+        let start = self.offsets.start;
+        let remote_end = self.holes.copied_end.unwrap_or(start).min(start);
+        self.holes
+            .above(remote_end.max(self.log_start()))
+            .next()
+            .is_some()
+    }
+
+    pub fn add_hole(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &Io,
+        offsets: Range<Offset>,
+        marker: Option<LengthMarker>,
+    ) {
+        if !self.holes.overlap(&offsets) {
+            cx.out.mark(Mark::HoleFound);
+            let lack = self.describe_hole(io, &offsets);
+            let message = format!("{lack}. The replica is repaired if only another one has them");
+            io.report(cx, Level::Warn, message);
+        } else if marker.is_none() {
+            return;
+        }
+        self.holes.insert(Hole { offsets, marker });
+    }
+
+    pub fn describe_hole(&self, io: &Io, offsets: &Range<Offset>) -> String {
+        let (path, first, last) = (self.identity.path(io), offsets.start, offsets.end.0 - 1);
+        format!("{path} lacks the offsets {first} to {last}, which the broker has not deleted")
+    }
+
+    /// The offset of the last producer snapshot, or 0.
+    pub fn last_snapshot(&self) -> Offset {
+        self.snapshots.last().copied().unwrap_or_default()
     }
 
     /// The stages that replace `trialog-truncation`. Recovery replays no journal entry below `synced`.

@@ -35,7 +35,7 @@ pub struct Segment {
     pub index: Option<SegmentIndex>,
     /// The segment may have a `.txnindex` file.
     pub has_aborted: bool,
-    /// The markers of that file. Only a crash leaves more than one.
+    /// The markers of that file. Only a crash or an upgrade leaves more than one.
     pub checksums: Vec<ChecksumMarker>,
     /// The indexes were built from the batches since startup.
     pub verified: bool,
@@ -57,6 +57,18 @@ pub struct Segment {
     pub created: WallMs,
     /// When it was last appended to. After a start, the modification time of its file.
     pub modified: WallMs,
+    /// Set while the scrubber has the segment to read.
+    pub scrub: Option<Scrub>,
+}
+
+/// How far the scrubber has read a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scrub {
+    pub position: u32,
+    /// The offset after the batch that ends there.
+    pub next_offset: Offset,
+    /// The size of the segment when it was selected. An active one may grow faster than it is read.
+    pub size: u32,
 }
 
 impl Segment {
@@ -81,6 +93,7 @@ impl Segment {
             snapshot_size: 0,
             created: now,
             modified: now,
+            scrub: None,
         }
     }
 
@@ -91,10 +104,7 @@ impl Segment {
 
     /// The marker that the segment has once it is closed.
     pub fn length_marker(&self) -> LengthMarker {
-        LengthMarker {
-            base: self.base,
-            bytes: self.size.into(),
-        }
+        LengthMarker::new(self.base, self.size.into())
     }
 
     /// `segment.ms`, less a random jitter per segment, so that segments that started together do not roll together.

@@ -53,8 +53,18 @@ pub struct LogView<'a> {
     pub online: bool,
     /// Whether the last cleaning pass failed.
     pub is_uncleanable: bool,
-    /// Whether the log has lost synced data. It stays online if only the cleaner has noticed.
+    /// Whether the log has lost synced data. It stays online if only background work has noticed.
     pub is_corrupt: bool,
+    /// The log lacks offsets that nothing has deleted, and fails the reads below them. The replica
+    /// needs a repair, or [`LogStore::accept_holes`](crate::LogStore::accept_holes).
+    pub has_hole: bool,
+    /// A length marker proves that this very replica has had the records of a hole.
+    pub has_removed_segment: bool,
+    /// Its oldest segments were removed by hand, so other replicas must not adopt its start before
+    /// [`LogStore::compare_start`](crate::LogStore::compare_start). A new leader accepts the loss.
+    pub lacks_head: bool,
+    /// Its directory has a file with records that the replica has set aside.
+    pub has_tail_file: bool,
     /// The first offset of a gap that recovery has found and that compaction does not explain. A
     /// follower must truncate there before it fetches. A log that becomes leader goes offline.
     pub gap: Option<Offset>,

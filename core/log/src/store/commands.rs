@@ -11,6 +11,7 @@ use super::state::LogStore;
 use crate::config::{CleanerConfig, LogConfig};
 use crate::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
 use crate::format::frontier::LogKey;
+use crate::format::names::TAIL_FILE_PREFIX;
 use crate::format::truncation::Target;
 use crate::instrumentation::Mutant;
 use crate::partition::{Disposal, ReadInput};
@@ -444,6 +445,11 @@ impl LogStore {
                     .notify(LogEvent::FileReplaced(request, Err(message)));
             }
             Ok(folder) => {
+                if name.as_str().starts_with(TAIL_FILE_PREFIX)
+                    && let Some(log) = self.logs.get_mut(id)
+                {
+                    log.note_tail_file(Some(name.clone()));
+                }
                 let mut stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
                 files::omit_sync_for(Mutant::RenameMetadataFileBeforeSync, cx, &mut stages);
                 self.io.run(

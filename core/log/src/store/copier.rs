@@ -434,4 +434,6 @@ fn is_stable(name: &str) -> bool {
     name == PARTITION_METADATA
         || parse_topic_marker(name).is_some()
         || parse_file_name(name).is_some()
+        || LengthMarker::parse(name).is_some()
+        || ChecksumMarker::parse(name).is_some()
 }

@@ -1,5 +1,6 @@
 //! Gives each idle log a recovery snapshot at its end, so that a start after a crash scans only the
-//! logs that have changed. It visits all logs once in each checkpoint interval.
+//! logs that have changed. It visits all logs once in each checkpoint interval, and also notices
+//! the removal of their tail files.
 
 use trialog_base::io::Cx;
 use trialog_wire::ids::LogId;
@@ -29,6 +30,7 @@ pub fn resume(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, from: LogId) {
             return;
         }
         if let Some(log) = logs.get_mut(id) {
+            log.check_tail_file(cx, io);
             snapshots += usize::from(log.snapshot_if_idle(cx, io));
         }
     }

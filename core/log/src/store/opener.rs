@@ -98,6 +98,7 @@ impl Opener {
             .after(cx, io.config.retention_delay_ms(), Timer::Retention);
         super::producer_check::schedule(cx, io);
         super::idle_check::schedule(cx, io);
+        super::scrubber::Scrubber::schedule(cx, io);
         io.schedule
             .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);
         self.resume(cx, io, logs, dirs);

@@ -221,6 +221,7 @@ impl LogStore {
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
             Timer::IdleLogs(from) => super::idle_check::resume(cx, io, logs, from),
+            Timer::Scrub => self.scrubber.on_timer(cx, io, logs),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {
@@ -262,6 +263,11 @@ impl LogStore {
             }
             (FileUse::Recovery(id, file), result) => {
                 self.recover(cx, id, RecoveryInput::File(file, result))
+            }
+            (FileUse::Tail(id), result) => {
+                if let (Some(log), Ok(None)) = (self.logs.get_mut(id), result) {
+                    log.note_tail_file(None);
+                }
             }
             (FileUse::Index(read, suffix), result) => {
                 self.advance_read(cx, read, ReadInput::IndexFile(suffix, result))
@@ -374,8 +380,9 @@ impl LogStore {
         };
         record(log);
         let incarnations = &mut self.dirs[log.dir()].incarnations;
+        let topic_id = log.identity().topic_id;
         log.advance_written(cx, &mut self.io, |cx, io| {
-            incarnations.permit_relaxed_flush(cx, io)
+            incarnations.permit_relaxed_flush(cx, io, topic_id)
         });
         self.dispatch_signals(cx);
         self.with_log(cx, id, Log::start_due_change);

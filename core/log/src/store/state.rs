@@ -7,6 +7,7 @@ use super::move_state::Moves;
 use super::opener::Opener;
 use super::remote_cache::RemoteCache;
 use super::retention_check::RetentionCheck;
+use super::scrubber::Scrubber;
 use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
 use super::stall_state::{Stalls, Waits};
@@ -27,6 +28,7 @@ pub struct LogStore {
     pub(super) opener: Opener,
     pub(super) retention: RetentionCheck,
     pub(super) cleaner: Cleaner,
+    pub(super) scrubber: Scrubber,
     pub(super) moves: Moves,
     pub(super) repairs: Repairs,
     pub(super) shutdown: Shutdown,
@@ -56,6 +58,7 @@ impl LogStore {
             opener: Opener::default(),
             retention: RetentionCheck::default(),
             cleaner: Cleaner::default(),
+            scrubber: Scrubber::default(),
             moves: Moves::default(),
             remote: RemoteCache::default(),
             repairs: Repairs::default(),

@@ -69,7 +69,7 @@ impl LogStore {
     /// The records below `end` have a committed copy. A truncation voids this.
     pub fn note_copied(&mut self, id: LogId, end: Offset) {
         if let Some(log) = self.logs.get_mut(id) {
-            log.note_copied(end);
+            log.note_copied(&mut self.io, end);
         }
     }
 

@@ -119,6 +119,9 @@ fn a_gap_that_compaction_left_is_read_over() {
     world
         .disk
         .corrupt(log, |bytes| drop(bytes.drain(2 * len..4 * len)));
+    world
+        .disk
+        .put("cleaner-offset-checkpoint", b"0\n1\nt 0 4\n");
     for index in ["index", "timeindex"] {
         let name = format!("00000000000000000000.{index}");
         world.disk.remove("t-0", &name);

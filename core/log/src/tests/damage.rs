@@ -299,7 +299,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
             // A length marker would prove the sync too.
             for marker in files(&world, "")
                 .iter()
-                .filter(|name| name.contains(".length-"))
+                .filter(|name| name.contains("trialog-length-"))
             {
                 world.disk.remove("t-0", &marker["t-0/".len()..]);
             }

@@ -51,7 +51,7 @@ fn retention_by_size_and_by_time_removes_old_segments() {
             .disk
             .tree()
             .keys()
-            .any(|name| name.ends_with(".deleted") && !name.contains(".length-"))
+            .any(|name| name.ends_with(".deleted") && !name.contains("trialog-length-"))
     );
     // After a restart the greatest timestamps are read from the indexes.
     world.stop();

@@ -30,6 +30,7 @@ impl World {
 
     fn has_everything(&self) -> bool {
         self.store.found_all_synced_records(|_| true)
+            && self.store.topics_with_unsynced_loss().is_empty()
     }
 }
 

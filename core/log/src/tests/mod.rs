@@ -10,6 +10,7 @@ mod directories;
 mod full;
 mod gaps;
 mod held;
+mod holes;
 mod incarnations;
 mod journal;
 mod journal_loss;

@@ -730,6 +730,10 @@ fn gaps_of_compaction_survive_an_interrupted_first_start() {
         world
             .disk
             .corrupt(log, |bytes| bytes[sent[0].len() + 7] = 9);
+        // Kafka's cleaner has had an earlier pass.
+        world
+            .disk
+            .put("cleaner-offset-checkpoint", b"0\n1\nt 0 1\n");
         // A loosely flushed log is no less synced before a checkpoint speaks for it.
         world.config.default_config.flush_messages = (steps % 3 == 0).then_some(1_000_000);
         world.store = LogStore::new(world.config.clone(), &boot());

@@ -245,6 +245,18 @@ fn a_damaged_transaction_index_is_rebuilt_from_the_log() {
         fixture.check(&format!("seed {seed}, {damaged}"));
         fixture.world.stop();
         assert_eq!(fixture.world.disk.tree()[damaged], tree[damaged]);
+
+        // `rm *index*`, also where Apache Kafka has left no markers.
+        if seed >= 5 {
+            fixture.world.remove_length_markers();
+        }
+        let names = tree.keys().filter_map(|path| path.strip_prefix("t-0/"));
+        for name in names.filter(|name| name.contains("index")) {
+            fixture.world.disk.remove("t-0", name);
+        }
+        fixture.world.start();
+        fixture.reopened();
+        fixture.check(&format!("seed {seed}, without indexes"));
     }
 }
 

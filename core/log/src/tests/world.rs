@@ -156,7 +156,7 @@ impl World {
     pub(super) fn remove_length_markers(&mut self) {
         for path in self.disk.tree().into_keys() {
             if let Some((dir, name)) = path.rsplit_once('/')
-                && (name.contains(".length-") || name.contains(".txnindex-"))
+                && (name.contains("trialog-length-") || name.contains("trialog-aborted-"))
             {
                 self.disk.remove(dir, name);
             }

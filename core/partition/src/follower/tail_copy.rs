@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use trialog_base::io::{Component, Cx, Name};
+use trialog_log::format::names::TAIL_FILE_PREFIX;
 use trialog_log::{LogEvent, LogStore, Read, ReadId, ReadOutcome, Records};
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset};
 
-/// The start of the name of each file.
-pub const TAIL_FILE_PREFIX: &str = "trialog-tail-";
 /// The size of one file, which is in memory while it is written.
 const FILE_BYTES: u32 = 4 << 20;
 /// The most tails that are copied at a time.

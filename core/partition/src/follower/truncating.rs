@@ -63,6 +63,14 @@ impl Followers {
             let Some((partition, view)) = partitions.of_mut(log).zip(store.view(log)) else {
                 continue;
             };
+            if let Some(comparison) = partition.comparison_mut()
+                && !comparison.fetches_from_witness()
+            {
+                comparison.dismiss_source();
+                partitions.review(log);
+                self.back_off(cx, log, RETRY_BACKOFF);
+                continue;
+            }
             let tail = Tail {
                 log,
                 epoch: partition.assignment().leader_epoch,

@@ -6,6 +6,8 @@
 //!
 //! - A witness that comes late sets its conflicting tail aside before it truncates. Its stored high
 //!   watermark trails the last acknowledgement, so it cannot know that the tail was uncommitted.
+//! - So does any follower of the last known leader, and one that has missed elections because it
+//!   caught up from a metadata snapshot.
 //! - So does an elected replica whose witness has a later epoch, because that disk may have been
 //!   rolled back to uncommitted records.
 //! - Any other follower does not truncate below its high watermark. Neither does a witness that is
@@ -22,8 +24,8 @@ use trialog_log::LogStore;
 use trialog_metadata::{self as metadata, Delta, Image, Resource};
 use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 
-use super::Partition;
-use super::tail_copy::{TAIL_FILE_PREFIX, Tail};
+use super::tail_copy::Tail;
+use super::{Partition, TAIL_FILE_PREFIX};
 use crate::instrumentation::Mutant;
 
 /// How long a witness with a conflicting tail waits for another witness to join the ISR. After a
@@ -60,6 +62,10 @@ struct Elections {
     witnesses: Option<Vec<i32>>,
     /// When this broker stops waiting for that.
     wait_until: Option<Instant>,
+    /// While the partition has no leader: the one that is elected if no replica stays electable.
+    last_leader: Option<i32>,
+    /// A leader may have led unverified since this broker was last in sync, though it was no witness.
+    has_doubt: bool,
 }
 
 impl Elections {
@@ -69,9 +75,16 @@ impl Elections {
         if is_in_isr {
             // An in-sync replica has already truncated for every earlier election.
             self.unclean = None;
+            self.has_doubt = false;
         } else if state.leader_recovery_state != 0 {
             self.unclean = Some(state.leader_epoch);
+            self.has_doubt |= self.last_leader == Some(state.leader.0);
         }
+        self.last_leader = state
+            .last_known_elr
+            .first()
+            .copied()
+            .filter(|_| !has_leader);
         let is_vouched = |witnesses: &mut Vec<i32>| {
             has_leader && (is_in_isr || witnesses.iter().any(|id| state.isr.contains(id)))
         };
@@ -115,6 +128,19 @@ impl TruncationGuard {
         }
     }
 
+    /// A snapshot with these changes replaces the image. Call it before [`TruncationGuard::note`].
+    pub fn on_snapshot(&mut self, node: NodeId, image: &Image, delta: &Delta) {
+        for &(topic, index) in &delta.partitions {
+            let state = image.topics.partition(topic, index);
+            if state.is_some_and(|state| {
+                state.replicas.contains(&node.0) && !state.isr.contains(&node.0)
+            }) {
+                let partitions = self.elections.entry(topic).or_default();
+                partitions.entry(index).or_default().has_doubt = true;
+            }
+        }
+    }
+
     /// The replica of `log` has left this broker.
     pub(super) fn forget(&mut self, log: LogId) {
         self.reported.remove(&log);
@@ -143,6 +169,7 @@ impl TruncationGuard {
         }
         let elections = self.elections.get_mut(&partition.topic_id);
         let elections = elections.and_then(|partitions| partitions.get_mut(&partition.index.0));
+        let has_doubt = elections.as_ref().is_some_and(|known| known.has_doubt);
         let late = elections.filter(|elections| {
             elections.witnesses.is_some() && !cx.mutants.has(Mutant::DiscardTailOfLateWitness)
         });
@@ -156,7 +183,11 @@ impl TruncationGuard {
             return decision;
         }
         let Some(elections) = late else {
-            return Decision::Truncate;
+            return if has_doubt {
+                Decision::SetAside
+            } else {
+                Decision::Truncate
+            };
         };
         let now = cx.now.mono;
         let has_others = elections.witnesses.iter().flatten().next().is_some();

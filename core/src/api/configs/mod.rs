@@ -6,5 +6,6 @@ pub mod describe_chunks;
 pub mod describe_quotas;
 pub mod list_resources;
 pub mod memory_report;
+pub mod replica_report;
 mod report;
 pub mod store_report;

@@ -283,7 +283,9 @@ fn list_offset(
     let epoch = epoch_of(requested);
     // An elected leader may be fetching this follower's longer log.
     let is_elected = replica_id >= 0 && replica_id == partition.assignment().leader.0;
-    if replica_id == DEBUGGING_CONSUMER || is_elected {
+    let is_read_only =
+        replica_id == CONSUMER && partition.is_read_only() && !logs.view(log)?.lacks_head;
+    if replica_id == DEBUGGING_CONSUMER || is_elected || is_read_only {
         partition.readable(epoch)?;
     } else {
         partition.usable(epoch)?;

@@ -29,11 +29,13 @@ pub enum How {
     Flipped,
     /// An older version replaces it.
     Older,
+    /// It is deleted by a [shell pattern](Kind::shell_pattern), with the other files that match.
+    Matched,
 }
 
 impl How {
     /// Every way.
-    pub const ALL: [How; 7] = [
+    pub const ALL: [How; 8] = [
         How::Missing,
         How::Empty,
         How::Shortened,
@@ -41,6 +43,7 @@ impl How {
         How::Zeroed,
         How::Flipped,
         How::Older,
+        How::Matched,
     ];
 
     /// Its name in scenarios and traces.
@@ -54,6 +57,7 @@ impl How {
             How::Zeroed => "zeroed",
             How::Flipped => "flipped",
             How::Older => "older",
+            How::Matched => "matched",
         }
     }
 }
@@ -63,7 +67,8 @@ impl How {
 pub enum Outcome {
     /// Every log stays online, and serves what it did.
     Unaffected,
-    /// The same, or the node reports the damage: it exits, or takes logs offline at startup or at the read. No log is served shorter.
+    /// The same, or the node reports the damage: it exits, or takes logs offline or finds their holes, at startup or at the read.
+    /// No log is served shorter.
     Reported,
     /// The same, except that after a crash, damage to the last write looks like a torn write, which recovery truncates.
     TornWrite,
@@ -111,8 +116,10 @@ impl Cell {
         let cells = Kind::ALL
             .into_iter()
             .flat_map(|kind| How::ALL.map(|how| Cell { kind, how }));
-        cells.filter(|cell| {
-            !cell.kind.is_folder() || matches!(cell.how, How::Missing | How::Empty | How::Older)
+        cells.filter(|cell| match cell.how {
+            How::Missing | How::Empty | How::Older => true,
+            How::Matched => cell.kind.shell_pattern("").is_some(),
+            How::Shortened | How::ZeroedEnd | How::Zeroed | How::Flipped => !cell.kind.is_folder(),
         })
     }
 

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use trialog_core::ids::Offset;
+use trialog_core::log::format::checksum_marker::ChecksumMarker;
 use trialog_core::log::format::journal;
+use trialog_core::log::format::length_marker::LengthMarker;
 use trialog_core::log::format::names::parse_file_name;
 use trialog_core::wire::batch::BatchHeader;
 
+use super::table::matches;
 use super::{Cell, How, Kind, Outcome};
 use crate::choice::Draws;
 
@@ -48,6 +52,13 @@ pub enum Edit {
     Remove(String),
     /// Creates a folder or a file, or overwrites a file in place.
     Write(String, Vec<u8>),
+}
+
+impl Edit {
+    fn path(&self) -> &str {
+        let (Edit::Remove(path) | Edit::Write(path, _)) = self;
+        path
+    }
 }
 
 /// Where the damage of a file begins. A file consists of units: the records of a journal, the batches of a segment, or else two halves.
@@ -111,7 +122,7 @@ impl Snapshot {
             Kind::of(path) == Some(cell.kind)
                 && match cell.how {
                     _ if cell.kind.is_folder() && !is_folder(path) => false,
-                    How::Missing => true,
+                    How::Missing | How::Matched => true,
                     How::Older => {
                         older.0.contains_key(*path) && !self.below(path).eq(older.below(path))
                     }
@@ -152,7 +163,13 @@ impl Snapshot {
         match cell.kind {
             // The first record of a file names the last round of its predecessor.
             Kind::Journal if self.has_later_journal(content) => Outcome::Reported,
-            Kind::TransactionIndex if self.checksum_markers(path) == 1 => Outcome::Unaffected,
+            Kind::TransactionIndex
+                if edits
+                    .iter()
+                    .all(|edit| self.checksum_markers(edit.path()) == 1) =>
+            {
+                Outcome::Unaffected
+            }
             Kind::Segment | Kind::MetadataSegment if content.starts_with(left) => {
                 if self.has_length_marker(path) {
                     Outcome::Reported
@@ -189,20 +206,24 @@ impl Snapshot {
     /// Whether a marker has the length of the segment at `path`. A closed segment lacks one only if
     /// its node crashed while it closed, compacted or deleted that segment, or had a full disk.
     fn has_length_marker(&self, path: &str) -> bool {
-        let prefix = path.replace(".log", ".");
-        let mut files = self.below(folder_of(path)).map(|(path, _)| path);
-        files.any(|file| file.starts_with(&prefix) && Kind::of(file) == Some(Kind::LengthMarker))
+        let mut markers = self.names_beside(path).filter_map(LengthMarker::parse);
+        markers.any(|marker| Some(marker.base) == base_of(path))
     }
 
     /// Counts the markers of the transaction index at `path`. A crash while it is written can leave
     /// none, or two.
     fn checksum_markers(&self, path: &str) -> usize {
-        let files = self.below(folder_of(path)).map(|(path, _)| path);
-        let is_marker = |file: &&String| Kind::of(file) == Some(Kind::ChecksumMarker);
-        files
-            .filter(|file| file.starts_with(path))
-            .filter(is_marker)
+        let markers = self.names_beside(path).filter_map(ChecksumMarker::parse);
+        markers
+            .filter(|marker| Some(marker.base) == base_of(path))
             .count()
+    }
+
+    /// The names of the files in the folder of `path`.
+    fn names_beside<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        let folder = folder_of(path);
+        let names = self.below(folder).map(|(path, _)| &path[folder.len()..]);
+        names.filter(|name| !name.is_empty() && !name.contains('/'))
     }
 
     /// A closed segment or a transaction index in `folder` whose loss no marker would reveal.
@@ -260,6 +281,14 @@ impl Snapshot {
         };
         match cell.how {
             How::Missing => remove(&|_| false),
+            How::Matched => {
+                let (folder, name) = path.split_at(folder_of(path).len());
+                let pattern = cell.kind.shell_pattern(name).unwrap_or_default();
+                let matched = self
+                    .names_beside(path)
+                    .filter(|name| matches(&pattern, name));
+                Vec::from_iter(matched.map(|name| Edit::Remove(format!("{folder}{name}"))))
+            }
             How::Empty if is_folder(path) => remove(&|other| other == path),
             How::Older => {
                 let mut edits = remove(&|other| older.0.contains_key(other));
@@ -290,7 +319,7 @@ impl Snapshot {
 
 /// Whether the offsets of the batches at `starts` ascend from the base of the segment at `path`.
 fn is_ordered(path: &str, content: &[u8], starts: &[usize]) -> bool {
-    let end = parse_file_name(&path[folder_of(path).len()..]).and_then(|(base, _)| {
+    let end = base_of(path).and_then(|base| {
         starts.iter().try_fold(base, |end, start| {
             let header = BatchHeader::decode(&content[*start..]).ok()?;
             (header.base_offset >= end).then(|| header.next_offset())
@@ -308,6 +337,11 @@ fn last_round(content: &[u8]) -> Option<(u64, u64)> {
 /// `FOLDER/`, or nothing at the top of a log directory.
 fn folder_of(path: &str) -> &str {
     &path[..path.find('/').map_or(0, |slash| slash + 1)]
+}
+
+/// The offset in the name of a segment's file.
+fn base_of(path: &str) -> Option<Offset> {
+    Some(parse_file_name(&path[folder_of(path).len()..])?.0)
 }
 
 fn is_folder(path: &str) -> bool {
@@ -332,7 +366,7 @@ fn damage_bytes(cell: Cell, mut content: Vec<u8>, extent: Extent) -> Vec<u8> {
         How::ZeroedEnd => content[at..].fill(0),
         How::Zeroed => content[at..end.min(at + ZEROED_MAX)].fill(0),
         How::Flipped => content[at] ^= 1 << (extent.byte / 3 % 8),
-        How::Missing | How::Older => unreachable!("{cell} does not edit bytes"),
+        How::Missing | How::Older | How::Matched => unreachable!("{cell} does not edit bytes"),
     }
     content
 }

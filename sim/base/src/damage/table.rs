@@ -89,7 +89,7 @@ table! {
     /// The result of a compaction that has not replaced its segments yet.
     Swap "swap" in Partition ["*.swap"]: Reported;
     /// The positions of a segment's offsets.
-    OffsetIndex "offset-index" in Partition ["*.index"]: Reported, Missing | Empty | Shortened => Unaffected;
+    OffsetIndex "offset-index" in Partition ["*.index"]: Reported, Missing | Empty | Shortened | Matched => Unaffected;
     /// The offsets of a segment's timestamps. Kafka's format has no checksum.
     TimeIndex "time-index" in Partition ["*.timeindex"]: WrongLookups, Missing | Empty => Unaffected;
     /// A segment's aborted transactions. Only its checksum marker reveals damage.
@@ -195,6 +195,22 @@ impl Kind {
         )
     }
 
+    /// The pattern with which an operator would delete the file `name` and its like from a folder.
+    #[must_use]
+    pub fn shell_pattern(self, name: &str) -> Option<String> {
+        let pattern = match self {
+            Kind::Segment => return Some(name.replace(".log", ".*")),
+            Kind::Journal => "trialog-journal-*",
+            Kind::StartOffsets => "*-offset-checkpoint",
+            Kind::OffsetIndex => "*index*",
+            Kind::TransactionIndex => "*txn*",
+            Kind::ProducerSnapshot => "*.snapshot",
+            Kind::LengthMarker => "*.deleted",
+            _ => return None,
+        };
+        Some(pattern.to_owned())
+    }
+
     pub(super) fn outcome(self, how: How) -> Outcome {
         let mut exceptions = self.row().exceptions.iter();
         let exception = exceptions.find(|(hows, _)| hows.contains(&how));
@@ -206,9 +222,12 @@ impl Kind {
     }
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+/// Whether `name` matches a shell pattern, in which `*` stands for any text.
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
-        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|name| {
+            (0..=name.len()).any(|at| name.get(at..).is_some_and(|name| matches(end, name)))
+        }),
         None => name == pattern,
     }
 }

@@ -3,10 +3,10 @@
 //! A damaged replica may lack committed records although it is in the ISR or ELR. It is exempt from the rules about its own files until it
 //! has caught up. The other replicas, and all that clients see, stay under every rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::topic_key;
-use trialog_core::ids::PartitionIndex;
+use trialog_core::ids::{PartitionIndex, Uuid};
 use trialog_core::metadata::{Image, Resource, features};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::machine::{Machine, machine_of};
@@ -20,16 +20,17 @@ use trialog_sim_model::observation::Check;
 pub struct Protection {
     /// By log name: the ISR and ELR, if every committed record is on at least two of them and stays electable.
     electable: BTreeMap<String, Option<Vec<MachineId>>>,
+    /// The topics that have had relaxed flushing.
+    relaxed: BTreeSet<Uuid>,
+    /// One of the protected partitions has only two replicas.
+    has_pairs: bool,
 }
 
 impl Check for Protection {
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         self.electable.clear();
-        // After a power loss, a broker with a relaxed log leaves every ELR.
-        let is_guaranteed = (image.features)
-            .contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION)
-            && !(image.topics.iter())
-                .any(|topic| model.topics.rules_in(image, topic.id).loose_flush);
+        self.has_pairs = false;
+        let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for topic in image.topics.iter() {
             let resources = [Resource::topic(topic.name.clone()), Resource::all_brokers()];
             let configured = resources.iter().find_map(|resource| {
@@ -39,9 +40,12 @@ impl Check for Protection {
                 value?.parse().ok()
             });
             let min_isr = configured.unwrap_or(machines[0].config().min_insync_replicas());
+            let rules = model.topics.rules_in(image, topic.id);
+            self.relaxed.extend(rules.loose_flush.then_some(topic.id));
             let is_guaranteed =
-                is_guaranteed && min_isr >= 2 && !model.topics.rules_in(image, topic.id).unclean;
+                has_elr && min_isr >= 2 && !rules.unclean && !self.relaxed.contains(&topic.id);
             for (index, state) in &topic.partitions {
+                self.has_pairs |= is_guaranteed && state.replicas.len() == 2;
                 let is_moving =
                     !(state.adding_replicas.is_empty() && state.removing_replicas.is_empty());
                 let electable = state.isr.iter().chain(&state.elr);
@@ -56,6 +60,11 @@ impl Check for Protection {
 }
 
 impl Protection {
+    /// Whether the protection holds however long the damaged broker is alone.
+    pub fn outlasts_timeout(&self) -> bool {
+        !self.has_pairs
+    }
+
     /// Whether the log with this name keeps its committed records if `machine` loses them. The log of a deleted topic has none.
     pub fn is_protected(&self, machine: MachineId, log: &str) -> bool {
         self.electable.get(log).is_none_or(|electable| {

@@ -25,8 +25,6 @@ pub struct Registrations {
     registered: BTreeSet<Uuid>,
     /// The brokers in the previous image.
     brokers: BTreeSet<i32>,
-    /// A topic has had relaxed flushing, so a power loss may have taken its records.
-    had_relaxed_flush: bool,
     removals: Removals,
 }
 
@@ -103,8 +101,6 @@ impl Check for Registrations {
     }
 
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
-        self.had_relaxed_flush |=
-            (image.topics.iter()).any(|topic| model.topics.rules_in(image, topic.id).loose_flush);
         self.removals.observe(image);
         let known = std::mem::replace(&mut self.brokers, image.brokers.keys().copied().collect());
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
@@ -115,7 +111,7 @@ impl Check for Registrations {
             }
             let machine = machine_of(*id).and_then(|at| machines.get(at));
             let is_intact = machine.is_some_and(|machine| !machine.disk.was_faulty());
-            if is_intact && has_elr && known.contains(id) && !self.had_relaxed_flush {
+            if is_intact && has_elr && known.contains(id) {
                 if machine.is_some_and(|machine| {
                     self.removals.lacks_returned_replica(*id, machine, image)
                 }) {

@@ -1,6 +1,6 @@
 //! The scenario commands that list, back up, damage and destroy the disks of a machine.
 
-use trialog_sim_base::damage::{Cell, Extent};
+use trialog_sim_base::damage::{Cell, Extent, How};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::machine::path;
 use trialog_sim_base::net::MachineId;
@@ -70,8 +70,15 @@ impl Runner {
             let backup = self.env.actor::<Disasters>().backup(machine);
             let older = backup.map(|disk| disk.snapshot(root)).unwrap_or_default();
             let now = self.env.machines[machine].disk.snapshot(root);
-            let mut targets = now.targets(cell, &older).into_iter();
-            if let Some(path) = targets.rfind(|path| path.starts_with(&prefix)) {
+            let mut targets = now.targets(cell, &older);
+            targets.retain(|path| path.starts_with(&prefix));
+            // A pattern takes entire files, so the count selects the file.
+            let depth = if cell.how == How::Matched {
+                extent.depth
+            } else {
+                1
+            };
+            if let Some(path) = targets.get(targets.len().saturating_sub(depth)) {
                 damage::apply(
                     &mut self.env,
                     machine,

@@ -268,6 +268,7 @@ impl Log {
 
     pub fn begin_epoch(&mut self, cx: &mut Cx<'_>, io: &mut Io, epoch: LeaderEpoch) {
         self.reject_unexplained_gap(cx, io);
+        self.accept_holes(cx, io, self.data.log_start());
         if self.is_serving() && self.data.epochs.begin(epoch, self.data.offsets.end) {
             self.write_epochs(cx, io);
         }

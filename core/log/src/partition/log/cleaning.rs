@@ -12,7 +12,6 @@ use crate::format::checkpoint::CheckpointKind;
 use crate::instrumentation::Mutant;
 use crate::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section};
 use crate::partition::durable::DurableLog;
-use crate::types::LogEvent;
 
 /// A failed pass is retried after this many `log.cleaner.backoff.ms`. The disk may have space by then, or retention may have removed the damage.
 const BACKOFFS_AFTER_FAILURE: u64 = 20;
@@ -28,6 +27,7 @@ impl Log {
             && matches!(self.change, None | Some(Change::Roll | Change::Rollback))
             && self.cleanup != Cleanup::Unconfigured
             && self.truncations.is_empty()
+            && !self.data.has_hole()
             && (!self.is_moving || cx.mutants.has(Mutant::CleanDuringMove))
             && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
             && !io.has_failed(self.dir())
@@ -99,8 +99,7 @@ impl Log {
         });
         let path = self.data.identity.path(io);
         if matches!(outcome, Outcome::Corrupt(_)) {
-            self.is_corrupt = true;
-            io.notify(LogEvent::StorageChanged(self.data.id()));
+            self.on_latent_corruption(io);
         }
         match outcome {
             Outcome::Cleaned(end) => {

@@ -17,11 +17,12 @@ use crate::instrumentation::{Mark, Mutant};
 use crate::partition::checkpointed::Checkpointed;
 use crate::partition::cleaning::CleaningInput;
 use crate::partition::contents::{Contents, Identity};
-use crate::partition::recovery::{Evidence, Recovery, RecoveryInput, describe_gap};
+use crate::partition::recovery::{Recovery, RecoveryInput, describe_gap};
 use crate::partition::segment::Segment;
 use crate::partition::tier::Tier;
 use crate::partition::{creation, rolling};
 use crate::types::{DELETED, LogEvent, ReadError};
+use crate::verdict::Evidence;
 
 /// The result of an attempt to close a log for a clean shutdown.
 pub enum Closing {

@@ -268,6 +268,8 @@ impl Log {
             _ if !is_free || self.state != State::Online || io.stopping => return true,
             // The logs of a failed directory go offline in chunks.
             _ if io.has_failed(self.dir()) => return true,
+            // The segment before a hole would take the missing offsets with it.
+            _ if self.data.has_hole() => return true,
             Cleanup::Unconfigured => return true,
             Cleanup::BelowStart => None,
             Cleanup::Expired(check) => Some(check),

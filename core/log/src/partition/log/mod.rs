@@ -3,6 +3,7 @@
 mod appending;
 mod changes;
 mod cleaning;
+mod integrity;
 mod journaling;
 mod lifecycle;
 mod maintenance;
@@ -12,5 +13,6 @@ mod snapshotting;
 mod state;
 mod tiering;
 
+pub use integrity::Scrubbing;
 pub use lifecycle::Closing;
 pub use state::{Disposal, Log};

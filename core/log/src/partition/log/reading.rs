@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use trialog_base::event::Level;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{FileId, Offset};
 
@@ -24,6 +25,15 @@ impl Log {
             .or(self.unavailable());
         reason.map_or(Ok(()), |message| {
             Err(ReadError::Offline(message.to_owned()))
+        })
+    }
+
+    /// A hole above `from` may have had the result of a lookup, or markers that abort earlier records.
+    fn check_no_hole(&self, cx: &mut Cx<'_>, io: &Io, from: Offset) -> Result<(), ReadError> {
+        let hole = self.data.holes.above(from).next();
+        let hole = cx.mutants.instead(Mutant::ReadAcrossHole, hole, || None);
+        hole.map_or(Ok(()), |hole| {
+            Err(ReadError::Offline(self.data.describe_hole(io, hole)))
         })
     }
 
@@ -53,6 +63,7 @@ impl Log {
             if read.from >= read.below.min(data.offsets.end) {
                 return nothing();
             }
+            self.check_no_hole(cx, io, read.from)?;
             if let Some(records) = data.tail.read(read) {
                 return Ok(ReadOutcome::Ready(records));
             }
@@ -139,6 +150,7 @@ impl Log {
         if io.stopping {
             return Err(ReadError::Stopping);
         }
+        self.check_no_hole(cx, io, self.data.offsets.start)?;
         let goal = Goal::Timestamp(Search::new(query));
         Ok(LookupOutcome::Later(self.start_read(
             cx,
@@ -213,6 +225,11 @@ impl Log {
                 }
             }
             Progress::Corrupt(message) => self.on_corruption(cx, io, message),
+            Progress::ScrubFailed(message) => {
+                io.report(cx, Level::Error, message);
+                self.on_latent_corruption(io);
+                self.on_read_ended(cx, io);
+            }
             Progress::AccessDenied => self.on_access_denied(cx, io),
         }
     }

@@ -283,6 +283,10 @@ impl Log {
             producers: self.data.producers.len(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
             is_corrupt: self.is_corrupt,
+            has_hole: self.data.has_hole(),
+            has_removed_segment: self.data.holes.markers().next().is_some(),
+            lacks_head: self.data.holes.head(self.data.log_start()).is_some(),
+            has_tail_file: self.data.tail_file.is_some(),
             gap: self.data.unexplained_gap.as_ref().map(|gap| gap.start),
             online: matches!(self.state, State::Online),
             offline: if let State::Offline { message, .. } = &self.state {

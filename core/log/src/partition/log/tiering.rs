@@ -26,9 +26,14 @@ impl Log {
         &self.data.aborted
     }
 
-    pub fn note_copied(&mut self, end: Offset) {
+    pub fn note_copied(&mut self, io: &mut Io, end: Offset) {
+        let had_hole = self.data.has_hole();
         if let Some(tier) = &mut self.data.tier {
             tier.copied_end = end;
+            self.data.holes.copied_end = Some(end);
+        }
+        if self.data.has_hole() != had_hole {
+            io.notify(crate::types::LogEvent::StorageChanged(self.data.id()));
         }
     }
 
@@ -68,18 +73,21 @@ impl Log {
     pub fn closed_segment(&self, offset: Offset) -> Option<ClosedSegment> {
         let (segment, later) = self.data.segments[self.data.segment_at(offset)?..].split_first()?;
         let end = later.first()?.base;
-        (segment.sealed && end <= self.data.offsets.synced).then(|| ClosedSegment {
-            offsets: segment.base..end,
-            compacted_end: self
-                .data
-                .checkpointed
-                .or_zero(CheckpointKind::CleanerOffsets)
-                .max(self.data.gaps.limit),
-            newest_ms: segment
-                .largest_timestamp()
-                .unwrap_or(i64::MAX)
-                .min(segment.modified.0),
-            bytes_after: later.iter().map(|segment| u64::from(segment.size)).sum(),
+        // An upload would claim the offsets of a hole, and the other replicas would delete them.
+        (segment.sealed && end <= self.data.offsets.synced && !self.data.has_hole()).then(|| {
+            ClosedSegment {
+                offsets: segment.base..end,
+                compacted_end: self
+                    .data
+                    .checkpointed
+                    .or_zero(CheckpointKind::CleanerOffsets)
+                    .max(self.data.gaps.limit),
+                newest_ms: segment
+                    .largest_timestamp()
+                    .unwrap_or(i64::MAX)
+                    .min(segment.modified.0),
+                bytes_after: later.iter().map(|segment| u64::from(segment.size)).sum(),
+            }
         })
     }
 

@@ -8,8 +8,8 @@ use trialog_base::mutant::Mutants;
 use trialog_base::work::{Job, JobResult, ScanRest, Scanned, TimestampTarget};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
+use super::goal::Goal;
 use super::lookup::Search;
-use super::rebuild::Rebuild;
 use crate::cache::{Block, BlockBatch, part_of};
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp};
@@ -17,24 +17,8 @@ use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::partition::segment::Scrub;
 use crate::types::{BLOCK_BYTES_MIN, FoundTimestamp, Read, ReadError, ReadId, Records};
-
-#[derive(Clone, Debug)]
-pub enum Goal {
-    Records(Read),
-    Timestamp(Search),
-    /// The maximum timestamp of the segment, for retention.
-    MaxTimestamp,
-    Rebuild(Box<Rebuild>),
-}
-
-impl Goal {
-    /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
-    /// segment may, because it is parked if it reaches them.
-    pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {
-        !matches!(self, Goal::Records(_)) || swap.contains(&segment)
-    }
-}
 
 /// Where a cursor stands after a step.
 pub(super) enum Status {
@@ -44,12 +28,16 @@ pub(super) enum Status {
     MaxTimestampLoaded,
     /// A rebuild has read all batches.
     EndOfSegment,
-    /// The segment's indexes must be rebuilt first. See [`Rebuild::is_wrong`].
+    /// The segment's indexes must be rebuilt first. See `Rebuild::is_wrong`.
     NeedsRebuild {
         is_wrong: bool,
     },
     /// There is no valid batch at this position, for this reason.
     Invalid(u64, &'static str),
+    /// The log lacks these offsets, and nothing explains that.
+    Hole(Range<Offset>),
+    /// Where the scrubber continues; `None` if it has verified the segment.
+    Scrubbed(Option<Scrub>),
     Failed(ReadError),
 }
 
@@ -119,7 +107,9 @@ impl Cursor {
                 Status::NeedsRebuild { is_wrong: false }
             }
             Goal::MaxTimestamp => self.load_index(cx, io, data),
-            Goal::Records(_) | Goal::Timestamp(_) | Goal::Rebuild(_) => self.seek(cx, io, data),
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::Rebuild(_) | Goal::Scrub(_) => {
+                self.seek(cx, io, data)
+            }
         }
     }
 
@@ -145,6 +135,7 @@ impl Cursor {
             }
             Goal::Records(read) => data.segments[data.segment_at(read.from).unwrap_or(0)].base,
             Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => data.oldest_base(),
+            Goal::Scrub(_) => return Status::Scrubbed(None),
         };
         self.seek(cx, io, data)
     }
@@ -164,6 +155,7 @@ impl Cursor {
             Goal::Timestamp(search) => self.seek_timestamp(cx, io, data, search),
             Goal::MaxTimestamp => Status::MaxTimestampLoaded,
             Goal::Rebuild(_) => self.read_block(cx, io, data, 0, 0),
+            Goal::Scrub(scrub) => self.read_block(cx, io, data, scrub.position.into(), 0),
         }
     }
 
@@ -366,7 +358,9 @@ impl Cursor {
             Goal::Records(read) => {
                 Read::block_bytes(read.max_bytes).min(read.block_bytes_max.into())
             }
-            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => BLOCK_BYTES_MIN,
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) | Goal::Scrub(_) => {
+                BLOCK_BYTES_MIN
+            }
         };
         self.requested = remaining.min(block_bytes.max(len_min));
         let op = DiskOp::Read {
@@ -394,11 +388,21 @@ impl Cursor {
 
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
         let mut next = data.next_base(self.segment);
+        if let Some((from, base)) = self.goal.next_offset().zip(next)
+            && data
+                .segment(self.segment)
+                .is_some_and(|segment| segment.unwritten == 0)
+            && data.is_hole(&(from..base))
+            && !cx.mutants.has(Mutant::ReadAcrossHole)
+        {
+            return Status::Hole(from..base);
+        }
         if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
             *base = data.skip_empty_segments(*base, read);
         }
         let (next, from_memory) = match (next, &self.goal) {
             (_, Goal::Rebuild(_)) => return Status::EndOfSegment,
+            (_, Goal::Scrub(_)) => return Status::Scrubbed(None),
             (None, Goal::Records(read)) => return Status::Records(Ok(Records::empty(read.from))),
             (None, _) => return Status::Found(None),
             (Some(next), Goal::Records(read)) => {
@@ -492,6 +496,11 @@ impl Cursor {
         if let Err((position, defect)) = self.verify(cx, data, scanned) {
             return Status::Invalid(position, defect);
         }
+        if let Some(hole) = self.goal.hole_in(data, scanned)
+            && !cx.mutants.has(Mutant::ReadAcrossHole)
+        {
+            return Status::Hole(hole);
+        }
         let valid = || scanned.batches.iter().filter(|batch| batch.crc_holds);
         if let Goal::Timestamp(search) = &mut self.goal {
             let from = search.lower_bound(data.offsets.start);
@@ -511,6 +520,12 @@ impl Cursor {
         let mut consumed = 0;
         if let Some(last) = valid().next_back() {
             consumed = last.at as usize + last.header.size();
+            if let Goal::Scrub(mut scrub) = self.goal {
+                io.scrubbed_bytes += consumed as u64;
+                scrub.position += consumed as u32;
+                scrub.next_offset = last.header.next_offset();
+                return Status::Scrubbed((scrub.position <= scrub.size).then_some(scrub));
+            }
             self.cache_block(io, data, &block, consumed, scanned);
             if let Goal::Records(read) = &mut self.goal {
                 *read = io.blocks.skip_empty(data.id(), *read);
@@ -602,6 +617,9 @@ impl Cursor {
         scanned: &Scanned,
     ) -> Result<(), (u64, &'static str)> {
         let mut allowed = self.segment..data.end_of(self.segment);
+        if let Goal::Scrub(scrub) = self.goal {
+            allowed.start = scrub.next_offset;
+        }
         for batch in scanned.batches.iter().filter(|batch| batch.crc_holds) {
             if self
                 .indexed_offset
@@ -635,7 +653,7 @@ impl Cursor {
         }
         match &mut self.goal {
             Goal::Rebuild(rebuild) => rebuild.add_block(cx, data, self.position, scanned),
-            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp => Ok(()),
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Scrub(_) => Ok(()),
         }
     }
 
@@ -652,7 +670,7 @@ impl Cursor {
         let from = match self.goal {
             Goal::Records(read) => read.from.min(first),
             Goal::Timestamp(_) | Goal::MaxTimestamp => first,
-            Goal::Rebuild(_) => return,
+            Goal::Rebuild(_) | Goal::Scrub(_) => return,
         };
         let batches = scanned
             .batches

@@ -3,10 +3,11 @@
 //! A block is verified once, and then served from the cache. A read costs at most two index files, an open, and a block or two.
 
 mod cursor;
+mod goal;
 mod lookup;
 mod reads;
 mod rebuild;
 
-pub use cursor::Goal;
+pub use goal::Goal;
 pub use lookup::Search;
 pub use reads::{Progress, ReadInput, Reads};

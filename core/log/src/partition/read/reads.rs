@@ -10,7 +10,8 @@ use trialog_base::io::{Component, Cx, DiskDone, DiskError};
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{FileId, Offset};
 
-use super::cursor::{Cursor, Goal, Status};
+use super::cursor::{Cursor, Status};
+use super::goal::Goal;
 use super::rebuild::Rebuild;
 use crate::disk::{DiskResult, FileError, FileResult, Io, Signal};
 use crate::format::journal_check::REMEDY;
@@ -49,6 +50,8 @@ pub enum Progress {
     Rebuilt(Vec<ReadId>),
     /// The log must go offline, with this message.
     Corrupt(String),
+    /// The scrubber has ended at a corrupt batch, which no reader needs yet.
+    ScrubFailed(String),
     AccessDenied,
 }
 
@@ -87,6 +90,11 @@ impl Reads {
             .find_map(|(id, cursor)| matches!(cursor.goal, Goal::MaxTimestamp).then_some(*id))
     }
 
+    pub fn is_scrubbing(&self) -> bool {
+        let mut goals = self.0.values().map(|cursor| &cursor.goal);
+        goals.any(|goal| matches!(goal, Goal::Scrub(_)))
+    }
+
     /// Registers a read, which then needs [`ReadInput::Start`].
     pub fn add(
         &mut self,
@@ -99,7 +107,7 @@ impl Reads {
         let component = match goal {
             Goal::Records(read) => read.component,
             Goal::Timestamp(_) => Component::Api,
-            Goal::MaxTimestamp | Goal::Rebuild(_) => Component::Log,
+            Goal::MaxTimestamp | Goal::Rebuild(_) | Goal::Scrub(_) => Component::Log,
         };
         let id = ReadId {
             nth: io.ops.new_id(),
@@ -249,10 +257,28 @@ impl Reads {
                 let is_index_suspect = data
                     .segment(cursor.segment)
                     .is_some_and(|segment| segment.sealed && !segment.verified);
-                match is_index_suspect && !matches!(cursor.goal, Goal::Rebuild(_)) {
+                match is_index_suspect && !matches!(cursor.goal, Goal::Rebuild(_) | Goal::Scrub(_))
+                {
                     true => self.await_rebuild(cx, io, data, id, true),
                     false => self.report_corruption(cx, io, data, id, position, defect),
                 }
+            }
+            Status::Scrubbed(next) => {
+                if let Some(segment) = data.segment_mut(self.0[&id].segment) {
+                    segment.scrub = next;
+                }
+                self.remove(io, id);
+                Progress::Ended
+            }
+            Status::Hole(offsets) => {
+                if let Some(segment) = data.segment_mut(self.0[&id].segment) {
+                    segment.scrub = None;
+                }
+                let error = ReadError::Offline(data.describe_hole(io, &offsets));
+                data.add_hole(cx, io, offsets, None);
+                io.notify(LogEvent::StorageChanged(data.id()));
+                self.fail(io, id, &error);
+                Progress::Ended
             }
             Status::Failed(error) => {
                 self.fail(io, id, &error);
@@ -303,10 +329,10 @@ impl Reads {
         defect: &str,
     ) -> Progress {
         let base = self.0[&id].segment;
-        let first_needed = if let Goal::Records(read) = self.0[&id].goal {
-            read.from.max(base)
-        } else {
-            base
+        let first_needed = match self.0[&id].goal {
+            Goal::Records(read) => read.from.max(base),
+            Goal::Scrub(scrub) => scrub.next_offset,
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => base,
         };
         let offset = self
             .rebuild_of(base)
@@ -316,6 +342,10 @@ impl Reads {
             "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. {REMEDY}"
         );
         cx.out.mark(Mark::RotDetected);
+        if matches!(self.0[&id].goal, Goal::Scrub(_)) {
+            self.remove(io, id);
+            return Progress::ScrubFailed(message);
+        }
         self.fail(io, id, &ReadError::Damaged(message.clone()));
         Progress::Corrupt(message)
     }
@@ -339,7 +369,7 @@ impl Reads {
                     self.fail(io, waiting, error);
                 }
             }
-            None => {}
+            Some((Goal::Scrub(_), _)) | None => {}
         }
     }
 

@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use trialog_base::io::Cx;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
-use super::evidence::Evidence;
 use super::lengths::Lengths;
 use super::scanner::Findings;
 use crate::disk::{Io, Lane, LogPlan, Stage};
@@ -29,6 +28,7 @@ use crate::partition::durable::DurableLog;
 use crate::partition::rolling;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
+use crate::verdict::Evidence;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Barrier {
@@ -70,7 +70,7 @@ impl Barrier {
             data.compacted_end = end;
             unlink.push(folder.unlink(name(compacted::FILE)));
         }
-        let is_settled = evidence.clean
+        let is_settled = evidence.is_clean()
             && evidence.truncation.is_none()
             && data.snapshots.last() <= Some(&end)
             && unlink.is_empty();
@@ -179,7 +179,7 @@ impl Barrier {
 fn needs_round(cx: &mut Cx<'_>, data: &Contents, evidence: &Evidence, found: &Findings) -> bool {
     let has_unsynced_records = data.offsets.synced < data.offsets.end;
     // Recovery, or the killed process, may have shortened a file that has no such record.
-    let follows_crash = !evidence.clean && evidence.truncation.is_none();
+    let follows_crash = !evidence.is_clean() && evidence.truncation.is_none();
     if has_unsynced_records || !follows_crash {
         return has_unsynced_records;
     }
@@ -209,7 +209,8 @@ fn remove_stale_snapshots(data: &mut Contents, evidence: &Evidence, found: &Find
     let folder = data.folder();
     let stale = take_stale_snapshots(data).into_iter();
     let mut unlink = folder.unlink_all(stale.map(|offset| file_name(offset, PRODUCER_SNAPSHOT)));
-    if data.recovery_snapshot_len.is_some() && !evidence.clean && !found.used_recovery_snapshot {
+    if data.recovery_snapshot_len.is_some() && !evidence.is_clean() && !found.used_recovery_snapshot
+    {
         data.recovery_snapshot_len = None;
         unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
     }

@@ -11,10 +11,10 @@ use crate::disk::{Io, LogPlan, Stage};
 use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::journal_check::REMEDY;
 use crate::format::length_marker::LengthMarker;
-use crate::format::names::{LOG, file_name};
-use crate::format::truncation::Target;
+use crate::format::names::{LOG, OFFSET_INDEX, file_name};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
+use crate::verdict::{Evidence, Verdict};
 
 /// One plan creates so many markers. Each keeps a file descriptor until the plan ends.
 const MARKERS_PER_PLAN: usize = 16;
@@ -23,6 +23,8 @@ const MARKERS_PER_PLAN: usize = 16;
 pub(super) struct Lengths {
     /// The markers on disk.
     found: BTreeSet<LengthMarker>,
+    /// The missing segments whose offset index remains. Each start must find it again.
+    orphan_indexes: BTreeSet<Offset>,
     /// The markers that the recovered log lacks.
     missing: Vec<Name>,
     /// The checksums of the transaction indexes that had no marker.
@@ -30,9 +32,13 @@ pub(super) struct Lengths {
 }
 
 impl Lengths {
-    pub(super) fn new(found: impl IntoIterator<Item = LengthMarker>) -> Lengths {
+    pub(super) fn new(
+        found: impl IntoIterator<Item = LengthMarker>,
+        orphan_indexes: BTreeSet<Offset>,
+    ) -> Lengths {
         Lengths {
             found: found.into_iter().collect(),
+            orphan_indexes,
             ..Lengths::default()
         }
     }
@@ -46,41 +52,55 @@ impl Lengths {
         self.found.iter().any(|marker| marker.base == base)
     }
 
-    /// Fails if a closed segment is missing or has another length.
+    /// Fails if a closed segment is lost or has another length. One that was removed by hand becomes
+    /// a hole of the log.
     pub(super) fn check(
         &self,
         cx: &mut Cx<'_>,
         io: &Io,
-        data: &Contents,
-        pending: Option<Target>,
+        data: &mut Contents,
+        evidence: &mut Evidence,
     ) -> Result<(), String> {
         let segments = data.segments.iter();
         let lengths = map_of(segments.map(|file| (file.base, file.size.into())));
-        let mut mismatches = (self.found.iter()).filter_map(|it| it.check(&lengths, pending));
-        let mismatch = mismatches.find(|mismatch| {
-            let mutant = if mismatch.marker.base < data.oldest_base() {
+        let pending = evidence.target();
+        for mismatch in (self.found.iter()).filter_map(|it| it.check(&lengths, pending)) {
+            let base = mismatch.marker.base;
+            let is_oldest = base < data.oldest_base();
+            let mutant = if is_oldest {
                 Mutant::TakeLostSegmentForDeleted
             } else {
                 Mutant::TakeLostBatchesForCompacted
             };
-            !cx.mutants.has(mutant)
-        });
-        mismatch.map_or(Ok(()), |mismatch| {
-            let path = data.identity.path(io);
-            let file = file_name(mismatch.marker.base, LOG);
-            Err(format!(
-                "{path}/{file} {mismatch}: records were lost on the disk. {REMEDY}"
-            ))
-        })
+            let verdict = Verdict::of_mismatch(&mismatch, self.orphan_indexes.contains(&base));
+            match mismatch.next_base.filter(|_| verdict == Verdict::Hole) {
+                _ if cx.mutants.has(mutant) => {}
+                // The quorum checks that a snapshot has the records before the first segment.
+                Some(_) if data.identity.is_metadata() && is_oldest => {}
+                Some(end) if !data.identity.is_metadata() => {
+                    evidence.add_removed_segment(end);
+                    data.add_hole(cx, io, base..end, Some(mismatch.marker));
+                }
+                Some(_) | None => {
+                    let (path, file) = (data.identity.path(io), file_name(base, LOG));
+                    return Err(format!(
+                        "{path}/{file} {mismatch}: records were lost on the disk. {REMEDY}"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Call when the segments are final. Returns the stage that removes the outdated markers, which
     /// must be durable before the log grows.
     pub(super) fn reconcile(&mut self, data: &Contents) -> Stage {
-        let closed = set_of(data.length_markers());
+        let closed = set_of(data.length_markers().chain(data.holes.markers()));
         self.missing = closed.difference(&self.found).map(|it| it.name()).collect();
-        let outdated = self.found.difference(&closed);
-        data.folder().unlink_all(outdated.map(|it| it.name()))
+        let outdated = self.found.difference(&closed).map(|it| it.name());
+        let indexes = self.orphan_indexes.iter();
+        let indexes = indexes.map(|base| file_name(*base, OFFSET_INDEX));
+        data.folder().unlink_all(outdated.chain(indexes))
     }
 
     /// Starts to create some of the missing markers, once their segments are synced. Returns false if

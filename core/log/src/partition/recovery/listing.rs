@@ -11,8 +11,8 @@ use crate::format::index::{EntryCounts, OFFSET_ENTRY, TIME_ENTRY};
 use crate::format::journal_marker::{self, JournalId};
 use crate::format::length_marker::LengthMarker;
 use crate::format::names::{
-    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
-    file_name, name, parse_file_name, parse_topic_marker,
+    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TAIL_FILE_PREFIX, TIME_INDEX,
+    TRANSACTION_INDEX, file_name, name, parse_file_name, parse_topic_marker,
 };
 use crate::format::{compacted, gaps, recovery_snapshot, truncation};
 use crate::partition::segment::Segment;
@@ -32,6 +32,11 @@ pub(super) struct Listing {
     pub(super) active_entries: EntryCounts,
     /// The small files that a log need not have, if it has them.
     pub(super) optional_files: Vec<&'static str>,
+    /// The first segment that has batches, but no offset index.
+    pub(super) first_unindexed: Option<Offset>,
+    /// The missing segments that have left their length marker and their offset index.
+    pub(super) orphan_indexes: BTreeSet<Offset>,
+    pub(super) tail_file: Option<Name>,
     pub(super) unlink: Vec<Name>,
 }
 
@@ -45,6 +50,9 @@ impl Listing {
             .optional_files
             .retain(|file| files.contains_key(file));
         for (text, entry) in &files {
+            if text.starts_with(TAIL_FILE_PREFIX) {
+                listing.tail_file = Some(entry.name.clone());
+            }
             let Some((offset, suffix)) = parse_file_name(text) else {
                 continue;
             };
@@ -55,6 +63,9 @@ impl Listing {
             };
             match suffix {
                 LOG => {
+                    if len_of(OFFSET_INDEX).is_none() && entry.len > 0 {
+                        listing.first_unindexed.get_or_insert(offset);
+                    }
                     // The time index of a rolled segment has at least its maximum timestamp.
                     let has_indexes = len_of(OFFSET_INDEX)
                         .is_some_and(|len| len % OFFSET_ENTRY as u64 == 0)
@@ -83,6 +94,9 @@ impl Listing {
                 PRODUCER_SNAPSHOT => {
                     listing.producer_snapshots.insert(offset);
                 }
+                OFFSET_INDEX if len_of(LOG).is_none() && listing.has_length_marker(offset) => {
+                    listing.orphan_indexes.insert(offset);
+                }
                 OFFSET_INDEX | TIME_INDEX | TRANSACTION_INDEX if len_of(LOG).is_none() => {
                     listing.unlink.push(name(*text));
                 }
@@ -100,6 +114,10 @@ impl Listing {
             }
         }
         listing
+    }
+
+    fn has_length_marker(&self, base: Offset) -> bool {
+        self.length_markers.iter().any(|marker| marker.base == base)
     }
 
     /// Returns the files that remain. Interrupted swaps have already been recovered.

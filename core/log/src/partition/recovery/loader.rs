@@ -8,7 +8,6 @@ use trialog_base::event::Level;
 use trialog_base::io::{Cx, DiskDone, Entry, Name};
 use trialog_wire::ids::{Offset, Uuid};
 
-use super::evidence::{Evidence, Truncation};
 use super::lengths::Lengths;
 use super::listing::Listing;
 use super::swap::InterruptedSwap;
@@ -20,11 +19,12 @@ use crate::format::checksum_marker::ChecksumMarker;
 use crate::format::index::EntryCounts;
 use crate::format::journal_check::REMEDY;
 use crate::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
-use crate::format::truncation::{self, Target, TruncationFile};
+use crate::format::truncation::{self, TruncationFile};
 use crate::format::{compacted, gaps, recovery_snapshot};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
+use crate::verdict::{Evidence, GapEvidence};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loader {
@@ -100,7 +100,11 @@ impl Loader {
         io.signal(Signal::Listed(dir, data.id(), markers));
         // The marker names the topic even if `partition.metadata` is unreadable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
-        self.lengths = Lengths::new(listing.length_markers);
+        data.has_topic_marker = listing.topic_marker.is_some();
+        data.tail_file = listing.tail_file;
+        self.lengths = Lengths::new(listing.length_markers, listing.orphan_indexes);
+        // As in Kafka, a segment without its offset index may have lost its transaction index too.
+        self.replay_from = listing.first_unindexed;
         data.segments = listing.segments;
         data.segments.shrink_to_fit();
         self.expects_snapshot = listing.topic_marker.is_some() && data.size_bytes() > 0;
@@ -118,7 +122,7 @@ impl Loader {
         self.small_files.extend(listing.optional_files);
         let unlink = data.folder().unlink_all(listing.unlink);
         // A killed process may have deleted a segment without syncing the directory. It must not come back without its other files.
-        let sync = match unlink.is_empty() || evidence.clean {
+        let sync = match unlink.is_empty() || evidence.is_clean() {
             true => Vec::new(),
             false => data.folder().sync(cx.mutants),
         };
@@ -153,10 +157,7 @@ impl Loader {
                     data.epochs.note_start_lost();
                 }
             }
-            // Without the limit, any gap may come from compaction. That loses no record.
-            (gaps::FILE, Some(content)) => {
-                data.gaps.limit = gaps::decode(content).unwrap_or(Offset(i64::MAX))
-            }
+            (gaps::FILE, Some(content)) => data.gaps.limit = GapEvidence::recorded_in(content),
             (compacted::FILE, Some(content)) => {
                 data.compacted_end = compacted::decode(content).unwrap_or_default()
             }
@@ -166,30 +167,13 @@ impl Loader {
                     data.identity.path(io)
                 ))?;
                 data.offsets.truncations = recorded.truncations;
-                evidence.synced_at_truncation = recorded.synced;
-                // Trialog never stops cleanly with a pending truncation. Apache Kafka has used the log since, so all its records stay.
-                let target = recorded.pending.map(|target| {
-                    if evidence.clean {
-                        Target::To(Offset(i64::MAX))
-                    } else {
-                        target
-                    }
-                });
-                evidence.truncation = target.map(|target| Truncation {
-                    target,
-                    is_recorded: true,
-                });
+                evidence.add_truncation_file(recorded);
             }
             _ => {}
         }
         self.small_files.retain(|pending| *pending != file);
         if self.small_files.is_empty() {
-            // A clean shutdown writes a snapshot at the log end. A shorter log has lost records, and
-            // must not get the producers of that snapshot.
-            if let Some(end) = data.snapshots.last().filter(|_| evidence.clean) {
-                evidence.recovery_point = evidence.recovery_point.max(*end);
-                evidence.synced = evidence.synced.max(*end);
-            }
+            evidence.add_last_snapshot(data.last_snapshot());
             io.signal(self.identify(io, data)?);
         }
         Ok(())
@@ -243,14 +227,16 @@ impl Loader {
                 segment.sealed = false;
             }
         }
-        if data.recovery_snapshot_len.is_some() && !evidence.clean && !self.tried_recovery_snapshot
+        if data.recovery_snapshot_len.is_some()
+            && !evidence.is_clean()
+            && !self.tried_recovery_snapshot
         {
             self.tried_recovery_snapshot = true;
             read_file(cx, io, data, name(recovery_snapshot::FILE));
             return None;
         }
         let mut limit = self.replay_from.unwrap_or(Offset(i64::MAX));
-        if !evidence.clean {
+        if !evidence.is_clean() {
             let first = data
                 .segments
                 .get(data.first_to_recover(evidence.recovery_point, cx.mutants));
@@ -261,7 +247,7 @@ impl Loader {
             return None;
         }
         // In a log of Kafka, a clean shutdown without a snapshot means that there were no producers.
-        if evidence.clean
+        if evidence.is_clean()
             && self.replay_from.is_none()
             && (!self.expects_snapshot || cx.mutants.has(Mutant::ForgetProducersOfLostSnapshot))
         {
@@ -299,9 +285,9 @@ impl Loader {
         if let Some(segment) = data.segment_mut(base) {
             segment.sealed = false;
         }
-        self.replay_from.get_or_insert(base);
+        self.replay_from = Some(self.replay_from.map_or(base, |from| from.min(base)));
         // A crash may have interrupted the write of this index.
-        if !evidence.clean && end >= evidence.recovery_point {
+        if !evidence.is_clean() && end >= evidence.recovery_point {
             return;
         }
         let (path, file) = (data.identity.path(io), file_name(base, TRANSACTION_INDEX));
@@ -312,14 +298,16 @@ impl Loader {
         );
     }
 
-    /// An index without a marker, as Apache Kafka and earlier releases leave it, gets `found`.
+    /// An index without a current marker, as Apache Kafka and earlier releases leave it, gets `found`.
     fn matches_marker(&mut self, data: &mut Contents, found: ChecksumMarker) -> bool {
         data.segment_mut(found.base).is_some_and(|segment| {
-            if segment.checksums.is_empty() {
+            let mut markers = segment.checksums.iter();
+            let matches = markers.len() == 0 || markers.any(|marker| marker.crc == found.crc);
+            if matches && !segment.checksums.contains(&found) {
                 segment.checksums.push(found);
                 self.lengths.add_missing_checksum(found);
             }
-            segment.checksums.contains(&found)
+            matches
         })
     }
 

@@ -7,8 +7,6 @@
 //! An error in this module is the message with which the log goes offline.
 
 mod barrier;
-mod evidence;
-mod jump;
 mod lengths;
 mod listing;
 mod loader;
@@ -18,6 +16,5 @@ mod scanner;
 mod snapshot;
 mod swap;
 
-pub use evidence::Evidence;
 pub use process::{Recovery, RecoveryInput};
 pub use scanner::describe_gap;

@@ -3,6 +3,8 @@
 //! A truncation is recorded in the truncation file before any segment changes, so every later startup completes it. It ends when the
 //! remaining records are durable and no checkpoint names an offset beyond them.
 
+use std::collections::BTreeSet;
+
 use trialog_base::decision;
 use trialog_base::event::Event;
 use trialog_base::io::{Cx, DiskDone, DiskError, DiskOp, Name};
@@ -12,7 +14,6 @@ use trialog_wire::ids::Offset;
 use trialog_wire::message_set;
 
 use super::barrier::Barrier;
-use super::evidence::{Evidence, Truncation};
 use super::lengths::Lengths;
 use super::loader::Loader;
 use super::replay::Replay;
@@ -35,6 +36,7 @@ use crate::partition::producers::Producers;
 use crate::partition::segment::Segment;
 use crate::partition::sync::SyncState;
 use crate::partition::tier::{RestorePoint, Tier};
+use crate::verdict::{Evidence, JournalEvidence, Proof, Truncation, Verdict};
 
 #[derive(Clone, Debug)]
 pub struct Recovery {
@@ -127,9 +129,11 @@ impl Recovery {
                 io.close_segment(cx, data.identity.folder.dir, file);
             }
             segment.index = None;
+            segment.scrub = None;
         }
         let mut recovery = Recovery::new(evidence);
-        recovery.loader.lengths = Lengths::new(data.length_markers());
+        let markers = data.length_markers().chain(data.holes.markers());
+        recovery.loader.lengths = Lengths::new(markers, BTreeSet::new());
         recovery
     }
 
@@ -183,10 +187,10 @@ impl Recovery {
                 ScanStatus::Waiting
             }
             RecoveryInput::Journal(log) => {
-                let checked = (self.loader.lengths).check(cx, io, data, self.evidence.target());
+                let journal = journal_evidence(cx, &log, data.offsets.truncations);
+                self.evidence.add_journal(journal, data.offsets.truncations);
+                let checked = (self.loader.lengths).check(cx, io, data, &mut self.evidence);
                 checked.inspect_err(|_| cx.out.mark(Mark::RotDetected))?;
-                self.evidence
-                    .add_journal(&log, data.offsets.truncations, cx.mutants);
                 self.replay = Replay::new(cx, data, &self.evidence, log);
                 self.replay(cx, io, data)
             }
@@ -219,20 +223,25 @@ impl Recovery {
                 return self.on_status(cx, io, data, status);
             }
             ScanStatus::Complete => return self.on_scan_complete(cx, io, data),
+            ScanStatus::Invalid(end, (base, position)) => {
+                let is_closed = self.loader.lengths.is_marked(base)
+                    && !cx.mutants.has(Mutant::TruncateClosedSegmentAsTorn);
+                if let Verdict::Corrupt(proof) = self.evidence.classify_invalid(end, is_closed) {
+                    cx.out.mark(Mark::RotDetected);
+                    let (path, file) = (data.identity.path(io), file_name(base, LOG));
+                    return Err(format!(
+                        "{path}/{file} is damaged at byte {position}, offset {end}, although {proof}: records were lost on the disk. {REMEDY}"
+                    ));
+                }
+                self.remove_tail(cx, io, data, end, Some((base, position)));
+            }
             ScanStatus::Truncate(end, _) if end < self.evidence.durable => {
                 cx.out.mark(Mark::RotDetected);
-                return Err(self.journaled_records_missing(io, data, end));
-            }
-            // The marker is evidence even if the journal and the recovery point have lost theirs.
-            ScanStatus::Truncate(end, Some((base, position)))
-                if self.evidence.truncation.is_none()
-                    && self.loader.lengths.is_marked(base)
-                    && !cx.mutants.has(Mutant::TruncateClosedSegmentAsTorn) =>
-            {
-                cx.out.mark(Mark::RotDetected);
-                let (path, file) = (data.identity.path(io), file_name(base, LOG));
-                return Err(format!(
-                    "{path}/{file} is damaged at byte {position}, offset {end}, although it had been closed and synced: records were lost on the disk. {REMEDY}"
+                return Err(ends_early(
+                    io,
+                    data,
+                    end,
+                    Proof::Journaled(self.evidence.durable),
                 ));
             }
             ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
@@ -292,7 +301,7 @@ impl Recovery {
             (Ok(content), _) => content,
             // These files can be rebuilt.
             (Err(FileError::TooLarge(_)), Some((_, PRODUCER_SNAPSHOT | TRANSACTION_INDEX))) => None,
-            (Err(_), Some((_, OFFSET_INDEX | TIME_INDEX))) if !self.evidence.clean => None,
+            (Err(_), Some((_, OFFSET_INDEX | TIME_INDEX))) if !self.evidence.is_clean() => None,
             (Err(_), None) if file == compacted::FILE => None,
             (Err(error), _) => {
                 let cause = if let FileError::Disk(cause) = error {
@@ -368,35 +377,22 @@ impl Recovery {
                 producers_from,
                 self.loader.active_entries,
             )
-        } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
-            ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
-        } else if self.evidence.has_frontier
-            && self.evidence.truncation.is_none()
-            && had_records(cx, data)
-        {
-            // Only a truncation removes a log's last segment. Apache Kafka leaves no record of one.
-            let path = data.identity.path(io);
-            ScanStatus::Corrupt(format!("{path} has no segment: files were lost. {REMEDY}"))
         } else {
-            ScanStatus::Complete
+            let rule = Mutant::RecreateLostOnlySegment;
+            let snapshot = cx.mutants.instead(rule, data.last_snapshot(), || Offset(0));
+            let proof = self
+                .evidence
+                .disproves_no_segments(data.offsets.start, snapshot);
+            proof.map_or(ScanStatus::Complete, |proof| {
+                let path = data.identity.path(io);
+                ScanStatus::Corrupt(format!(
+                    "{path} has no segment, although {proof}: files were lost. {REMEDY}"
+                ))
+            })
         }
     }
 
-    fn records_missing(&self, io: &Io, data: &Contents, end: Offset) -> String {
-        let (path, synced) = (data.identity.path(io), self.evidence.synced);
-        format!(
-            "{path} ends at offset {end}, although everything below offset {synced} had been synced: files were lost or replaced. {REMEDY}"
-        )
-    }
-
-    fn journaled_records_missing(&self, io: &Io, data: &Contents, end: Offset) -> String {
-        let (path, durable) = (data.identity.path(io), self.evidence.durable);
-        format!(
-            "{path} is damaged at offset {end}, although everything below offset {durable} had been synced to it or to the journal: records were lost on the disk. {REMEDY}"
-        )
-    }
-
-    /// See [`ScanStatus::Truncate`].
+    /// Ends the log at `end`. If that is inside a segment, `within` has its base and its new length.
     fn remove_tail(
         &mut self,
         cx: &mut Cx<'_>,
@@ -461,6 +457,7 @@ impl Recovery {
             .map(|offset| file_name(offset, PRODUCER_SNAPSHOT));
         let unlink = folder.unlink_all(segments.chain(snapshots));
         data.aborted = AbortedTransactions::default();
+        data.holes.truncate(Offset(0));
         let log_start = data.log_start().min(start);
         data.offsets.start = start;
         data.epochs.clear(start);
@@ -510,31 +507,26 @@ impl Recovery {
         data: &mut Contents,
     ) -> Result<(), String> {
         let end = self.scanner.found.end.unwrap_or(data.offsets.start);
-        if (self.evidence.synced..self.evidence.durable).contains(&end) {
+        if let Some(proof) = self.evidence.disproves_end(end)
+            && (!data.segments.is_empty() || end < self.evidence.durable)
+            && !(self.evidence.is_clean() && cx.mutants.has(Mutant::TrustMarkerOfShorterLog))
+        {
             cx.out.mark(Mark::RotDetected);
-            return Err(self.journaled_records_missing(io, data, end));
+            return Err(ends_early(io, data, end, proof));
         }
-        if let Some(active) = data.segments.last() {
-            // This also holds after a clean shutdown: the recovery point may lag behind the end, but never exceeds it.
-            if end < self.evidence.synced
-                && !(self.evidence.clean && cx.mutants.has(Mutant::TrustMarkerOfShorterLog))
-            {
-                cx.out.mark(Mark::RotDetected);
-                return Err(self.records_missing(io, data, end));
-            }
-            if let Some(file) = active
+        if let Some(active) = data.segments.last()
+            && let Some(file) = active
                 .file
                 .filter(|_| active.size > 0 && active.first_timestamp.is_none())
-            {
-                self.phase = Phase::ReadingFirstBatch;
-                let read = DiskOp::Read {
-                    file,
-                    at: 0,
-                    len: HEADER_LEN as u32,
-                };
-                io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, read);
-                return Ok(());
-            }
+        {
+            self.phase = Phase::ReadingFirstBatch;
+            let read = DiskOp::Read {
+                file,
+                at: 0,
+                len: HEADER_LEN as u32,
+            };
+            io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, read);
+            return Ok(());
         }
         self.adopt_findings(cx, io, data)
     }
@@ -581,20 +573,27 @@ impl Recovery {
         }
         let (start, oldest) = (data.offsets.start, data.oldest_base());
         if start.max(oldest) > end {
-            let start = start.max(oldest);
-            return Err(format!(
-                "{} ends at offset {end}, below its log start offset {start}: files were lost. {REMEDY}",
-                data.identity.path(io)
+            return Err(ends_early(
+                io,
+                data,
+                end,
+                Proof::LogStart(start.max(oldest)),
             ));
         }
         let start = cx
             .mutants
             .instead(Mutant::RestoreDeletedRecords, start.max(oldest), || oldest);
         data.offsets.start = start;
-        data.offsets
-            .on_recovered(end, if evidence.clean { end } else { evidence.synced });
+        data.offsets.on_recovered(
+            end,
+            if evidence.is_clean() {
+                end
+            } else {
+                evidence.synced
+            },
+        );
         data.offsets.high_watermark = data.offsets.high_watermark.min(end).max(start);
-        if evidence.clean {
+        if evidence.is_clean() {
             data.confirm_first_segment();
         }
         data.unexplained_gap = self.scanner.found.gap.take().filter(|gap| gap.end <= end);
@@ -607,6 +606,7 @@ impl Recovery {
             data.producers = Producers::default();
         }
         data.aborted.truncate_end(end);
+        data.holes.truncate(end);
         decision!(
             cx.out,
             data.identity.subject(),
@@ -615,7 +615,7 @@ impl Recovery {
             start,
             end,
             checkpointed_start = data.checkpointed.get(CheckpointKind::StartOffsets),
-            clean_shutdown = self.evidence.clean,
+            clean_shutdown = self.evidence.is_clean(),
             recovery_point = self.evidence.recovery_point,
             known_synced = self.evidence.synced,
             known_durable = self.evidence.durable,
@@ -692,17 +692,27 @@ impl Recovery {
             log,
             start,
             end,
-            recovered: !self.evidence.clean,
+            recovered: !self.evidence.is_clean(),
         });
     }
 }
 
-/// Whether a log without segments is more than an interrupted creation. Retention needs no
-/// checkpoint to advance the start, but leaves the producer snapshot at that offset.
-fn had_records(cx: &mut Cx<'_>, data: &Contents) -> bool {
-    let has_snapshot = data.snapshots.last() > Some(&Offset(0));
-    data.offsets.start > Offset(0)
-        || (has_snapshot && !cx.mutants.has(Mutant::RecreateLostOnlySegment))
+/// The journal's offsets for a log that has had so many `truncations`.
+fn journal_evidence(cx: &mut Cx<'_>, log: &JournaledLog, truncations: u32) -> JournalEvidence {
+    let mut journal = JournalEvidence::from(log);
+    let is_void = log.durable > Offset(0) && log.truncations < truncations;
+    if is_void && cx.mutants.has(Mutant::BelieveProofOfCut) {
+        journal.truncations = truncations;
+    }
+    if log.entries.is_empty() || cx.mutants.has(Mutant::StopAtJournalDamage) {
+        journal.durable = Offset(0);
+    }
+    journal
+}
+
+fn ends_early(io: &Io, data: &Contents, end: Offset, proof: Proof) -> String {
+    let path = data.identity.path(io);
+    format!("{path} ends at offset {end}, although {proof}: files were lost or replaced. {REMEDY}")
 }
 
 /// Gives an emptied log its epochs and producers. Returns the stages that write the producer snapshot.

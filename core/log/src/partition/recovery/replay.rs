@@ -12,13 +12,13 @@ use trialog_base::work::{Job, Scanned, ScannedBatch};
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
 
-use super::evidence::Evidence;
 use crate::disk::{Io, LogOp, LogPlan, Step};
 use crate::format::journal::{Digest, Entry};
 use crate::format::journal_summary::JournaledLog;
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
+use crate::verdict::Evidence;
 
 /// A block takes no further entry once it has this size.
 const BLOCK_BYTES: usize = 256 << 10;

@@ -1,6 +1,6 @@
 //! The second part of recovery: scans segments block by block, up to the end or the first invalid batch. Kafka's `LogSegment.recover`.
 //!
-//! An invalid batch below the synced offset is corruption, and takes the log offline. Above it, the tail is torn, and is truncated.
+//! The [verdict](crate::verdict) on an invalid batch decides whether the log goes offline or is truncated.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -11,12 +11,9 @@ use trialog_base::io::{Cx, DiskDone, DiskOp};
 use trialog_base::work::{Job, ScanRest, Scanned, ScannedBatch};
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
-use super::evidence::Evidence;
-use super::jump::Jump;
 use super::snapshot;
 use crate::config::BATCH_MAX;
 use crate::disk::{FileUse, Io, LogOp, Step};
-use crate::format::checkpoint::CheckpointKind;
 use crate::format::index::{EntryCounts, IndexFiles, relative};
 use crate::format::journal_check::REMEDY;
 use crate::format::names::{LOG, file_name};
@@ -24,6 +21,7 @@ use crate::format::recovery_snapshot::RecoverySnapshot;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::contents::Contents;
 use crate::types::has_producer;
+use crate::verdict::{Evidence, Jump};
 
 const BLOCK_BYTES: u64 = 256 * 1024;
 
@@ -93,6 +91,8 @@ pub(super) enum ScanStatus {
     Complete,
     /// The log must end at this offset. If that is inside a segment, also holds its base and its new length.
     Truncate(Offset, Option<(Offset, u64)>),
+    /// There is no valid batch at this offset. Also holds the segment and the position.
+    Invalid(Offset, (Offset, u64)),
     Corrupt(String),
     /// The recovery snapshot is unusable. Recovery must start again without it.
     SnapshotRejected,
@@ -112,7 +112,7 @@ impl Scanner {
         self.producers_from = producers_from;
         self.rebuilds_epochs = data.epochs.latest().is_none();
         let count = data.segments.len();
-        let recover_from = if evidence.clean {
+        let recover_from = if evidence.is_clean() {
             count
         } else {
             data.first_to_recover(evidence.recovery_point, cx.mutants)
@@ -124,7 +124,7 @@ impl Scanner {
         }
         for (index, segment) in data.segments.iter_mut().enumerate() {
             let rebuild = index >= recover_from || !segment.sealed;
-            if !segment.sealed && evidence.clean {
+            if !segment.sealed && evidence.is_clean() {
                 cx.out.mark(Mark::IndexRebuilt);
             }
             if rebuild {
@@ -236,7 +236,7 @@ impl Scanner {
         };
         let base = task.base;
         if let Some(end) = self.found.end
-            && (evidence.is_torn_gap(end, base) || evidence.truncates(base))
+            && (evidence.is_unsynced_gap(&(end..base)) || evidence.truncates(base))
         {
             return ScanStatus::Truncate(end, None);
         }
@@ -278,9 +278,6 @@ impl Scanner {
 
     /// The offsets that are missing between the segment just scanned and the next one, `base`, unless
     /// they were deleted or are known to be compacted.
-    ///
-    /// Apache Kafka and earlier releases create a segment before its predecessor is synced, so a power
-    /// loss can take the end of that one. Below the recovery point both were synced.
     fn gap_before(
         &self,
         data: &Contents,
@@ -288,15 +285,12 @@ impl Scanner {
         base: Offset,
     ) -> Option<Range<Offset>> {
         let (previous, end) = (self.scan.as_ref()?.task.base, self.found.end?);
-        let cleaned = data.checkpointed.or_zero(CheckpointKind::CleanerOffsets);
-        let explained = [
-            evidence.recovery_point,
-            data.offsets.start,
-            data.gaps.limit,
-            cleaned,
-        ];
-        let is_gap = !evidence.clean && end < base && data.next_base(previous) == Some(base);
-        (is_gap && explained.iter().all(|limit| *limit < base)).then_some(end..base)
+        let is_next = data.next_base(previous) == Some(base);
+        Some(end..base).filter(|gap| {
+            is_next
+                && !data.holes.overlap(gap)
+                && evidence.is_gap_of_crash(gap, &data.gap_evidence())
+        })
     }
 
     fn scan(&mut self) -> &mut Scan {
@@ -459,7 +453,7 @@ impl Scanner {
             }
             self.replay(cx, data, task, batch, position);
             if batch.header.next_offset() > evidence.synced
-                && !evidence.clean
+                && !evidence.is_clean()
                 && !cx.mutants.has(Mutant::TrustPageCache)
             {
                 unsynced_from.get_or_insert(batch.at as usize);
@@ -495,7 +489,8 @@ impl Scanner {
         next: &ScannedBatch,
     ) -> Result<(), String> {
         if let Some(jump) = &self.jump
-            && jump.is_disproved_by(next, evidence.synced)
+            && next.crc_holds
+            && jump.is_disproved_by(next.header.base_offset, evidence.synced)
             && !cx.mutants.has(Mutant::TrustShiftedBatch)
         {
             let (path, file) = (data.identity.path(io), file_name(jump.segment, LOG));
@@ -520,14 +515,8 @@ impl Scanner {
         let expected = self.found.end.unwrap_or(base);
         // The CRC does not cover the leader epoch.
         let is_intact = batch.crc_holds && data.epochs.allows(base, header.leader_epoch);
-        // The epochs of these batches were durable before the recovery point passed them.
-        let is_checkpointed = evidence.clean || header.next_offset() <= evidence.recovery_point;
-        let has_unknown_epoch = is_checkpointed
-            && !self.rebuilds_epochs
-            && data
-                .epochs
-                .latest()
-                .is_some_and(|latest| latest < header.leader_epoch)
+        let has_unknown_epoch = !self.rebuilds_epochs
+            && evidence.rejects_epoch(header, data.epochs.entries())
             && !cx.mutants.has(Mutant::AdoptUnknownEpoch);
         let is_intact = is_intact && !has_unknown_epoch;
         if !(is_intact || cx.mutants.has(Mutant::SkipTornTailCheck))
@@ -545,8 +534,7 @@ impl Scanner {
             self.reached_truncation = !skips_synced || may_follow_gap || data.config.compact;
             return false;
         }
-        may_follow_gap
-            || !(evidence.is_torn_gap(expected, base) || evidence.is_corrupt_gap(expected, header))
+        !evidence.rejects_gap(expected, header, &data.gap_evidence())
     }
 
     /// Adds a batch to the indexes, the epochs and the producer state.
@@ -609,9 +597,7 @@ impl Scanner {
             {
                 self.read_block(cx, io, data, evidence, need.max(BLOCK_BYTES))
             }
-            ScanRest::Short { .. } | ScanRest::Damage { .. } => {
-                self.stop_at_invalid_batch(io, data, evidence)
-            }
+            ScanRest::Short { .. } | ScanRest::Damage { .. } => self.stop_at_invalid_batch(),
         }
     }
 
@@ -629,35 +615,21 @@ impl Scanner {
         {
             segment.finish_index(cx.mutants);
             // After a crash the file stays open for the first sync round.
-            if let Some(file) = segment.file.take_if(|_| evidence.clean) {
+            if let Some(file) = segment.file.take_if(|_| evidence.is_clean()) {
                 io.ops.close(cx, file);
             }
         }
         self.next_segment(cx, io, data, evidence)
     }
 
-    fn stop_at_invalid_batch(
-        &mut self,
-        io: &Io,
-        data: &Contents,
-        evidence: &Evidence,
-    ) -> ScanStatus {
+    fn stop_at_invalid_batch(&mut self) -> ScanStatus {
         let Scan { task, position, .. } = *self.scan();
         let offset = self.found.end.unwrap_or(task.base);
-        if self.reached_truncation || (!evidence.clean && offset >= evidence.synced) {
-            return ScanStatus::Truncate(offset, Some((task.base, position)));
+        if self.reached_truncation {
+            ScanStatus::Truncate(offset, Some((task.base, position)))
+        } else {
+            ScanStatus::Invalid(offset, (task.base, position))
         }
-        let proof = match evidence.clean {
-            true => "the node was stopped cleanly after it was written".to_owned(),
-            false => format!(
-                "everything below offset {} had been synced",
-                evidence.synced
-            ),
-        };
-        let (path, file) = (data.identity.path(io), file_name(task.base, LOG));
-        ScanStatus::Corrupt(format!(
-            "{path}/{file} is damaged at byte {position}, offset {offset}, although {proof}: records were lost on the disk. {REMEDY}"
-        ))
     }
 }
 

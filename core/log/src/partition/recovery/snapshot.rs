@@ -7,11 +7,11 @@ use trialog_base::mutant::Mutants;
 use trialog_base::work::Scanned;
 use trialog_wire::ids::Offset;
 
-use super::evidence::Evidence;
 use crate::format::recovery_snapshot::{BatchIdentity, RecoverySnapshot};
 use crate::instrumentation::Mutant;
 use crate::partition::contents::Contents;
 use crate::partition::producers::Producers;
+use crate::verdict::{Evidence, Shutdown};
 
 /// Whether the snapshot covers only records that are known to be synced and that stay, and nothing before it needs a rebuild.
 pub(super) fn applies(
@@ -22,8 +22,8 @@ pub(super) fn applies(
 ) -> bool {
     let last = snapshot.last_batch;
     // The frontier lags a round behind. A snapshot is written after its sync, which still holds unless Apache Kafka has used the log since.
-    let is_synced =
-        last.end <= evidence.synced || (evidence.has_frontier && evidence.truncation.is_none());
+    let is_synced = last.end <= evidence.synced
+        || (evidence.shutdown == Shutdown::Crash && evidence.truncation.is_none());
     data.segments.split_last().is_some_and(|(active, rolled)| {
         active.base == snapshot.segment
             // The replay may have written to an earlier segment, which only a scan syncs.

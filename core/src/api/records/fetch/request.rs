@@ -105,6 +105,13 @@ impl PendingFetch {
         while let Some(slot) = self.slots.get_mut(self.reported) {
             self.reported += 1;
             let result = &mut slot.result;
+            if let Some(log) = slot.log
+                && (result.diverging.is_some() || result.error == ErrorCode::OFFSET_OUT_OF_RANGE)
+                && logs.yields_to(cx, log, follower, result.position)
+            {
+                result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+                result.diverging = None;
+            }
             let diverges = result.diverging.is_some() && !cx.mutants.has(Mutant::CountDivergedCopy);
             let agrees = result.error == ErrorCode::NONE && !diverges;
             let Some(log) = slot.log else {

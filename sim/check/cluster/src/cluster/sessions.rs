@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::config::broker_key;
 use trialog_core::ids::Uuid;
+use trialog_core::time::Instant;
 use trialog_core::wire::{
     BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, BrokerRegistrationRequest,
     RegisterBrokerRecord,
@@ -23,6 +24,9 @@ pub(super) struct Sessions {
     registrations: BTreeMap<(i32, Uuid), i64>,
     /// When this node last became the active controller, which gives every broker a full session.
     activated_at: u64,
+    /// The voters that this process's first election has waited for in vain. Unlike in Kafka, their
+    /// brokers get no second wait, but still a full session since the start of the process.
+    absent_voters: BTreeSet<i32>,
     /// `broker.session.timeout.ms`, in nanoseconds.
     timeout: u64,
 }
@@ -44,8 +48,22 @@ struct Session {
 
 impl Sessions {
     pub fn activate(&mut self, cx: Context<'_>) {
+        let quorum = cx.node.quorum();
+        let mut voters = quorum.voters().ids();
+        voters
+            .retain(|id| self.activated_at == 0 && quorum.absent_since(Instant(0), *id).is_some());
+        self.absent_voters = voters.into_iter().map(|id| id.0).collect();
         self.activated_at = cx.now;
         self.timeout = cx.duration(broker_key::BROKER_SESSION_TIMEOUT_MS);
+    }
+
+    /// The earliest start of the first session that this controller has given to broker `id`.
+    fn granted_at(&self, cx: Context<'_>, id: i32) -> u64 {
+        if self.absent_voters.contains(&id) {
+            cx.machine.started_at
+        } else {
+            self.activated_at
+        }
     }
 
     pub fn registration_received(&mut self, now: u64, request: &BrokerRegistrationRequest) {
@@ -84,13 +102,14 @@ impl Sessions {
         request: &BrokerHeartbeatRequest,
         received_at: u64,
     ) {
+        let granted_at = self.granted_at(cx, request.broker_id);
         self.heartbeat_received(cx.now, request);
         let session = self
             .sessions
             .entry((request.broker_id, request.broker_epoch))
             .or_default();
         session.has_lapsed |=
-            cx.may_have_elapsed(session.renewed_min.max(self.activated_at), self.timeout);
+            cx.may_have_elapsed(session.renewed_min.max(granted_at), self.timeout);
         session.renewed_min = session.renewed_min.max(received_at);
     }
 
@@ -123,12 +142,13 @@ impl Sessions {
         change: &BrokerRegistrationChangeRecord,
     ) -> Checked {
         let id = broker.broker_id;
+        let granted_at = self.granted_at(cx, id);
         let session = self.sessions.entry((id, broker.broker_epoch)).or_default();
         // The broker in the controller's own process sends no requests and needs no session.
         let is_local = id == cx.id;
         let is_leaving = session.wants_shutdown || (is_local && cx.may_step_down());
         if change.fenced > 0 {
-            let renewed = session.renewed_min.max(self.activated_at);
+            let renewed = session.renewed_min.max(granted_at);
             let has_expired =
                 !is_local && (session.has_lapsed || cx.may_have_elapsed(renewed, self.timeout));
             let has_restarted = (is_local && !cx.node.is_ready())

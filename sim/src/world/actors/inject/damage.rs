@@ -31,8 +31,10 @@ use crate::world::host::{Env, Simulation};
 
 /// How often the repair is checked, in nanoseconds.
 const INTERVAL: u64 = 250 * MILLISECOND;
-/// An intact node stays down for at most so many nanoseconds, which is less than a restarted leader waits for it.
+/// The intact nodes return within so many nanoseconds of each other, which is less than a restarted leader waits.
 const DOWNTIME_MAX: u64 = 4 * SECOND;
+/// How much later than the damaged node they may all return.
+const LATENESS: u64 = 25 * SECOND;
 /// No deadline of a phase runs while a node is down, so this one ends a wait for new disks.
 const REPLACEMENT_TIMEOUT: u64 = 600 * SECOND;
 /// How many cells are drawn for one damage, until one has a target and keeps within the guarantee.
@@ -175,6 +177,8 @@ impl FileDamage {
             1 => (fault.draws.pick(&kinds), fault.machine..fault.machine + 1),
             _ => (fault.draws.pick(&kinds), 0..env.machines.len()),
         };
+        let is_late = env.host.checker.protection_outlasts_timeout() && fault.draws.one_in(4);
+        let victim_votes = env.machines[fault.machine].roles().controller;
         for machine in machines {
             let mut step = fault.step(kind, machine);
             // The first broker to return is the most likely to be elected.
@@ -183,6 +187,13 @@ impl FileDamage {
                 false => DOWNTIME_MAX,
             };
             step.duration = step.duration.min(Some(Nanos(downtime_max)));
+            // Separate controllers return at once, so that the damaged broker is elected.
+            if is_late
+                && machine != fault.machine
+                && (victim_votes || env.machines[machine].roles().broker)
+            {
+                step.duration = step.duration.map(|Nanos(time)| Nanos(time + LATENESS));
+            }
             inject(env, &step);
         }
         self.phase = Phase::Down(older);
@@ -267,15 +278,19 @@ impl FileDamage {
     }
 }
 
-/// Half of the cells are those that no local check can detect, and a quarter are of the other files with records.
+/// Favours the cells that no local check can detect, the other files with records, and shell patterns.
 fn draw_cell(fault: &mut Active, now: &Snapshot) -> Option<Cell> {
-    let (class, kinds) = (fault.draws.below(4), now.kinds());
+    let (class, kinds) = (fault.draws.below(5), now.kinds());
     let cells = Cell::all().filter(|cell| {
         kinds.contains(&cell.kind)
             && match class {
                 0 => cell.outcome() == Outcome::ShortTail,
                 1 => matches!(cell.outcome(), Outcome::ShortTail | Outcome::OlderLog),
                 2 => matches!(cell.kind, Kind::Journal | Kind::Segment),
+                3 => {
+                    cell.how == How::Matched
+                        && matches!(cell.kind, Kind::Segment | Kind::OffsetIndex)
+                }
                 _ => true,
             }
     });
@@ -335,6 +350,7 @@ fn is_guaranteed(
     match damage.outcome {
         // A leader serves these without noticing, and no other replica is consulted.
         Outcome::Hole | Outcome::WrongProducers | Outcome::ForgottenVote => false,
+        _ if (kind, how) == (Kind::OffsetIndex, How::Matched) => true,
         // The checkers identify a voter by its directory id, which may change.
         _ if kind == Kind::MetaProperties && !matches!(how, How::Missing | How::Empty) => false,
         _ if kind == Kind::Journal && !can_spare_unprotected(env, machine, now) => false,

@@ -1,0 +1,49 @@
+//! Names the replicas that serve, and yet need attention.
+
+use trialog_core::api::replica_report::{Concern, ConcernReport};
+
+use super::Probes;
+use super::cluster::{Cluster, Problem};
+use crate::output::plain;
+
+/// Records that were set aside are only a note: after a power loss they are usually uncommitted.
+pub fn check(cluster: &mut Cluster, probes: &Probes) {
+    for (broker, probe) in probes {
+        for report in probe.iter().flat_map(|probe| &probe.concerns) {
+            let list = match report.concern {
+                Concern::Damaged | Concern::ReadOnly => &mut cluster.problems,
+                Concern::TailSetAside => &mut cluster.notes,
+            };
+            list.push(problem(*broker, report));
+        }
+    }
+}
+
+fn problem(broker: i32, report: &ConcernReport) -> Problem {
+    let mut names = plain(&report.examples.join(", ")).to_string();
+    if report.count > report.examples.len() {
+        names += &format!(" and {} more", report.count - report.examples.len());
+    }
+    let (what, to_do) = match report.concern {
+        Concern::Damaged => (
+            format!("Broker {broker} has corrupt or missing records in {names}."),
+            "It repairs a replica once enough others are in sync; its log names the file. For a last replica, stop the broker and run `trialog recover --partitions`.",
+        ),
+        Concern::ReadOnly => (
+            format!(
+                "Broker {broker} serves only reads of {names}: it has restarted, and no other replica has confirmed its log. Groups and resuming consumers wait too."
+            ),
+            "Start another broker with a replica. If those are lost for good, lower min.insync.replicas or reassign the partitions.",
+        ),
+        Concern::TailSetAside => (
+            format!(
+                "Warning: broker {broker} has set aside records of {names} that the leader lacked. If the leader's disk was damaged, some may have been acknowledged."
+            ),
+            "Read the files trialog-tail-* of those partitions with `trialog dump`, and then remove them.",
+        ),
+    };
+    Problem {
+        what,
+        to_do: to_do.to_owned(),
+    }
+}

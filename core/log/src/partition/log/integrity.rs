@@ -1,0 +1,134 @@
+//! Damage that a log survives online: its holes, and the corrupt batches that only background work
+//! has read. The store's caller decides whether another replica can replace this one.
+
+use std::ops::Range;
+
+use trialog_base::event::Level;
+use trialog_base::io::{Cx, Name};
+use trialog_wire::ids::Offset;
+
+use super::state::{Cleanup, Log};
+use crate::disk::{FileUse, Io, LogPlan, Purpose};
+use crate::format::journal_check::REMEDY;
+use crate::instrumentation::Mark;
+use crate::partition::read::Goal;
+use crate::partition::segment::Scrub;
+use crate::types::{BLOCK_BYTES_MIN, LogEvent};
+
+/// The result of [`Log::scrub`].
+pub enum Scrubbing {
+    /// A read of about so many bytes has started.
+    Started(u64),
+    /// The previous read, or a change of the files, is in progress.
+    Busy,
+    Done,
+}
+
+impl Log {
+    /// Whether work on the log's files may begin.
+    fn is_workable(&self, io: &Io) -> bool {
+        self.is_serving() && !io.has_failed(self.dir()) && !io.stopping
+    }
+
+    /// No replica has the records of the holes that end at or below `end`, so readers skip them.
+    pub fn accept_holes(&mut self, cx: &mut Cx<'_>, io: &mut Io, end: Offset) {
+        if !self.is_workable(io) {
+            return;
+        }
+        let (data, mut inner_end) = (&mut self.data, None);
+        for hole in data.holes.accept(end) {
+            cx.out.mark(Mark::HoleAccepted);
+            if let Some(marker) = hole.marker {
+                io.ops.detach(cx, data.folder().unlink(marker.name()).op);
+            }
+            let (level, result) = if hole.offsets.end > data.log_start() {
+                inner_end = inner_end.max(Some(hole.offsets.end));
+                (
+                    Level::Error,
+                    "consumers skip them. If they had transaction markers, aborted records before them may be visible",
+                )
+            } else {
+                (Level::Warn, "they count as deleted")
+            };
+            let lack = data.describe_hole(io, &hole.offsets);
+            let message = format!("{lack}. No in-sync replica has them, so {result}");
+            io.report(cx, level, message);
+        }
+        if let Some(end) = inner_end.filter(|end| *end > data.gaps.limit) {
+            data.permit_gaps(cx, io, end);
+        }
+    }
+
+    /// Takes the log offline if it lacks old records that another replica, which starts at
+    /// `other_start`, still has. As a leader it would make that replica delete them.
+    pub fn compare_start(&mut self, cx: &mut Cx<'_>, io: &mut Io, other_start: Offset) {
+        let head = self.data.holes.head(self.data.log_start());
+        if let Some(head) = head.filter(|head| other_start < head.end) {
+            let lack = self.data.describe_hole(io, head);
+            cx.out.mark(Mark::RotDetected);
+            let message = format!("{lack}, and another replica has them. {REMEDY}");
+            self.on_corruption(cx, io, message);
+        }
+    }
+
+    /// Background work has found a corrupt batch. The log keeps serving its other records.
+    pub(super) fn on_latent_corruption(&mut self, io: &mut Io) {
+        self.is_corrupt = true;
+        io.notify(LogEvent::StorageChanged(self.data.id()));
+    }
+
+    /// Selects the segments to scrub, by their base offsets.
+    pub fn select_for_scrub(&mut self, is_due: impl Fn(Offset) -> bool) {
+        if self.data.identity.is_metadata() || !self.is_serving() {
+            return;
+        }
+        for segment in &mut self.data.segments {
+            if segment.size > 0 && is_due(segment.base) {
+                segment.scrub = Some(Scrub {
+                    position: 0,
+                    next_offset: segment.base,
+                    size: segment.size,
+                });
+            }
+        }
+    }
+
+    /// Verifies the next block of the selected segments.
+    pub fn scrub(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> Scrubbing {
+        // Without its configuration, the log cannot know whether it is compacted.
+        if !self.is_workable(io) || self.cleanup == Cleanup::Unconfigured || self.is_corrupt {
+            return Scrubbing::Done;
+        }
+        let mut segments = self.data.created_segments().iter();
+        let Some((base, scrub)) = segments.find_map(|next| Some((next.base, next.scrub?))) else {
+            return Scrubbing::Done;
+        };
+        if self.parks_reads() || self.change.is_some() || self.reads.is_scrubbing() {
+            return Scrubbing::Busy;
+        }
+        self.start_read(cx, io, Goal::Scrub(scrub), base);
+        let remaining = scrub.size.saturating_sub(scrub.position);
+        Scrubbing::Started(BLOCK_BYTES_MIN.min(remaining.into()))
+    }
+
+    /// The log's directory has, or no longer has, a file with records that a follower has set aside.
+    pub fn note_tail_file(&mut self, file: Option<Name>) {
+        self.data.tail_file = file;
+    }
+
+    /// Finds out whether the operator has removed that file.
+    pub fn check_tail_file(&self, cx: &mut Cx<'_>, io: &mut Io) {
+        const FIRST_BYTE: Range<u64> = 0..1;
+        if let Some(file) = &self.data.tail_file
+            && self.is_workable(io)
+            && !self.is_moving
+            && self.change.is_none()
+            && !io
+                .plans_of(self.data.id())
+                .any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::Replaced(_))))
+        {
+            let (folder, purpose) = (self.data.folder(), FileUse::Tail(self.data.id()));
+            io.read_file_part(cx, folder, file.clone(), FIRST_BYTE, purpose);
+        }
+    }
+}

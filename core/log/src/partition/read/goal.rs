@@ -1,0 +1,52 @@
+//! What a read from disk is for.
+
+use std::ops::Range;
+
+use trialog_base::work::{Scanned, ScannedBatch};
+use trialog_wire::ids::{LeaderEpoch, Offset};
+
+use super::lookup::Search;
+use super::rebuild::Rebuild;
+use crate::partition::contents::Contents;
+use crate::partition::segment::Scrub;
+use crate::types::Read;
+
+#[derive(Clone, Debug)]
+pub enum Goal {
+    Records(Read),
+    Timestamp(Search),
+    /// The maximum timestamp of the segment, for retention.
+    MaxTimestamp,
+    Rebuild(Box<Rebuild>),
+    /// One block is verified, and not cached.
+    Scrub(Scrub),
+}
+
+impl Goal {
+    /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
+    /// segment may, because it is parked if it reaches them.
+    pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {
+        !matches!(self, Goal::Records(_)) || swap.contains(&segment)
+    }
+
+    /// The offset from which the cursor needs every record.
+    pub(super) fn next_offset(&self) -> Option<Offset> {
+        match self {
+            Goal::Records(read) => Some(read.from),
+            Goal::Scrub(scrub) => Some(scrub.next_offset),
+            Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => None,
+        }
+    }
+
+    /// The first hole that the cursor would skip with the batches of a block.
+    pub(super) fn hole_in(&self, data: &Contents, scanned: &Scanned) -> Option<Range<Offset>> {
+        let mut next = self.next_offset()?;
+        let mut valid = scanned.batches.iter().take_while(|batch| batch.crc_holds);
+        valid.find_map(|ScannedBatch { header, .. }| {
+            let gap = next..header.base_offset;
+            next = next.max(header.next_offset());
+            // A compressed v0 or v1 message has the offset of its last record, and no epoch.
+            (header.leader_epoch != LeaderEpoch::NONE && data.is_hole(&gap)).then_some(gap)
+        })
+    }
+}

@@ -1,0 +1,314 @@
+//! Feeds the comparisons of a broker with fetches and time, and acts on their outcomes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use trialog_base::config::topic_key;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
+use trialog_base::event::{ClusterEvent, Event, Level};
+use trialog_base::io::{Cx, Wake};
+use trialog_base::time::Instant;
+use trialog_base::trigger::Trigger;
+use trialog_metadata::Resource;
+use trialog_wire::ids::{LogId, NodeId, Offset};
+
+use super::comparison::{Examination, Outcome};
+use super::{LogEnd, Verification};
+use crate::fetch::FetchPosition;
+use crate::instrumentation::{Mark, Mutant};
+use crate::{LocalLogs, Partition};
+
+/// The most partitions that one call of [`LocalLogs::verify_leaders`] examines.
+const CHUNK: usize = 500;
+
+/// When each comparison must be examined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Examinations {
+    due: BTreeSet<LogId>,
+    /// An entry may outlast its comparison.
+    deadlines: BTreeSet<(Instant, LogId)>,
+}
+
+impl Examinations {
+    pub fn request(&mut self, log: LogId) {
+        self.due.insert(log);
+    }
+
+    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        if !self.due.is_empty() {
+            return Some((Instant(0), Wake::Continue));
+        }
+        let (until, _) = self.deadlines.first()?;
+        Some((*until, Wake::Replicas))
+    }
+
+    fn next(&mut self, now: Instant) -> Option<LogId> {
+        self.due.pop_first().or_else(|| {
+            self.deadlines.first().filter(|(until, _)| *until <= now)?;
+            self.deadlines.pop_first().map(|(_, log)| log)
+        })
+    }
+}
+
+impl LocalLogs<'_> {
+    /// Records the position in a rejected fetch of `follower`, if `log` compares with that replica.
+    pub fn on_rejected_fetch(
+        &mut self,
+        cx: &mut Cx,
+        log: LogId,
+        follower: NodeId,
+        position: FetchPosition,
+    ) {
+        let Some(partition) = self.partitions.of_mut(log) else {
+            return;
+        };
+        let epoch = partition.assignment().leader_epoch;
+        let Some(comparison) = partition.comparison_mut() else {
+            return;
+        };
+        // This epoch has no record yet. No checksum covers a batch's epoch, so such a report comes
+        // from a damaged log, and must not make this replica truncate.
+        let is_plausible = position.last_fetched_epoch < Some(epoch);
+        if position.current_leader_epoch != Some(epoch)
+            || !comparison.peers.contains(&follower)
+            || !is_plausible
+        {
+            return;
+        }
+        if !comparison.witnesses.contains(&follower) && cx.mutants.has(Mutant::TrustAnyWitness) {
+            comparison.witnesses.insert(follower);
+        }
+        // Only a witness could take over from a replica that goes offline.
+        let has_records = (Offset(0)..position.offset).contains(&position.log_start);
+        if has_records
+            && !comparison.witnesses.is_empty()
+            && !cx.mutants.has(Mutant::SpreadRemovedHead)
+        {
+            self.store.compare_start(cx, log, position.log_start);
+        }
+        let end = LogEnd {
+            epoch: position.last_fetched_epoch,
+            offset: position.offset,
+        };
+        comparison.reports.insert(follower, (end, cx.now.mono));
+        self.partitions.examinations.request(log);
+        cx.wake(Trigger::Follow);
+    }
+
+    /// Whether the leader of `log` hands over to `follower`, instead of having it truncate.
+    ///
+    /// With two replicas, a leader can be alone for days. It keeps the records that it has taken with
+    /// `acks=1`, because the witness's tail is most likely uncommitted.
+    pub fn yields_to(
+        &mut self,
+        cx: &mut Cx,
+        log: LogId,
+        follower: NodeId,
+        position: FetchPosition,
+    ) -> bool {
+        let Some(partition) = self.partitions.of_mut(log) else {
+            return false;
+        };
+        let Verification::Provisional { end, .. } = partition.verification else {
+            return false;
+        };
+        let other = LogEnd {
+            epoch: position.last_fetched_epoch,
+            offset: position.offset,
+        };
+        let yields = partition.assignment().elr.contains(&follower)
+            && other.exceeds(end)
+            && other.epoch < Some(partition.assignment().leader_epoch)
+            && (followers_min(partition) > 0 || partition.written() == end.offset)
+            && !cx.mutants.has(Mutant::IgnoreLateWitness);
+        if yields {
+            if partition.successor().is_none() {
+                let message = format!(
+                    "{}-{}: broker {follower} has returned with a longer log before this leader committed anything, so it takes over",
+                    partition.topic, partition.index
+                );
+                note(cx, Level::Info, message);
+            }
+            partition.verification = Verification::Provisional {
+                end,
+                successor: Some(follower),
+            };
+            self.partitions.review(log);
+            cx.wake(Trigger::Follow);
+        }
+        yields
+    }
+
+    /// Examines a chunk of the comparisons that are due. `absent_since` returns the time since which
+    /// the quorum has waited for a node. True if a replica has begun to lead, or has another source.
+    pub fn verify_leaders(
+        &mut self,
+        cx: &mut Cx,
+        absent_since: &dyn Fn(NodeId) -> Option<Instant>,
+    ) -> bool {
+        let role = |partition: &Partition| (partition.leads(), partition.follows());
+        let mut has_changed = false;
+        for _ in 0..CHUNK {
+            let Some(log) = self.partitions.examinations.next(cx.now.mono) else {
+                break;
+            };
+            let before = self.partitions.of(log).map(role);
+            self.examine(cx, log, absent_since);
+            if self.partitions.of(log).map(role) != before {
+                self.partitions.review(log);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    fn examine(
+        &mut self,
+        cx: &mut Cx,
+        log: LogId,
+        absent_since: &dyn Fn(NodeId) -> Option<Instant>,
+    ) -> Option<()> {
+        let partition = self.partitions.of_mut(log)?;
+        let view = self.store.view(log).filter(|view| view.offline.is_none())?;
+        // A full disk can still roll back the records that are not synced.
+        let is_settled =
+            partition.is_open() && !partition.is_truncating() && view.acknowledged == view.end;
+        let (image, topic, index) = (self.image, partition.topic.clone(), partition.index);
+        let overrides = image.config(&Resource::topic(topic.clone()));
+        let permits_loss = self
+            .config
+            .topic_value(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE, overrides);
+        let followers_min = if permits_loss {
+            0
+        } else {
+            followers_min(partition)
+        };
+        let timeout_ms = self.config.trialog_leader_verification_timeout_ms();
+        let input = Examination {
+            now: cx.now.mono,
+            timeout: Duration::from_millis(timeout_ms.unsigned_abs()),
+            end: view.end,
+            local: is_settled.then(|| LogEnd::of(self.store, log, view.gap.unwrap_or(view.end))),
+            is_full: self.store.is_full(view.dir),
+            followers_min: cx
+                .mutants
+                .instead(Mutant::LeadAloneAfterTimeout, followers_min, || 0),
+            absent_since: &|id| absent_since(id).filter(|_| !image.is_unfenced(id.0)),
+        };
+        let comparison = partition.comparison_mut()?;
+        let mut outcome = comparison.examine(&input);
+        if comparison.witnesses.is_empty()
+            && (permits_loss || cx.mutants.has(Mutant::TrustLastKnownLeader))
+        {
+            outcome = Outcome::Confirmed;
+        }
+        if matches!(outcome, Outcome::Blocked(_)) && cx.mutants.has(Mutant::LeadWhileBlocked) {
+            outcome = Outcome::TimedOut;
+        }
+        if cx.mutants.has(Mutant::LeadUnverified)
+            || comparison.source().is_some() && cx.mutants.has(Mutant::IgnoreLongerLog)
+        {
+            outcome = Outcome::Confirmed;
+        }
+        let next = match outcome {
+            Outcome::Confirmed | Outcome::TimedOut => return self.lead(cx, log, outcome, &input),
+            Outcome::Waiting(next) => next?,
+            Outcome::Blocked(source) => {
+                let message = format!(
+                    "{topic}-{index} is unavailable: this replica must first fetch the records of broker {source}, but its disk is full or slow, or the object store is unavailable. Correct that, or stop this broker so that another replica is elected"
+                );
+                note(cx, Level::Warn, message);
+                input.now + input.timeout
+            }
+            Outcome::ReadOnly => {
+                cx.out.mark(Mark::LeaderReadOnly);
+                let message = format!(
+                    "{topic}-{index} is read-only until another replica returns, because this one has not compared its log since its restart. Consumer groups may wait too. If the others are lost for good, lower min.insync.replicas or reassign the partition"
+                );
+                note(cx, Level::Warn, message);
+                return None;
+            }
+        };
+        self.partitions.examinations.deadlines.insert((next, log));
+        Some(())
+    }
+
+    fn lead(
+        &mut self,
+        cx: &mut Cx,
+        log: LogId,
+        outcome: Outcome,
+        input: &Examination,
+    ) -> Option<()> {
+        let partition = self.partitions.of_mut(log)?;
+        let (topic, index, end) = (partition.topic.clone(), partition.index, input.end);
+        let comparison = partition.comparison_mut()?;
+        decision!(
+            cx.out,
+            Subject::partition(&topic, index),
+            "starts to lead after a restart",
+            if outcome == Outcome::TimedOut {
+                "the comparison of logs has timed out"
+            } else {
+                "the other replicas confirm its log"
+            },
+            end,
+            witnesses = comparison.witnesses,
+            reported_by = Vec::from_iter(comparison.reports.keys()),
+            reported_ends = Vec::from_iter(comparison.reports.values().map(|(end, _)| end.offset)),
+            disk_full = input.is_full
+        );
+        if let Some(first) = comparison.first_end().filter(|first| *first < end) {
+            cx.out.mark(Mark::TailAdopted);
+            let last = end.0 - 1;
+            let message = format!(
+                "{topic}-{index}: fetched the offsets {first} to {last} before leading, because the log of another replica was longer"
+            );
+            note(cx, Level::Info, message);
+        }
+        if outcome == Outcome::TimedOut {
+            let awaited = comparison.awaited().iter().copied();
+            let awaited = awaited.filter(|id| !comparison.is_reached(*id, input.local));
+            cx.out.mark(Mark::LedUnverified);
+            cx.out.event(Event::Cluster(ClusterEvent::LeaderUnverified {
+                topic,
+                partition: index,
+                end,
+                awaited: awaited.collect(),
+            }));
+        }
+        let expects_witness = outcome == Outcome::TimedOut
+            && !input.timeout.is_zero()
+            && !partition.assignment().elr.is_empty();
+        partition.verification = match input.local.filter(|_| expects_witness) {
+            Some(end) => Verification::Provisional {
+                end,
+                successor: None,
+            },
+            None => Verification::Verified,
+        };
+        partition.begin_leading(end, input.now);
+        if partition.is_open() {
+            let epoch = partition.assignment().leader_epoch;
+            self.store
+                .note_high_watermark(log, partition.high_watermark());
+            self.store.begin_epoch(cx, log, epoch);
+        }
+        Some(())
+    }
+}
+
+/// The followers that a commit needs, but never all: one dead broker must not stop the producers
+/// that use `acks=1`.
+fn followers_min(partition: &Partition) -> usize {
+    let followers = partition.assignment().replicas.len().saturating_sub(1);
+    partition
+        .effective_min_isr()
+        .min(followers)
+        .saturating_sub(1)
+}
+
+fn note(cx: &mut Cx, level: Level, message: String) {
+    cx.out.event(Event::Note { level, message });
+}

@@ -1,0 +1,102 @@
+//! The report with which `trialog status` finds the replicas that need attention, although they
+//! serve and the metadata shows nothing.
+//!
+//! The value has one line for each concern: its name, the number of replicas, and the first few.
+
+use trialog_log::{LogStore, LogView};
+use trialog_partition::{Partition, Partitions};
+use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+use super::report;
+
+const KEY: &str = "trialog.replica.report";
+const EXAMPLES_MAX: usize = 5;
+
+/// Why a replica needs attention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concern {
+    /// It has a corrupt batch or a hole, and is not being repaired yet.
+    Damaged,
+    /// It is elected, and takes no writes before it has compared its log.
+    ReadOnly,
+    /// It has set aside records that its leader lacked.
+    TailSetAside,
+}
+
+/// The replicas of one broker that have a concern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConcernReport {
+    /// The concern.
+    pub concern: Concern,
+    /// The number of replicas.
+    pub count: usize,
+    /// The first few, as `TOPIC-N`.
+    pub examples: Vec<String>,
+}
+
+impl Concern {
+    const NAMES: [(Concern, &str); 3] = [
+        (Concern::Damaged, "damaged"),
+        (Concern::ReadOnly, "read-only"),
+        (Concern::TailSetAside, "tail-set-aside"),
+    ];
+
+    fn applies(self, partition: &Partition, log: &LogView) -> bool {
+        match self {
+            Concern::Damaged => log.online && (log.is_corrupt || log.has_hole),
+            Concern::ReadOnly => partition.is_read_only(),
+            Concern::TailSetAside => log.has_tail_file,
+        }
+    }
+}
+
+/// The request for the report of `broker`.
+#[must_use]
+pub fn request(broker: i32) -> DescribeConfigsRequest {
+    report::request(broker, KEY)
+}
+
+/// Empty from Apache Kafka or a release before 0.6.0, and without the right to describe the
+/// cluster's properties.
+#[must_use]
+pub fn read(response: &DescribeConfigsResponse) -> Vec<ConcernReport> {
+    let decode = |line: &str| {
+        let mut words = line.split_whitespace();
+        let name = words.next()?;
+        Some(ConcernReport {
+            concern: Concern::NAMES.iter().find(|known| known.1 == name)?.0,
+            count: words.next()?.parse().ok().filter(|count| *count > 0)?,
+            examples: words.map(str::to_owned).collect(),
+        })
+    };
+    let entries = response.results.iter().flat_map(|result| &result.configs);
+    let values = entries.filter_map(|entry| entry.value.as_deref());
+    values.flat_map(str::lines).filter_map(decode).collect()
+}
+
+/// `None` for any other request.
+pub(crate) fn handle(
+    request: &DescribeConfigsRequest,
+    node_id: i32,
+    store: &LogStore,
+    partitions: &Partitions,
+) -> Option<DescribeConfigsResponse> {
+    report::handle(request, node_id, KEY, || {
+        let mut rows = Concern::NAMES.map(|(concern, name)| (concern, name, 0, String::new()));
+        let replicas = partitions
+            .iter()
+            .filter_map(|partition| Some((partition, store.view(partition.log)?)));
+        for (partition, log) in replicas {
+            for (_, _, count, examples) in
+                rows.iter_mut().filter(|row| row.0.applies(partition, &log))
+            {
+                *count += 1;
+                if *count <= EXAMPLES_MAX {
+                    *examples += &format!(" {}-{}", log.topic, log.partition);
+                }
+            }
+        }
+        rows.map(|(_, name, count, examples)| format!("{name} {count}{examples}\n"))
+            .concat()
+    })
+}
