@@ -66,7 +66,8 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
                                       damage the newest such file of a node that is down. KIND is a row of the table of
                                       damage, such as journal or segment. HOW is missing, empty, shortened, zeroed-end,
                                       zeroed, flipped, or older (from `back up`). COUNT: begin so many journal records
-                                      or batches before the end; default 1
+                                      or batches before the end; default 1. With HOW matched, a shell pattern
+                                      such as BASE.* removes several files, and COUNT selects the file
   back up NODE                        copy its disk
   bypass journal                      from the next start on, every batch is written to its segment at once, as a large
                                       one is
