@@ -11,7 +11,7 @@ use crate::allocator::{TRIM_INTERVAL, trim_thread};
 /// The state of one thread of a [`Pool`]. It is created on that thread.
 pub(crate) trait Worker<T> {
     /// How many of `queued` tasks to take at once. The queue is locked, so this must not block.
-    fn batch_size(&self, queued: usize) -> usize;
+    fn batch_size(&self, queued: &VecDeque<T>) -> usize;
     /// Runs `tasks`, or returns them to `queue`.
     fn run(&mut self, tasks: Vec<T>, queue: &Arc<Queue<T>>);
 }
@@ -145,7 +145,7 @@ impl<T: Send + 'static> Queue<T> {
                 state.waking = false;
                 continue;
             }
-            let count = worker.batch_size(queued).clamp(1, queued);
+            let count = worker.batch_size(&state.tasks).clamp(1, queued);
             let tasks = state.tasks.drain(..count).collect();
             self.wake_one(state);
             worker.run(tasks, self);
@@ -166,6 +166,16 @@ impl<T> Drop for Pool<T> {
             let _ = thread.join();
         }
     }
+}
+
+/// How many of the first `sizes` fit into `total_max` together. The first always fits.
+pub(crate) fn count_within(sizes: impl Iterator<Item = u64>, total_max: u64) -> usize {
+    let mut total = 0;
+    let fitting = sizes.enumerate().take_while(|(index, size)| {
+        total += size;
+        *index == 0 || total <= total_max
+    });
+    fitting.count()
 }
 
 /// Ignores poisoning, because a panic ends the process.

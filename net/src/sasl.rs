@@ -2,6 +2,7 @@
 //!
 //! This node's own logins have a separate thread: they may wait for a token endpoint, and must not queue behind a flood of clients.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -71,7 +72,7 @@ impl SaslThreads {
 }
 
 impl Worker<Task> for SaslWorker {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<Task>) -> usize {
         1
     }
 

@@ -8,6 +8,7 @@
 //! A job, or the window of its codec, may hold all that it has decompressed. So the queue counts
 //! those bytes, and jobs that exceed their allowance run one at a time on a thread of their own.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -175,7 +176,7 @@ impl Work {
 }
 
 impl Worker<Chunk> for JobWorker {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<Chunk>) -> usize {
         1
     }
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::ids::DirId;
 use trialog_core::io::{DiskOp, Token};
 use trialog_core::rng;
-use trialog_net::disk::{Completion, Disk};
+use trialog_net::disk::{Completion, Disk, Submission};
 
 /// The contents of a disk.
 #[derive(Clone)]
@@ -62,8 +62,8 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
-    fn submit(&mut self, ops: &mut Vec<(Token, DiskOp)>, done: &mut Vec<Completion>) {
-        for (token, op) in ops.drain(..) {
+    fn submit(&mut self, ops: &mut Vec<Submission>, done: &mut Vec<Completion>) {
+        for (token, op, _) in ops.drain(..) {
             let completion = (token, self.volume.lock().run(op));
             self.submitted += 1;
             let slowest = u64::try_from(self.slowest.as_nanos()).unwrap_or(u64::MAX);

@@ -3,6 +3,7 @@
 //! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
 mod cluster;
+mod disks;
 mod memory;
 mod mixed;
 mod outages;
@@ -17,6 +18,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use trialog_core::api::disk_report::{self, DiskReport};
 use trialog_core::api::memory_report::{self, BudgetReport};
 use trialog_core::api::replica_report::{self, ConcernReport};
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
@@ -68,6 +70,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut cluster = Cluster::of(&responses, &probes, outages, blocking);
     tiered::check(&mut cluster, &responses, &probes);
     memory::check(&mut cluster, &probes);
+    disks::check(&mut cluster, &probes);
     replicas::check(&mut cluster, &probes);
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
@@ -88,6 +91,7 @@ pub struct Probe {
     is_kafka: bool,
     /// Empty if the broker does not report them.
     budgets: Vec<BudgetReport>,
+    disks: Vec<DiskReport>,
     concerns: Vec<ConcernReport>,
 }
 
@@ -175,14 +179,19 @@ fn probe(address: &str, id: Option<i32>, connector: &Arc<Connector>) -> Result<P
     });
     let is_kafka = mixed::is_kafka(&broker);
     let id = id.filter(|_| !is_kafka && response.is_ok());
-    let [memory, replicas] = [memory_report::request, replica_report::request]
-        .map(|request| broker.call(&request(id?)).ok());
+    let [disks, memory, replicas] = [
+        disk_report::request,
+        memory_report::request,
+        replica_report::request,
+    ]
+    .map(|request| broker.call(&request(id?)).ok());
     Ok(Probe {
         log_dirs: response
             .map(|response| response.results)
             .unwrap_or_default(),
         is_kafka,
         budgets: memory.iter().flat_map(memory_report::read).collect(),
+        disks: disks.iter().flat_map(disk_report::read).collect(),
         concerns: replicas.iter().flat_map(replica_report::read).collect(),
     })
 }

@@ -27,7 +27,7 @@
 //! - [`DiskOp::SyncDir`] makes the directory's entries durable as of its issue: creations, renames, removals.
 //! - Overwriting synced bytes leaves each 512-byte sector either old or new after power loss.
 //! - Neither side ever retries a failed sync.
-//! - Operations on a [background file](FileId::in_background) may yield to others, but they always make progress.
+//! - An operation may wait for those of a higher [`DiskPriority`], and a write for the device to take earlier ones. All make progress.
 //!
 //! **Work.** [`Effect::Work`] is a pure job over payload bytes. The driver calls [`work::run`](crate::work::run), inline or on another thread,
 //! and returns the result with [`Input::Worked`], in any order.
@@ -404,6 +404,8 @@ pub enum Effect {
         token: Token,
         /// The operation.
         op: DiskOp,
+        /// What waits for it.
+        priority: DiskPriority,
     },
     /// Run a job over payload bytes. Completes with [`Input::Worked`].
     Work {
@@ -621,6 +623,23 @@ pub enum DiskOp {
     },
 }
 
+/// What waits for a disk operation, the most urgent first. Only speed depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskPriority {
+    /// The metadata quorum, and so every broker's session.
+    Metadata,
+    /// A commit or a recovery. Writes of this priority are few or small, and never wait.
+    Commit,
+    /// A commit of batches that bypass the journal. Producers and followers choose how many.
+    Bypass,
+    /// The journal, whose rounds pause if their batches do not reach the segments in time.
+    Writeback,
+    /// A producer of a log with relaxed flushing, or a reader of old records.
+    Bulk,
+    /// No request: compaction and the scrubber.
+    Background,
+}
+
 /// The result of a successful disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskDone {
@@ -725,10 +744,15 @@ impl Effects {
         self.effects.push(effect);
     }
 
-    /// Adds a disk operation.
+    /// Adds a disk operation with the priority of a commit.
     #[inline]
     pub fn disk(&mut self, token: Token, op: DiskOp) {
-        self.effects.push(Effect::Disk { token, op });
+        let priority = DiskPriority::Commit;
+        self.effects.push(Effect::Disk {
+            token,
+            op,
+            priority,
+        });
     }
 
     /// Emits an event.

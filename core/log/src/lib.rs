@@ -70,6 +70,7 @@ pub mod verdict;
 
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
+pub use disk::DiskWaits;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use instrumentation::{Mark, Mutant};
 pub use partition::{

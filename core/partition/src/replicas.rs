@@ -510,8 +510,8 @@ pub fn store_config(config: &Config) -> StoreConfig {
         is_metadata_dir_separate: config.metadata_log_dir() >= config.data_dirs().len(),
         metadata_config,
         default_config,
-        hot_bytes: config.cache_bytes() / 2,
-        cold_bytes: config.cache_bytes() / 2,
+        hot_bytes: config.cache_bytes() - config.block_cache_bytes(),
+        cold_bytes: config.block_cache_bytes(),
         producer_id_expiration_ms: config.producer_id_expiration_ms(),
         // Kafka accepts 0, meaning no pause between checkpoints.
         checkpoint_interval_ms: positive(config.log_flush_offset_checkpoint_interval_ms()).max(1),

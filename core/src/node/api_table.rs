@@ -16,7 +16,8 @@ use crate::api::cluster::{
     api_versions, describe_acls, describe_cluster, describe_topic_partitions,
 };
 use crate::api::configs::{
-    alter, describe_quotas, list_resources, memory_report, replica_report, store_report,
+    alter, describe_quotas, disk_report, list_resources, memory_report, replica_report,
+    store_report,
 };
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -199,6 +200,7 @@ api_table! {
         DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS):
             match store_report::handle(&request, node.config.node_id(), node.remote.as_deref())
                 .or_else(|| memory_report::handle(&request, node.config.node_id(), || node.budget_reports()))
+                .or_else(|| disk_report::handle(&request, node.config.node_id(), &node.store, cx.now.mono))
                 .or_else(|| replica_report::handle(&request, node.config.node_id(), &node.store, &node.partitions))
             {
                 Some(response) => node.conns.respond(cx, &ctx, &response),

@@ -80,6 +80,8 @@ pub struct DirectoryGauges {
     pub is_full: bool,
     /// Whether its disk has stopped completing writes or syncs.
     pub is_stalled: bool,
+    /// How long producers have waited for its disk.
+    pub waits: trialog_log::DiskWaits,
     /// Whether it is in `cordoned.log.dirs`.
     pub is_cordoned: bool,
 }
@@ -200,8 +202,10 @@ impl Scan {
             .config()
             .log_dirs()
             .iter()
+            .zip(node.store().disk_waits())
             .enumerate()
-            .map(|(index, path)| DirectoryGauges {
+            .map(|(index, (path, (_, waits)))| DirectoryGauges {
+                waits,
                 path: path.clone(),
                 is_offline: node.is_ready() && !node.store().directory_online(index),
                 is_full: node.is_ready() && node.store().is_full(index),

@@ -11,6 +11,7 @@
 //! Opening and syncing may wait for a device, so only the disk's threads do them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -58,8 +59,6 @@ pub(super) struct Handle {
     version: AtomicU64,
     /// The greatest `version` at the start of a sync that has ended. The file is dirty while this is lower.
     synced_version: AtomicU64,
-    /// The bytes written since the last sync or early writeback.
-    dirty_bytes: AtomicU64,
     /// Held from a sync until its failure is noted: of two concurrent syncs only one would see the error.
     syncing: Mutex<()>,
 }
@@ -232,13 +231,14 @@ impl Handle {
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Counts written bytes. Returns true, and starts again from 0, when they reach `limit` without a sync.
-    pub(super) fn add_dirty_bytes(&self, bytes: u64, limit: u64) -> bool {
-        let has_reached = self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= limit;
-        if has_reached {
-            self.dirty_bytes.store(0, Ordering::Relaxed);
-        }
-        has_reached
+    /// Waits until the device has taken the started pages in `range`. That consumes the error of a
+    /// failed writeback, so it counts as a failed sync.
+    pub(super) fn wait_for_writeback(&self, descriptor: &OwnedFd, range: Range<u64>) {
+        let _lock = self.lock_for_sync();
+        let result =
+            retry_on_intr(|| platform::current().wait_for_writeback(descriptor, range.clone()));
+        // The next sync in the log directory reports a failure.
+        let _ = self.mark_range_synced(result);
     }
 
     /// Hold this from a sync of the descriptor until [`Handle::mark_synced`].
@@ -255,7 +255,6 @@ impl Handle {
             .log_dir
             .sync_failed
             .fetch_or(result.is_err(), Ordering::SeqCst);
-        self.dirty_bytes.store(0, Ordering::Relaxed);
         self.synced_version.fetch_max(version, Ordering::SeqCst);
         if failed_before {
             Err(Errno::IO)
@@ -338,7 +337,6 @@ impl Handle {
             device,
             version: AtomicU64::new(0),
             synced_version: AtomicU64::new(0),
-            dirty_bytes: AtomicU64::new(0),
             syncing: Mutex::default(),
         })
     }

@@ -1,5 +1,6 @@
 //! The thread that opens, closes, lists, renames, removes and resizes the files of a log directory, in the order of issue.
 
+use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use trialog_core::io::{DiskDone, Entry, Name, Token};
 use trialog_core::time::WallMs;
 
 use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
+use super::dirty_pages::DirtyPages;
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::syncs::SyncTask;
 use super::{reclaim, symlinks};
@@ -39,14 +41,15 @@ pub(super) enum Action {
     Close,
     Rename(Name, Name),
     Unlink(Name),
-    SyncDir,
+    /// With the queue of the sync threads for its priority.
+    SyncDir(Arc<Queue<SyncTask>>),
     Truncate(u64),
     Allocate(u64),
     SetModified(WallMs),
 }
 
 pub(super) struct EntryWorker {
-    pub(super) syncs: Arc<Queue<SyncTask>>,
+    pub(super) dirty: Arc<DirtyPages>,
     pub(super) reclaims: Arc<Queue<Arc<Handle>>>,
     pub(super) outcomes: Outcomes,
     pub(super) listing: Option<Listing>,
@@ -61,8 +64,8 @@ pub(super) struct Listing {
 }
 
 impl Worker<EntryTask> for EntryWorker {
-    fn batch_size(&self, queued: usize) -> usize {
-        queued
+    fn batch_size(&self, queued: &VecDeque<EntryTask>) -> usize {
+        queued.len()
     }
 
     fn run(&mut self, tasks: Vec<EntryTask>, _queue: &Arc<Queue<EntryTask>>) {
@@ -76,10 +79,13 @@ impl Worker<EntryTask> for EntryWorker {
                 action,
             } in tasks.by_ref()
             {
-                if let Action::SyncDir = action {
+                if let Action::SyncDir(queue) = action {
                     // All earlier changes of the directory are done, so a sync covers them.
-                    syncs.extend(SyncTask::for_each(token, vec![handle], None));
+                    syncs.push((queue, token, handle));
                     continue;
+                }
+                if let Action::Close = action {
+                    self.dirty.take(handle.key());
                 }
                 let removed = match &action {
                     Action::Rename(_, name) | Action::Unlink(name) => reclaim::hold(&handle, name),
@@ -96,7 +102,12 @@ impl Worker<EntryTask> for EntryWorker {
                     break;
                 }
             }
-            self.syncs.push(syncs);
+            while let Some(queue) = syncs.first().map(|(queue, ..)| Arc::clone(queue)) {
+                let dirs = syncs.extract_if(.., |(other, ..)| Arc::ptr_eq(other, &queue));
+                queue.push(
+                    dirs.flat_map(|(_, token, dir)| SyncTask::for_each(token, vec![dir], None)),
+                );
+            }
             self.outcomes.send(done);
         }
     }
@@ -143,7 +154,7 @@ fn perform(
         Action::Close => {}
         Action::Rename(from, to) => handle.rename(&from, to)?,
         Action::Unlink(name) => handle.unlink(&name, AtFlags::empty())?,
-        Action::SyncDir => unreachable!("the sync threads handle it"),
+        Action::SyncDir(_) => unreachable!("the sync threads handle it"),
         Action::Truncate(len) => {
             let file = handle.descriptor()?;
             let result = retry_on_intr(|| rustix::fs::ftruncate(&file, len));

@@ -14,7 +14,7 @@ use rustix::fs::{Dev, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Token};
+use trialog_core::io::{DiskDone, DiskError, DiskOp};
 
 use super::descriptors::{DIRECTORY, FILE_MODE, Handle};
 use super::entries::{Action, EntryTask};
@@ -22,10 +22,11 @@ use super::file_system::FileSystem;
 use super::log_dir::{DiskOptions, LogDirThreads};
 use super::outcome::{Opened, Outcome, Outcomes};
 use super::reads::Read;
+use super::scheduler::Scheduler;
 use super::synced_writes::SyncedWrite;
 use super::syncs::SyncTask;
 use super::writes::Write;
-use super::{Completion, Disk};
+use super::{Completion, Disk, Submission};
 use crate::id_map::IdMap;
 
 /// Batches of completions that one poll takes.
@@ -87,12 +88,15 @@ impl FileDisk {
         let (sender, outcomes) = unbounded_channel();
         let sender = Outcomes(sender);
         let (mut dirs, mut log_dirs, mut failed) = (IdMap::default(), Vec::new(), Vec::new());
+        let mut schedulers = IdMap::<Dev, Arc<Scheduler>>::default();
         for (id, path) in roots {
             match open_and_lock(path) {
                 Ok((dir, device, file_system)) => {
                     let cache_size = (descriptors_max / roots.len()).max(1);
                     dirs.insert(*id, Handle::root(log_dirs.len(), dir, device, cache_size));
-                    let threads = LogDirThreads::start(options, cache_size, file_system, &sender);
+                    let scheduler = Arc::clone(schedulers.entry(device).or_default());
+                    let threads =
+                        LogDirThreads::start(options, cache_size, file_system, scheduler, &sender);
                     log_dirs.push(threads.map_err(OpenError::Threads)?);
                 }
                 Err(error @ OpenError::Directory(..)) => failed.push(error),
@@ -122,7 +126,11 @@ impl FileDisk {
     }
 
     /// Stages `op` for a thread. Returns `None` if it names an id that is not open.
-    fn stage(&mut self, token: Token, op: DiskOp, done: &mut Vec<Completion>) -> Option<()> {
+    fn stage(
+        &mut self,
+        (token, op, priority): Submission,
+        done: &mut Vec<Completion>,
+    ) -> Option<()> {
         let (handle, action) = match op {
             DiskOp::MakeDir { parent, name, dir } => {
                 (self.dir(parent)?, Action::MakeDir(name, dir))
@@ -138,55 +146,62 @@ impl FileDisk {
             DiskOp::Close { file } => (self.files.remove(&file)?, Action::Close),
             DiskOp::Rename { dir, from, to } => (self.dir(dir)?, Action::Rename(from, to)),
             DiskOp::Unlink { dir, name } => (self.dir(dir)?, Action::Unlink(name)),
-            DiskOp::SyncDir { dir } => (self.dir(dir)?, Action::SyncDir),
+            DiskOp::SyncDir { dir } => {
+                let dir = self.dir(dir)?;
+                let queue = self.threads(&dir).syncs.of(priority).queue();
+                (dir, Action::SyncDir(queue))
+            }
             DiskOp::Truncate { file, len } => (self.file(file)?, Action::Truncate(len)),
             DiskOp::Allocate { file, len } => (self.file(file)?, Action::Allocate(len)),
             DiskOp::SetModified { file, time } => (self.file(file)?, Action::SetModified(time)),
             DiskOp::Write { file, at, data } => {
-                let (is_background, file) = (file.is_background(), self.file(file)?);
-                let threads = self.threads(&file).for_files(is_background);
-                threads.stage_write(Write {
-                    token,
-                    file,
-                    at,
-                    data,
-                });
+                let file = self.file(file)?;
+                let threads = self.threads(&file);
+                threads.stage_write(
+                    priority,
+                    Write {
+                        token,
+                        file,
+                        at,
+                        data,
+                    },
+                );
                 return Some(());
             }
             DiskOp::WriteSynced { file, at, data } => {
-                let (is_background, file) = (file.is_background(), self.file(file)?);
+                let file = self.file(file)?;
                 let threads = self.threads(&file);
-                threads.synced_writes.tasks.push(SyncedWrite {
+                threads.synced_writes.of(priority).tasks.push(SyncedWrite {
                     write: Write {
                         token,
                         file,
                         at,
                         data,
                     },
-                    _foreground: (!is_background).then(|| threads.foreground_syncs.start()),
+                    urgent: threads.scheduler.start_sync(priority),
                 });
                 return Some(());
             }
             DiskOp::Read { file, at, len } => {
-                let (is_background, file) = (file.is_background(), self.file(file)?);
-                let threads = self.threads(&file).for_files(is_background);
-                threads.reads.tasks.push(Read {
+                let file = self.file(file)?;
+                let reads = self.threads(&file).reads.of(priority);
+                reads.tasks.push(Read {
                     token,
                     file,
                     at,
                     len,
+                    priority,
                 });
                 return Some(());
             }
             DiskOp::Sync { root: _, files } => {
-                let is_background = files.iter().all(|file| file.is_background());
                 let files = files.into_iter().map(|file| self.file(file));
                 let files = files.collect::<Option<Vec<_>>>()?;
                 match files.first().map(|first| self.threads(first)) {
                     Some(threads) => {
-                        let foreground = (!is_background).then(|| threads.foreground_syncs.start());
-                        let tasks = SyncTask::for_each(token, files, foreground);
-                        threads.for_files(is_background).syncs.tasks.extend(tasks);
+                        let urgent = threads.scheduler.start_sync(priority);
+                        let tasks = SyncTask::for_each(token, files, urgent);
+                        threads.syncs.of(priority).tasks.extend(tasks);
                     }
                     None => done.push((token, Ok(DiskDone::Synced))),
                 }
@@ -207,19 +222,13 @@ impl FileDisk {
 }
 
 impl Disk for FileDisk {
-    fn submit(&mut self, ops: &mut Vec<(Token, DiskOp)>, done: &mut Vec<Completion>) {
-        for (token, op) in ops.drain(..) {
-            if self.stage(token, op, done).is_none() {
+    fn submit(&mut self, ops: &mut Vec<Submission>, done: &mut Vec<Completion>) {
+        for submission @ (token, ..) in ops.drain(..) {
+            if self.stage(submission, done).is_none() {
                 done.push((token, Err(DiskError::Failed)));
             }
         }
         self.log_dirs.iter_mut().for_each(LogDirThreads::flush);
-    }
-
-    fn on_ready(&mut self) {
-        for threads in &self.log_dirs {
-            threads.foreground_syncs.on_ready();
-        }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()> {

@@ -1,28 +1,32 @@
-//! The threads of one log directory. Directories share no thread, ring, lock or descriptor cache, so a stalled one delays no other.
+//! The threads of one log directory. Directories share no thread, ring or descriptor cache, so a stalled one delays no other.
+//!
+//! A [priority](DiskPriority) that may have to wait for the device has its own threads, so no higher one queues behind it.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+
+use trialog_core::io::DiskPriority::{self, Background, Bulk, Bypass, Commit, Metadata, Writeback};
 
 use super::descriptors::{DIRECT_MAX, Handle};
-use super::early_writeback::EarlyWriteback;
+use super::dirty_pages::DirtyPages;
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
 use super::file_system::FileSystem;
-use super::foreground_syncs::ForegroundSyncs;
+use super::flusher::Flusher;
 use super::outcome::Outcomes;
-use super::read_gate::ReadGate;
 use super::reads::{Read, Reader};
 use super::reclaim::Reclaimer;
-use super::synced_writes::{self, SyncedWrite, SyncedWriter};
+use super::scheduler::Scheduler;
+use super::synced_writes::{SyncedWrite, SyncedWriter};
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
 use crate::platform::Priority;
-use crate::pool::{Pool, Worker};
+use crate::pool::{Pool, Queue, Worker};
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.
 const RING_THREADS: usize = 3;
-/// Concurrent reads, and concurrent syncs, of background files.
-const BACKGROUND_THREADS: usize = 4;
+/// The threads of a pool for a priority with few operations at a time.
+const SMALL_POOL: usize = 4;
 /// Writes to fewer files use plain system calls, because the file system may hand them to a kernel worker.
 const RING_WRITES_MIN: usize = 8;
 
@@ -33,7 +37,7 @@ pub struct DiskOptions {
     pub backend: Backend,
     /// Concurrent reads, and concurrent syncs, in each log directory.
     pub io_threads: usize,
-    /// Threads of each log directory that copy data into the page cache.
+    /// Threads of each log directory and priority that copy batches into the page cache.
     pub write_threads: usize,
 }
 
@@ -43,7 +47,7 @@ impl DiskOptions {
     pub fn descriptors_per_dir(&self) -> usize {
         match self.backend {
             Backend::Threads => 2 + DIRECT_MAX,
-            Backend::Uring { .. } => 2 + DIRECT_MAX + 2 * self.pool_size() + self.write_threads,
+            Backend::Uring { .. } => 2 + DIRECT_MAX + 2 * self.pool_size() + 3 * self.write_threads,
         }
     }
 
@@ -61,24 +65,29 @@ pub(super) struct Staged<T> {
     pool: Pool<T>,
 }
 
+/// Threads, each with the highest priority that they serve. They also serve those before the next.
+pub(super) struct ByPriority<T>(Vec<(DiskPriority, T)>);
+
 pub(super) struct LogDirThreads {
+    pub(super) scheduler: Arc<Scheduler>,
     pub(super) entries: Staged<EntryTask>,
-    pub(super) synced_writes: Staged<SyncedWrite>,
+    pub(super) synced_writes: ByPriority<Staged<SyncedWrite>>,
+    pub(super) reads: ByPriority<Staged<Read>>,
+    writes: ByPriority<Vec<Staged<Write>>>,
     _reclaims: Pool<Arc<Handle>>,
-    pub(super) foreground_syncs: Arc<ForegroundSyncs>,
-    /// For [background files](trialog_core::ids::FileId::in_background). A producer's write never waits in a queue behind theirs.
-    background: FileThreads,
-    /// Dropped last, because the others wait for its syncs.
-    foreground: FileThreads,
+    /// Dropped last, because it owns the directory's lock.
+    pub(super) syncs: ByPriority<Staged<SyncTask>>,
 }
 
-/// The threads that read, write and sync the files of one priority.
-pub(super) struct FileThreads {
-    pub(super) reads: Staged<Read>,
-    writes: Vec<Staged<Write>>,
-    _writebacks: Pool<Weak<Handle>>,
-    /// Dropped last, because it owns the directory's lock.
-    pub(super) syncs: Staged<SyncTask>,
+/// What the threads of a log directory have in common.
+#[derive(Clone)]
+struct Shared {
+    options: DiskOptions,
+    cache_size: usize,
+    file_system: Arc<FileSystem>,
+    scheduler: Arc<Scheduler>,
+    dirty: Arc<DirtyPages>,
+    outcomes: Outcomes,
 }
 
 impl LogDirThreads {
@@ -86,145 +95,164 @@ impl LogDirThreads {
         options: DiskOptions,
         cache_size: usize,
         file_system: FileSystem,
+        scheduler: Arc<Scheduler>,
         outcomes: &Outcomes,
     ) -> io::Result<LogDirThreads> {
-        let (file_system, foreground_syncs) = (Arc::new(file_system), Arc::default());
-        let start = |options, yields_to| {
-            // Each priority has its own gate, so the reads of compaction never fill that of consumers.
-            let gate = ReadGate::new(Arc::clone(&foreground_syncs));
-            FileThreads::start(options, cache_size, &file_system, yields_to, gate, outcomes)
+        let shared = Shared {
+            options,
+            cache_size,
+            file_system: Arc::new(file_system),
+            scheduler: Arc::clone(&scheduler),
+            dirty: Arc::default(),
+            outcomes: outcomes.clone(),
         };
-        let foreground = start(options, None)?;
-        let background_options = DiskOptions {
-            // The workers of a ring would not have the low priority.
-            backend: Backend::Threads,
-            io_threads: options.io_threads.min(BACKGROUND_THREADS),
-            write_threads: 1,
-        };
-        let background = start(background_options, Some(Arc::clone(&foreground_syncs)))?;
-        let yields_to = Arc::clone(&foreground_syncs);
-        let reclaimer = move || Reclaimer(Arc::clone(&yields_to));
-        let reclaims = Pool::start("trialog-reclaim", 1, reclaimer)?;
-        let (sender, sync_queue) = (outcomes.clone(), Arc::clone(&foreground.syncs.pool.queue));
-        let reclaim_queue = Arc::clone(&reclaims.queue);
-        let entries = Staged::start("trialog-entries", 1, Priority::Normal, move || {
-            EntryWorker {
-                syncs: Arc::clone(&sync_queue),
-                reclaims: Arc::clone(&reclaim_queue),
-                listing: None,
-                outcomes: sender.clone(),
-            }
+        let reclaims = Pool::start("trialog-reclaim", 1, move || {
+            Reclaimer(Arc::clone(&scheduler))
         })?;
-        let sender = outcomes.clone();
-        let writer = move || SyncedWriter::new(Arc::clone(&file_system), sender.clone());
-        let synced_writes = Staged::start(
-            "trialog-journal",
-            synced_writes::THREADS,
-            Priority::Normal,
-            writer,
-        )?;
         Ok(LogDirThreads {
-            entries,
-            synced_writes,
+            entries: shared.clone().entries(Arc::clone(&reclaims.queue))?,
+            synced_writes: shared.start(&[Metadata, Writeback], Shared::synced_writes)?,
+            reads: shared.start(&[Metadata, Commit, Background], Shared::reads)?,
+            writes: shared.start(
+                &[Metadata, Bypass, Writeback, Bulk, Background],
+                Shared::writes,
+            )?,
+            syncs: shared.start(&[Metadata, Commit, Writeback, Background], Shared::syncs)?,
             _reclaims: reclaims,
-            foreground_syncs,
-            background,
-            foreground,
+            scheduler: shared.scheduler,
         })
     }
 
-    pub(super) fn for_files(&mut self, is_background: bool) -> &mut FileThreads {
-        match is_background {
-            true => &mut self.background,
-            false => &mut self.foreground,
-        }
+    pub(super) fn stage_write(&mut self, priority: DiskPriority, write: Write) {
+        let threads = self.writes.of(priority);
+        // Segments get their keys at a regular stride, so mix the bits first.
+        let hash = write.file.key().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+        let thread = hash as usize % threads.len();
+        threads[thread].tasks.push(write);
     }
 
     /// Hands the staged tasks to the threads.
     pub(super) fn flush(&mut self) {
-        self.synced_writes.flush();
-        self.foreground.flush();
+        self.synced_writes.iter().for_each(Staged::flush);
+        self.writes.iter().flatten().for_each(Staged::flush);
+        self.syncs.iter().for_each(Staged::flush);
+        self.reads.iter().for_each(Staged::flush);
         self.entries.flush();
-        self.background.flush();
     }
 }
 
-impl FileThreads {
-    /// With `yields_to`, the threads have a low priority.
-    fn start(
-        options: DiskOptions,
-        cache_size: usize,
-        file_system: &Arc<FileSystem>,
-        yields_to: Option<Arc<ForegroundSyncs>>,
-        gate: ReadGate,
-        outcomes: &Outcomes,
-    ) -> io::Result<FileThreads> {
-        let config = EngineConfig {
-            backend: options.backend,
-            batch_min: 2,
-            concurrency: options.io_threads,
-            descriptors_max: cache_size / options.descriptors_per_dir(),
-        };
-        let write_config = EngineConfig {
-            backend: options.backend.for_writes(file_system),
-            batch_min: RING_WRITES_MIN,
-            concurrency: 1,
-            ..config
-        };
-        // XFS allocates ahead by itself, and btrfs would stop compressing the file.
-        let preallocates = file_system.is_ext4();
-        let (priority, [read, write, sync]) = match yields_to {
-            Some(_) => (
-                Priority::Low,
-                ["trialog-bgread", "trialog-bgwrite", "trialog-bgsync"],
-            ),
-            None => (
-                Priority::Normal,
-                ["trialog-read", "trialog-write", "trialog-sync"],
-            ),
-        };
-        let (sender, file_system) = (outcomes.clone(), Arc::clone(file_system));
-        let syncs = Staged::start(sync, options.pool_size(), priority, move || Syncer {
-            engine: Engine::new(config),
-            file_system: Arc::clone(&file_system),
-            yields_to: yields_to.clone(),
-            outcomes: sender.clone(),
-        })?;
-        let (sender, gate) = (outcomes.clone(), Arc::new(gate));
-        let reads = Staged::start(read, options.pool_size(), priority, move || Reader {
-            engine: Engine::new(config),
-            gate: Arc::clone(&gate),
-            outcomes: sender.clone(),
-        })?;
-        let writebacks = Pool::start("trialog-flush", 1, priority.apply(|| EarlyWriteback))?;
-        let writes = (0..options.write_threads).map(|_| {
-            let (sender, writebacks) = (outcomes.clone(), Arc::clone(&writebacks.queue));
-            Staged::start(write, 1, priority, move || Writer {
-                engine: Engine::new(write_config),
-                preallocates,
-                writebacks: Arc::clone(&writebacks),
-                outcomes: sender.clone(),
-            })
-        });
-        Ok(FileThreads {
-            reads,
-            writes: writes.collect::<io::Result<_>>()?,
-            _writebacks: writebacks,
-            syncs,
+impl Shared {
+    fn start<T>(
+        &self,
+        priorities: &[DiskPriority],
+        start: fn(Shared, DiskPriority) -> io::Result<T>,
+    ) -> io::Result<ByPriority<T>> {
+        let started = priorities
+            .iter()
+            .map(|&priority| Ok((priority, start(self.clone(), priority)?)));
+        started.collect::<io::Result<_>>().map(ByPriority)
+    }
+
+    fn entries(self, reclaims: Arc<Queue<Arc<Handle>>>) -> io::Result<Staged<EntryTask>> {
+        Staged::start("trialog-entries", 1, Commit, move || EntryWorker {
+            dirty: Arc::clone(&self.dirty),
+            reclaims: Arc::clone(&reclaims),
+            listing: None,
+            outcomes: self.outcomes.clone(),
         })
     }
 
-    pub(super) fn stage_write(&mut self, write: Write) {
-        // Segments get their keys at a regular stride, so mix the bits first.
-        let hash = write.file.key().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-        let thread = hash as usize % self.writes.len();
-        self.writes[thread].tasks.push(write);
+    fn synced_writes(self, priority: DiskPriority) -> io::Result<Staged<SyncedWrite>> {
+        Staged::start("trialog-journal", SMALL_POOL, priority, move || {
+            SyncedWriter::new(
+                Arc::clone(&self.file_system),
+                Arc::clone(&self.scheduler),
+                self.outcomes.clone(),
+            )
+        })
     }
 
-    fn flush(&mut self) {
-        self.writes.iter_mut().for_each(Staged::flush);
-        self.syncs.flush();
-        self.reads.flush();
+    fn reads(self, priority: DiskPriority) -> io::Result<Staged<Read>> {
+        let (threads, config) = self.pool(priority);
+        Staged::start("trialog-read", threads, priority, move || Reader {
+            engine: Engine::new(config),
+            scheduler: Arc::clone(&self.scheduler),
+            outcomes: self.outcomes.clone(),
+        })
+    }
+
+    fn syncs(self, priority: DiskPriority) -> io::Result<Staged<SyncTask>> {
+        let (threads, config) = self.pool(priority);
+        Staged::start("trialog-sync", threads, priority, move || Syncer {
+            engine: Engine::new(config),
+            file_system: Arc::clone(&self.file_system),
+            scheduler: Arc::clone(&self.scheduler),
+            dirty: Arc::clone(&self.dirty),
+            priority,
+            outcomes: self.outcomes.clone(),
+        })
+    }
+
+    fn writes(self, priority: DiskPriority) -> io::Result<Vec<Staged<Write>>> {
+        let (threads, backend) = match priority {
+            Bypass | Writeback | Bulk => (
+                self.options.write_threads,
+                self.options.backend.for_writes(&self.file_system),
+            ),
+            Metadata | Commit | Background => (1, Backend::Threads),
+        };
+        let config = EngineConfig {
+            batch_min: RING_WRITES_MIN,
+            concurrency: 1,
+            ..self.engine(backend)
+        };
+        let flusher = (priority > Commit).then(|| Flusher::start(&self.scheduler, priority));
+        let flusher = flusher.transpose()?.map(Arc::new);
+        let new_writer = move || Writer {
+            engine: Engine::new(config),
+            // XFS allocates ahead by itself, and btrfs would stop compressing the file.
+            preallocates: self.file_system.is_ext4(),
+            dirty: Arc::clone(&self.dirty),
+            flusher: flusher.clone(),
+            outcomes: self.outcomes.clone(),
+        };
+        (0..threads)
+            .map(|_| Staged::start("trialog-write", 1, priority, new_writer.clone()))
+            .collect()
+    }
+
+    /// The size and the engine of a pool that reads or syncs. Only the busiest one has rings.
+    fn pool(&self, priority: DiskPriority) -> (usize, EngineConfig) {
+        let DiskOptions {
+            backend,
+            io_threads,
+            ..
+        } = self.options;
+        match priority {
+            Commit => (self.options.pool_size(), self.engine(backend)),
+            Bypass | Writeback | Bulk => (io_threads, self.engine(Backend::Threads)),
+            Metadata | Background => (io_threads.min(SMALL_POOL), self.engine(Backend::Threads)),
+        }
+    }
+
+    fn engine(&self, backend: Backend) -> EngineConfig {
+        EngineConfig {
+            backend,
+            batch_min: 2,
+            concurrency: self.options.io_threads,
+            descriptors_max: self.cache_size / self.options.descriptors_per_dir(),
+        }
+    }
+}
+
+impl<T> ByPriority<T> {
+    pub(super) fn of(&mut self, priority: DiskPriority) -> &mut T {
+        let index = self.0.partition_point(|(highest, _)| *highest <= priority) - 1;
+        &mut self.0[index].1
+    }
+
+    fn iter(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|(_, threads)| threads)
     }
 }
 
@@ -232,13 +260,22 @@ impl<T: Send + 'static> Staged<T> {
     fn start<W: Worker<T> + 'static>(
         name: &'static str,
         threads_max: usize,
-        priority: Priority,
+        priority: DiskPriority,
         new_worker: impl Fn() -> W + Send + Sync + 'static,
     ) -> io::Result<Staged<T>> {
+        let cpu_priority = if priority == Background {
+            Priority::Low
+        } else {
+            Priority::Normal
+        };
         Ok(Staged {
             tasks: Vec::new(),
-            pool: Pool::start(name, threads_max, priority.apply(new_worker))?,
+            pool: Pool::start(name, threads_max, cpu_priority.apply(new_worker))?,
         })
+    }
+
+    pub(super) fn queue(&self) -> Arc<Queue<T>> {
+        Arc::clone(&self.pool.queue)
     }
 
     fn flush(&mut self) {

@@ -5,25 +5,25 @@
 
 use std::task::{Context, Poll};
 
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Token};
+use trialog_core::io::{DiskDone, DiskError, DiskOp, DiskPriority, Token};
 
 pub use engine::Backend;
 pub use log_dir::DiskOptions;
 
 mod descriptors;
-mod early_writeback;
+mod dirty_pages;
 mod engine;
 mod entries;
 mod file_system;
 pub mod files;
 pub mod fingerprint;
-mod foreground_syncs;
+mod flusher;
 mod log_dir;
 mod outcome;
 mod preallocation;
-mod read_gate;
 mod reads;
 mod reclaim;
+mod scheduler;
 mod symlinks;
 mod synced_writes;
 mod syncs;
@@ -31,16 +31,16 @@ mod syncs;
 mod tests;
 mod writes;
 
+/// One operation.
+pub type Submission = (Token, DiskOp, DiskPriority);
+
 /// The result of one operation.
 pub type Completion = (Token, Result<DiskDone, DiskError>);
 
 /// Something that carries out operations: each one exactly once, with exactly one completion.
 pub trait Disk: Send {
     /// Takes all of `ops`. Operations that complete at once are appended to `done`; the others arrive through [`Disk::poll`].
-    fn submit(&mut self, ops: &mut Vec<(Token, DiskOp)>, done: &mut Vec<Completion>);
-
-    /// The node has recovered its logs and serves clients. From now on, reads may yield to commits.
-    fn on_ready(&mut self) {}
+    fn submit(&mut self, ops: &mut Vec<Submission>, done: &mut Vec<Completion>);
 
     /// Appends at least one completion to `done` when there is one, else wakes `cx` later.
     fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completion>) -> Poll<()>;

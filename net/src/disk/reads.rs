@@ -1,18 +1,19 @@
 //! The read threads. They are separate from the write threads, so a consumer of cold data does not delay producers.
 
+use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rustix::io::Errno;
-use trialog_core::io::{DiskDone, Token};
+use trialog_core::io::{DiskDone, DiskPriority, Token};
 
 use super::descriptors::Handle;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
-use super::read_gate::ReadGate;
+use super::scheduler::{Direction, Scheduler};
 use crate::platform::ring::Operation;
-use crate::pool::{Queue, Worker};
+use crate::pool::{Queue, Worker, count_within};
 
 /// Reads that complete together: each waits for the slowest.
 const BATCH_MAX: usize = 16;
@@ -22,11 +23,12 @@ pub(super) struct Read {
     pub(super) file: Arc<Handle>,
     pub(super) at: u64,
     pub(super) len: u32,
+    pub(super) priority: DiskPriority,
 }
 
 pub(super) struct Reader {
     pub(super) engine: Engine,
-    pub(super) gate: Arc<ReadGate>,
+    pub(super) scheduler: Arc<Scheduler>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -41,11 +43,13 @@ struct ActiveRead {
 }
 
 impl Worker<Read> for Reader {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<Read>) -> usize {
         self.engine.batch_size().min(BATCH_MAX)
     }
 
     fn run(&mut self, reads: Vec<Read>, _queue: &Arc<Queue<Read>>) {
+        let priorities = reads.iter().map(|read| read.priority);
+        let priority = priorities.min().unwrap_or(DiskPriority::Background);
         let mut done = Vec::with_capacity(reads.len());
         let mut waiting = Vec::with_capacity(reads.len());
         for read in reads {
@@ -55,33 +59,23 @@ impl Worker<Read> for Reader {
             }
         }
         loop {
-            let bytes_max = self.gate.bytes_max();
-            let (count, bytes) = first_reads(&waiting, bytes_max.unwrap_or(usize::MAX));
-            let batch = waiting.drain(..count).collect();
-            if bytes_max.is_some() {
-                let read = || read_together(&mut self.engine, batch, &mut done);
-                self.gate.pass(bytes, read);
-            } else {
-                read_together(&mut self.engine, batch, &mut done);
-            }
+            let bytes_max = self.scheduler.read_bytes_max(priority);
+            let sizes = || waiting.iter().map(|read| read.buffer.capacity() as u64);
+            let count = count_within(sizes(), bytes_max.unwrap_or(u64::MAX));
+            let bytes = sizes().take(count).sum();
+            let permit = bytes_max.map(|_| self.scheduler.admit(priority, Direction::Read, bytes));
+            read_together(
+                &mut self.engine,
+                waiting.drain(..count).collect(),
+                &mut done,
+            );
+            drop(permit);
             self.outcomes.send(std::mem::take(&mut done));
             if waiting.is_empty() {
                 return;
             }
         }
     }
-}
-
-/// The number and the size of the first `reads` that fit into `bytes_max`. The first always fits.
-fn first_reads(reads: &[ActiveRead], bytes_max: usize) -> (usize, usize) {
-    let mut bytes = 0;
-    for (index, read) in reads.iter().enumerate() {
-        if index > 0 && bytes + read.buffer.capacity() > bytes_max {
-            return (index, bytes);
-        }
-        bytes += read.buffer.capacity();
-    }
-    (reads.len(), bytes)
 }
 
 fn read_together(engine: &mut Engine, mut reads: Vec<ActiveRead>, done: &mut Vec<Outcome>) {

@@ -3,15 +3,16 @@
 //! The kernel frees a removed file at its last close, all at once. With the `discard` mount option, a segment of 1 GiB then delays every
 //! sync on the device for about 100 ms. It also blocks the thread that closes it, which has to create the next segments.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::{Errno, retry_on_intr};
-use trialog_core::io::Name;
+use trialog_core::io::{DiskPriority, Name};
 
 use super::descriptors::{FILE, Handle};
-use super::foreground_syncs::ForegroundSyncs;
+use super::scheduler::{Direction, Scheduler};
 use crate::platform;
 use crate::pool::{Queue, Worker};
 
@@ -43,10 +44,10 @@ fn is_large_file(stat: &rustix::fs::Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_size >= FILE_BYTES_MIN.cast_signed()
 }
 
-pub(super) struct Reclaimer(pub(super) Arc<ForegroundSyncs>);
+pub(super) struct Reclaimer(pub(super) Arc<Scheduler>);
 
 impl Worker<Arc<Handle>> for Reclaimer {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<Arc<Handle>>) -> usize {
         1
     }
 
@@ -58,11 +59,7 @@ impl Worker<Arc<Handle>> for Reclaimer {
     }
 }
 
-fn shrink(
-    handle: &Handle,
-    queue: &Queue<Arc<Handle>>,
-    foreground: &ForegroundSyncs,
-) -> Result<(), Errno> {
+fn shrink(handle: &Handle, queue: &Queue<Arc<Handle>>, scheduler: &Scheduler) -> Result<(), Errno> {
     let file = handle.removed_descriptor().ok_or(Errno::NOENT)?;
     let stat = rustix::fs::fstat(file)?;
     // A backup may be reading the file.
@@ -79,7 +76,8 @@ fn shrink(
         // Leave the device to others for 80 % of the time, unless more files are waiting.
         if queue.len() == 0 {
             std::thread::sleep(4 * started.elapsed());
-            foreground.wait_for_one();
+            scheduler.pace();
+            drop(scheduler.admit(DiskPriority::Background, Direction::Write, 0));
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 //! Both backends use one blocking `pwritev2` here. A ring would save no hand-off: the kernel gives a write that updates the file's times to a
 //! worker, and the flush to another. The stepping thread cannot submit it either, because that may block on a frozen file system.
 
+use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -11,24 +12,24 @@ use trialog_core::io::{DIRECT_ALIGNMENT, DiskDone, Parts};
 
 use super::descriptors::Handle;
 use super::file_system::FileSystem;
-use super::foreground_syncs::ForegroundSync;
 use super::outcome::{Outcome, Outcomes};
+use super::scheduler::{Scheduler, UrgentSync};
 use super::writes::Write;
 use crate::platform;
 use crate::pool::{Queue, Worker};
 
-/// One for the journal's round, and the others for files that are being prepared.
-pub(super) const THREADS: usize = 3;
 /// A larger buffer is freed after its write.
 const BUFFER_BYTES_MAX: usize = 9 << 20;
 
 pub(super) struct SyncedWrite {
     pub(super) write: Write,
-    pub(super) _foreground: Option<ForegroundSync>,
+    /// `None` for the preparation of a journal file.
+    pub(super) urgent: Option<UrgentSync>,
 }
 
 pub(super) struct SyncedWriter {
     file_system: Arc<FileSystem>,
+    scheduler: Arc<Scheduler>,
     outcomes: Outcomes,
     buffer: Vec<u8>,
     /// Cleared when the file system rejects `O_DIRECT`.
@@ -36,12 +37,15 @@ pub(super) struct SyncedWriter {
 }
 
 impl Worker<SyncedWrite> for SyncedWriter {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<SyncedWrite>) -> usize {
         1
     }
 
     fn run(&mut self, tasks: Vec<SyncedWrite>, _queue: &Arc<Queue<SyncedWrite>>) {
         let done = tasks.into_iter().map(|task| {
+            if task.urgent.is_none() {
+                self.scheduler.pace();
+            }
             let result = self.write(&task.write);
             Outcome::new(task.write.token, result.map(|()| DiskDone::Synced))
         });
@@ -54,9 +58,14 @@ impl Worker<SyncedWrite> for SyncedWriter {
 }
 
 impl SyncedWriter {
-    pub(super) fn new(file_system: Arc<FileSystem>, outcomes: Outcomes) -> SyncedWriter {
+    pub(super) fn new(
+        file_system: Arc<FileSystem>,
+        scheduler: Arc<Scheduler>,
+        outcomes: Outcomes,
+    ) -> SyncedWriter {
         SyncedWriter {
             file_system,
+            scheduler,
             outcomes,
             buffer: Vec::new(),
             tries_direct: true,

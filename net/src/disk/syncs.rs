@@ -1,22 +1,28 @@
 //! The sync threads. They sync files concurrently, so that the file system can merge their journal commits and cache flushes. When many
 //! files wait, one [`FileSystem::sync`] replaces their syncs.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use rustix::io::Errno;
-use trialog_core::io::{DiskDone, Token};
+use trialog_core::io::{DiskDone, DiskPriority, Token};
 
 use super::descriptors::Handle;
+use super::dirty_pages::DirtyPages;
 use super::engine::Engine;
 use super::file_system::FileSystem;
-use super::foreground_syncs::{ForegroundSync, ForegroundSyncs};
+use super::flusher::write_out;
 use super::outcome::{Outcome, Outcomes};
+use super::scheduler::{Direction, OPERATION_BYTES, Scheduler, UrgentSync};
 use crate::platform::ring::Operation;
 use crate::pool::{Queue, Worker};
 
 /// From this many files on, syncing the entire file system is cheaper.
 const FILE_SYSTEM_SYNC_MIN: usize = 12;
+
+/// A sync in the background writes out the dirty files in at most this many paced steps.
+const STEPS_MAX: usize = 500;
 
 /// One file or directory to sync.
 pub(super) struct SyncTask {
@@ -29,14 +35,15 @@ struct Request {
     token: Token,
     pending: AtomicUsize,
     error: OnceLock<Errno>,
-    _foreground: Option<ForegroundSync>,
+    _urgent: Option<UrgentSync>,
 }
 
 pub(super) struct Syncer {
     pub(super) engine: Engine,
     pub(super) file_system: Arc<FileSystem>,
-    /// Set if this thread syncs background files.
-    pub(super) yields_to: Option<Arc<ForegroundSyncs>>,
+    pub(super) scheduler: Arc<Scheduler>,
+    pub(super) dirty: Arc<DirtyPages>,
+    pub(super) priority: DiskPriority,
     pub(super) outcomes: Outcomes,
 }
 
@@ -45,13 +52,13 @@ impl SyncTask {
     pub(super) fn for_each(
         token: Token,
         handles: Vec<Arc<Handle>>,
-        foreground: Option<ForegroundSync>,
+        urgent: Option<UrgentSync>,
     ) -> impl Iterator<Item = SyncTask> {
         let request = Arc::new(Request {
             token,
             pending: AtomicUsize::new(handles.len()),
             error: OnceLock::new(),
-            _foreground: foreground,
+            _urgent: urgent,
         });
         handles.into_iter().map(move |handle| SyncTask {
             handle,
@@ -79,23 +86,24 @@ impl SyncTask {
 }
 
 impl Worker<SyncTask> for Syncer {
-    fn batch_size(&self, queued: usize) -> usize {
-        match self.prefers_file_system(queued) {
-            true => queued,
+    fn batch_size(&self, queued: &VecDeque<SyncTask>) -> usize {
+        match self.prefers_file_system(queued.len()) {
+            true => queued.len(),
             false => self.engine.batch_size(),
         }
     }
 
     fn run(&mut self, mut tasks: Vec<SyncTask>, queue: &Arc<Queue<SyncTask>>) {
-        if let Some(foreground) = &self.yields_to {
-            foreground.wait_for_one();
-        }
         let mut done = Vec::new();
-        if self.prefers_file_system(tasks.len()) {
+        if self.prefers_file_system(tasks.len()) && self.prepare_file_system(tasks.len()) {
             self.sync_file_system(&mut tasks, &mut done);
         }
         if tasks.len() > self.engine.batch_size() {
             queue.push(tasks.drain(self.engine.batch_size()..));
+        }
+        if self.priority > DiskPriority::Commit && !tasks.is_empty() {
+            self.scheduler.pace();
+            drop(self.scheduler.admit(self.priority, Direction::Write, 0));
         }
         self.sync_each(tasks, &mut done);
         self.outcomes.send(done);
@@ -107,6 +115,35 @@ impl Syncer {
         tasks >= FILE_SYSTEM_SYNC_MIN && self.file_system.may_sync()
     }
 
+    /// A sync of the file system writes all dirty files at once, so one in the background first
+    /// writes them out gradually. Returns false if too many others are dirty for a commit to wait.
+    fn prepare_file_system(&self, tasks: usize) -> bool {
+        let files_max = (self.scheduler.window_bytes() / OPERATION_BYTES) as usize;
+        if self.priority <= DiskPriority::Commit {
+            return self.dirty.file_count() <= 2 * tasks + files_max;
+        }
+        // Writes continue meanwhile, so each pass is four times as fast as the last.
+        let mut step = self
+            .dirty
+            .file_count()
+            .div_ceil(STEPS_MAX)
+            .clamp(1, files_max);
+        while self.dirty.file_count() > files_max {
+            for keys in self.dirty.keys().chunks(step) {
+                let extents = Vec::from_iter(keys.iter().filter_map(|key| self.dirty.take(*key)));
+                if !extents.is_empty() {
+                    self.scheduler.pace();
+                    write_out(&self.scheduler, self.priority, &extents);
+                }
+            }
+            if step == files_max {
+                break;
+            }
+            step = (4 * step).min(files_max);
+        }
+        true
+    }
+
     /// Leaves the tasks that it did not cover. A symbolic link may lead to another file system.
     fn sync_file_system(&self, tasks: &mut Vec<SyncTask>, done: &mut Vec<Outcome>) {
         let covered = |task: &SyncTask| task.handle.device() == self.file_system.device();
@@ -116,6 +153,7 @@ impl Syncer {
             .map(|task| task.handle.version());
         let versions: Vec<u64> = versions.collect();
         if versions.len() >= FILE_SYSTEM_SYNC_MIN && self.file_system.sync() {
+            self.dirty.clear();
             for (task, version) in tasks.extract_if(.., |task| covered(task)).zip(versions) {
                 done.extend(task.finish(task.handle.mark_synced(version, Ok(()))));
             }
@@ -126,6 +164,7 @@ impl Syncer {
         tasks.sort_unstable_by_key(|task| task.handle.key());
         let mut files = Vec::with_capacity(tasks.len());
         for tasks in tasks.chunk_by(|a, b| Arc::ptr_eq(&a.handle, &b.handle)) {
+            self.dirty.take(tasks[0].handle.key());
             match tasks[0].handle.descriptor() {
                 Ok(descriptor) => files.push((&tasks[0].handle, descriptor, tasks)),
                 Err(errno) => done.extend(tasks.iter().filter_map(|task| task.finish(Err(errno)))),

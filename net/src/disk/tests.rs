@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags};
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Name, Parts, Token};
+use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Name, Parts, Token};
 
 use super::files::{FileDisk, OpenError};
 use super::{Backend, Completion, Disk, DiskOptions};
@@ -73,7 +73,7 @@ impl Bench {
     /// Submits all of `ops` together and returns their results in the order of issue.
     async fn all(&mut self, ops: Vec<DiskOp>) -> Vec<Result<DiskDone, DiskError>> {
         let from = self.tokens;
-        let mut batch: Vec<(Token, DiskOp)> = Vec::new();
+        let mut batch = Vec::new();
         for op in ops {
             let token = Token {
                 component: Component::Log,
@@ -81,7 +81,13 @@ impl Bench {
                 generation: 0,
             };
             self.tokens += 1;
-            batch.push((token, op));
+            // These priorities have the rings.
+            let priority = if matches!(op, DiskOp::Write { .. }) {
+                DiskPriority::Bypass
+            } else {
+                DiskPriority::Commit
+            };
+            batch.push((token, op, priority));
         }
         let mut results: BTreeMap<u32, _> = BTreeMap::new();
         let mut done: Vec<Completion> = Vec::new();
@@ -518,6 +524,7 @@ async fn dropping_the_disk_ends_its_operations_and_closes_its_files(backend: Bac
                 generation: 1,
             },
             DiskOp::Write { file, at: 0, data },
+            DiskPriority::Bulk,
         )
     });
     bench.disk.submit(&mut ops.collect(), &mut Vec::new());

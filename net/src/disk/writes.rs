@@ -1,19 +1,22 @@
-//! The write threads. All writes to a file go to the same thread, which merges adjacent ones into one vectored write.
+//! The write threads. A file's writes of one priority go to the same thread, which merges adjacent ones into one vectored write.
 
+use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use rustix::io::Errno;
 use trialog_core::io::{DiskDone, Parts, Token};
 
 use super::descriptors::Handle;
-use super::early_writeback;
+use super::dirty_pages::DirtyPages;
 use super::engine::{Engine, system_call};
+use super::flusher::Flusher;
 use super::outcome::{Outcome, Outcomes};
 use super::preallocation::allocate_ahead;
 use crate::platform::ring::Operation;
-use crate::pool::{Queue, Worker};
+use crate::pool::{Queue, Worker, count_within};
 
 /// `IOV_MAX`.
 const SLICES_MAX: usize = 1024;
@@ -31,8 +34,9 @@ pub(super) struct Writer {
     pub(super) engine: Engine,
     /// Whether the file system gains from [`allocate_ahead`]. An error, such as an exceeded quota, clears it.
     pub(super) preallocates: bool,
-    /// The queue of [`early_writeback`].
-    pub(super) writebacks: Arc<Queue<Weak<Handle>>>,
+    pub(super) dirty: Arc<DirtyPages>,
+    /// `None` for the priorities that never wait.
+    pub(super) flusher: Option<Arc<Flusher>>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -44,11 +48,19 @@ struct Merged<'a> {
 }
 
 impl Worker<Write> for Writer {
-    fn batch_size(&self, _queued: usize) -> usize {
-        BATCH_MAX
+    fn batch_size(&self, queued: &VecDeque<Write>) -> usize {
+        let sizes = queued.iter().map(|write| write.data.len() as u64);
+        let bytes_max = self
+            .flusher
+            .as_deref()
+            .map_or(u64::MAX, Flusher::batch_bytes);
+        count_within(sizes.take(BATCH_MAX), bytes_max)
     }
 
     fn run(&mut self, mut writes: Vec<Write>, _queue: &Arc<Queue<Write>>) {
+        if let Some(flusher) = &self.flusher {
+            flusher.wait_for_space();
+        }
         let mut done = Vec::with_capacity(writes.len());
         writes.sort_by_key(|write| write.file.key());
         let adjacent = |a: &Write, b: &Write| {
@@ -77,18 +89,13 @@ impl Worker<Write> for Writer {
                 merged.finish(result, &mut done);
             }
         }
-        let is_due = |write: &&Write| {
-            (write.file).add_dirty_bytes(write.data.len() as u64, early_writeback::BYTES_MIN)
-        };
-        let due = writes.iter().filter(is_due);
-        let mut due = Vec::from_iter(due.map(|write| Arc::downgrade(&write.file)));
-        due.dedup_by(|a, b| a.ptr_eq(b));
+        if let Some(flusher) = &self.flusher {
+            let written = groups.iter().map(|group| (&group[0].file, range_of(group)));
+            flusher.push(self.dirty.add(written));
+        }
         // Release the handles first, so that a later `Close` really closes the file.
         drop(writes);
         self.outcomes.send(done);
-        if !due.is_empty() {
-            self.writebacks.push(due);
-        }
     }
 }
 
@@ -103,8 +110,7 @@ impl<'a> Merged<'a> {
     }
 
     fn preallocate(&self) -> Result<(), Errno> {
-        let (first, last) = (&self.writes[0], &self.writes[self.writes.len() - 1]);
-        allocate_ahead(&self.descriptor, first.at..last.at + last.data.len() as u64)
+        allocate_ahead(&self.descriptor, range_of(self.writes))
     }
 
     /// Writes what a short first attempt left over. After an error, the writes that are completely in the file still succeed.
@@ -128,6 +134,11 @@ impl<'a> Merged<'a> {
             Outcome::new(write.token, result)
         }));
     }
+}
+
+fn range_of(adjacent: &[Write]) -> Range<u64> {
+    let (first, last) = (&adjacent[0], &adjacent[adjacent.len() - 1]);
+    first.at..last.at + last.data.len() as u64
 }
 
 fn operation<'a>(file: &'a OwnedFd, at: u64, slices: &'a [IoSlice<'a>]) -> Operation<'a> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use trialog_core::event::Event;
-use trialog_core::io::{DiskOp, Effect, Effects, Input, Token, Wake};
+use trialog_core::io::{DiskOp, DiskPriority, Effect, Effects, Input, Token, Wake};
 use trialog_core::node::Node;
 use trialog_core::time::{self, Now};
 
@@ -112,6 +112,7 @@ impl<M> Hooks<M> {
                 if let Effect::Disk {
                     token,
                     op: DiskOp::Sync { .. } | DiskOp::WriteSynced { .. },
+                    priority: DiskPriority::Metadata | DiskPriority::Commit,
                 } = effect
                 {
                     syncs.insert(*token, now.mono);

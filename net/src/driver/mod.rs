@@ -28,9 +28,8 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 use trialog_core::api::connection_quotas::is_from_replica_fetcher;
-use trialog_core::event::Event;
 use trialog_core::ids::{ConnId, ListenerId};
-use trialog_core::io::{CloseReason, Component, DiskOp, Effect, Effects, Halt, Input, Token};
+use trialog_core::io::{CloseReason, Component, Effect, Effects, Halt, Input, Token};
 use trialog_core::work::Job;
 
 use self::alarm::Alarm;
@@ -43,7 +42,7 @@ use self::step_time::StepTime;
 use crate::admission::{Admission, Class, ConnectionLimits, Decision};
 use crate::clock::Clock;
 use crate::conn::{self, Message, Socket};
-use crate::disk::{Completion, Disk};
+use crate::disk::{Completion, Disk, Submission};
 use crate::events::{ConnectionWarning, EventLog};
 use crate::frame_memory::{FrameLimits, FrameMemory, Traffic};
 use crate::objects::Objects;
@@ -197,7 +196,7 @@ struct Queues {
     resumed: VecDeque<ConnId>,
     jobs: Vec<(Token, Job)>,
     job_results: Vec<JobCompletion>,
-    disk_ops: Vec<(Token, DiskOp)>,
+    disk_ops: Vec<Submission>,
     disk_results: Vec<Completion>,
 }
 
@@ -365,9 +364,6 @@ impl<M: Machine> Driver<M> {
         for event in &self.effects.events {
             self.event_log
                 .log(event, |conn| self.connections.peer(conn));
-            if matches!(event, Event::Ready { .. }) {
-                self.disk.on_ready();
-            }
         }
         self.hooks
             .after_step(now, &self.effects, &mut self.sync_starts);
@@ -402,7 +398,11 @@ impl<M: Machine> Driver<M> {
                 Effect::FrameLimit { conn, limit } => {
                     connections.control(conn, |control| control.limit = limit)
                 }
-                Effect::Disk { token, op } => self.queues.disk_ops.push((token, op)),
+                Effect::Disk {
+                    token,
+                    op,
+                    priority,
+                } => self.queues.disk_ops.push((token, op, priority)),
                 Effect::Work { token, job } => self.queues.jobs.push((token, job)),
                 Effect::Sasl { conn, role, step } => self.sasl.submit(conn, role, step),
                 Effect::Object { token, request } => self.objects.submit(token, *request),

@@ -39,7 +39,7 @@ impl Machine for Idler {
 struct HungDisk;
 
 impl Disk for HungDisk {
-    fn submit(&mut self, _ops: &mut Vec<(Token, DiskOp)>, _done: &mut Vec<Completion>) {}
+    fn submit(&mut self, _ops: &mut Vec<Submission>, _done: &mut Vec<Completion>) {}
     fn poll(&mut self, _cx: &mut Context<'_>, _done: &mut Vec<Completion>) -> Poll<()> {
         Poll::Pending
     }

@@ -310,6 +310,22 @@ impl Snapshot {
             "1 while the disk of a log directory completes no writes or no syncs.",
             directories().map(|(labels, directory)| (labels, u32::from(directory.is_stalled))),
         )?;
+        let waits = || directories().map(|(labels, directory)| (labels, directory.waits));
+        out.counters(
+            "trialog_log_dir_commits_total",
+            "Journal writes and segment syncs that producers have waited for.",
+            waits().map(|(labels, waits)| (labels, waits.commits)),
+        )?;
+        out.counters(
+            "trialog_log_dir_commit_wait_seconds_total",
+            "Time of those commits. For the journal it starts at the append of the first batch.",
+            waits().map(|(labels, waits)| (labels, waits.commit_time.as_secs_f64())),
+        )?;
+        out.counters(
+            "trialog_log_dir_saturated_seconds_total",
+            "Time in which a producer's write was waiting for the disk, for 25 ms or longer.",
+            waits().map(|(labels, waits)| (labels, waits.saturated_time.as_secs_f64())),
+        )?;
         out.gauges(
             "trialog_log_dir_cordoned",
             "1 while a log directory is in cordoned.log.dirs.",
@@ -323,7 +339,7 @@ impl Snapshot {
         )?;
         out.histograms(
             "trialog_sync_duration_seconds",
-            "Time to sync one set of files to disk, including queueing.",
+            "Time to sync one set of files to disk, including queueing. Background syncs do not count.",
             [([], &self.counters.syncs)],
         )
     }

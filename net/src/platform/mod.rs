@@ -149,8 +149,14 @@ pub trait Platform: Sync {
         Err(Errno::OPNOTSUPP)
     }
 
-    /// Starts to write a file's dirty pages to its device. The next sync reports any error.
-    fn start_writeback(&self, _file: &OwnedFd) {}
+    /// Starts to write a file's dirty pages below `end` to its device. The next sync reports any error.
+    fn start_writeback(&self, _file: &OwnedFd, _end: u64) {}
+
+    /// Waits until the device has taken the pages in `range` that were started. They are not durable yet.
+    /// An error is that of a failed writeback, which the next sync will *not* report again.
+    fn wait_for_writeback(&self, _file: &OwnedFd, _range: Range<u64>) -> Result<(), Errno> {
+        Ok(())
+    }
 
     /// Allocates disk blocks without changing the file's size.
     fn allocate(&self, _file: &OwnedFd, _range: Range<u64>) -> Result<(), Errno> {

@@ -142,7 +142,7 @@ impl Outline {
             Effect::Halt { halt } => Kind::Halt {
                 fatal: u64::from(*halt != Halt::Clean),
             },
-            Effect::Disk { token, op } => {
+            Effect::Disk { token, op, .. } => {
                 redactor.submitted(*token, op);
                 of_disk(pack(*token), op, redactor)
             }

@@ -279,7 +279,7 @@ fn recorded(payloads: bool, batches: i32) -> (tempfile::TempDir, PathBuf, Vec<u8
             if let Effect::Work { token, job } = effect {
                 let result = work::run(job);
                 inputs.push(Input::Worked { token, result });
-            } else if let Effect::Disk { token, op } = effect {
+            } else if let Effect::Disk { token, op, .. } = effect {
                 let done = if let DiskOp::Write { data, .. } = op {
                     segment.extend_from_slice(&data.to_bytes());
                     DiskDone::Written

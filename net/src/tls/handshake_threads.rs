@@ -4,6 +4,7 @@
 //! runs only on an idle core. If the machine has no idle time, a thread that cannot starve takes the messages that are still
 //! queued. A message that an idle thread has begun stays with it, which can take a second.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -81,7 +82,7 @@ fn start_pool(threads_max: usize, priority: Priority) -> io::Result<Pool<Task>> 
 struct HandshakeWorker;
 
 impl Worker<Task> for HandshakeWorker {
-    fn batch_size(&self, _queued: usize) -> usize {
+    fn batch_size(&self, _queued: &VecDeque<Task>) -> usize {
         1
     }
 

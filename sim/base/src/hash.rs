@@ -316,7 +316,7 @@ impl RollingHash {
                 self.word(conn.0);
                 self.word(u64::from(*limit));
             }
-            Effect::Disk { token, op } => {
+            Effect::Disk { token, op, .. } => {
                 self.word(39);
                 self.token(*token);
                 self.disk_op(op);

@@ -178,7 +178,7 @@ impl<H: Host> Env<H> {
                 self.net.node_closes(now, conn, choices, &mut out);
             }
             Effect::FrameLimit { conn, limit } => self.net.node_limits(conn, limit),
-            Effect::Disk { token, op } => self.submit_disk_op(machine, token, op),
+            Effect::Disk { token, op, .. } => self.submit_disk_op(machine, token, op),
             Effect::Work { token, job } => {
                 let worker = &mut self.machines[machine];
                 let (incarnation, choices) = (worker.incarnation, &mut worker.choices);

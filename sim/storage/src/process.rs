@@ -175,7 +175,7 @@ impl Process {
         }
         for effect in out.effects {
             let (token, operation, kind) = match effect {
-                Effect::Disk { token, op } => {
+                Effect::Disk { token, op, .. } => {
                     let target = self.trace.target(&op);
                     let id =
                         (self.disk.submit(op)).map_err(|breach| (Invariant::Boundary, breach))?;

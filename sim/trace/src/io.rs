@@ -45,7 +45,7 @@ pub fn input(input: &Input) -> String {
 pub fn effect(effect: &Effect) -> String {
     match effect {
         Effect::Send { conn, parts } => format!("{conn:?} send {} bytes", parts.len()),
-        Effect::Disk { token, op } => format!("{} {}", name(*token), Disk::brief(op)),
+        Effect::Disk { token, op, .. } => format!("{} {}", name(*token), Disk::brief(op)),
         Effect::Work { token, .. } => format!("{} work", name(*token)),
         Effect::Connect { .. }
         | Effect::Object { .. }

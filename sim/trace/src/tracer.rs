@@ -269,7 +269,7 @@ impl Tracer {
                     .or_default()
                     .connections
                     .connecting(*token, node, host, *port);
-            } else if let Effect::Disk { token, op } = effect {
+            } else if let Effect::Disk { token, op, .. } = effect {
                 self.disk_issued(at, node, *token, op);
             } else if let Effect::Send { conn, parts } = effect {
                 let mut rest = parts.to_bytes();

@@ -121,7 +121,7 @@ impl Driven {
             let Some(effect) = self.waiting.pop_front() else {
                 return;
             };
-            if let Effect::Disk { token, op } = effect {
+            if let Effect::Disk { token, op, .. } = effect {
                 let result = self.disk.run(op);
                 self.step(Input::Disk { token, result });
             } else if let Effect::Work { token, job } = effect {

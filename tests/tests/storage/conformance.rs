@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use trialog_core::ids::DirId;
-use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Token};
+use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, DiskPriority, Token};
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::{Backend, Disk, DiskOptions};
 use trialog_sim::disk::conformance::{
@@ -18,6 +18,16 @@ use trialog_tests::memory_disk::{MemoryDisk, Volume};
 const ROOT: DirId = DirId(0);
 /// The suite issues one operation at a time, so the ring must take single ones.
 const BACKENDS: [Backend; 2] = [Backend::Threads, Backend::Uring { always: true }];
+
+/// The operations take these in turn, because no result may depend on them.
+const PRIORITIES: [DiskPriority; 6] = [
+    DiskPriority::Metadata,
+    DiskPriority::Commit,
+    DiskPriority::Bypass,
+    DiskPriority::Writeback,
+    DiskPriority::Bulk,
+    DiskPriority::Background,
+];
 
 /// A disk of the driver, one operation at a time.
 struct Driven {
@@ -34,10 +44,11 @@ impl Device for Driven {
             slot: self.next,
             generation: 0,
         };
+        let priority = PRIORITIES[self.next as usize % PRIORITIES.len()];
         let disk = &mut self.disk;
         self.runtime.block_on(async {
             let mut done = Vec::new();
-            disk.submit(&mut vec![(token, op)], &mut done);
+            disk.submit(&mut vec![(token, op, priority)], &mut done);
             if done.is_empty() {
                 let completion = poll_fn(|cx| disk.poll(cx, &mut done));
                 tokio::time::timeout(Duration::from_secs(10), completion)

@@ -6,8 +6,10 @@ use super::table::ConfigError;
 
 /// The property's name.
 pub const NAME: &str = "trialog.cache.bytes";
-/// Its largest default. The page cache holds older data, so a larger value rarely helps.
-pub const DEFAULT_BYTES: u64 = 64 << 20;
+/// Its largest default. It lets 1,000 busy partitions write their segments in blocks of 112 KiB.
+pub const DEFAULT_BYTES: u64 = 160 << 20;
+/// The most of a default cache that holds blocks from disk. The page cache has them too.
+pub(super) const DEFAULT_BLOCK_BYTES: u64 = 32 << 20;
 /// Its lowest value.
 pub const MIN_BYTES: u64 = 1 << 20;
 const MAX_BYTES: u64 = 1 << 40;

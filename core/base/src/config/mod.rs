@@ -222,6 +222,15 @@ impl Config {
         self.budget(memory::Budget::Cache)
     }
 
+    /// The part of the cache for blocks that were read from disk. The newest batches get the rest.
+    #[must_use]
+    pub fn block_cache_bytes(&self) -> u64 {
+        match self.cache_bytes {
+            Some(explicit) => explicit / 2,
+            None => (self.cache_bytes() / 2).min(cache::DEFAULT_BLOCK_BYTES),
+        }
+    }
+
     /// `node.id`.
     #[must_use]
     pub fn node_id(&self) -> i32 {

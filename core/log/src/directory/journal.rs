@@ -1,8 +1,8 @@
 //! Journal rounds: the group commit of a log directory.
 //!
 //! A round makes the new batches of all waiting logs durable with one disk operation, and records the marks of completed segment syncs. One
-//! round is in flight, and the next starts as soon as it ends. No batch waits for journal space: a log that cannot use the journal writes
-//! through to its segment.
+//! round is in flight, and the next starts as soon as it ends, unless the device is behind with the writeback or short of operations. No batch
+//! waits for journal space: a log that cannot use the journal writes through to its segment.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use trialog_wire::ids::{LogId, Lsn};
 
 use super::journal_files::JournalFiles;
 use super::markers::Markers;
-use crate::disk::{DirectoryOp, Folder, Io, Step, Waiter};
+use crate::disk::{DirectoryOp, Folder, Io, Step, Timer, Waiter};
 use crate::format::journal::{Entry, Table, batch_capacity};
 use crate::instrumentation::Mark;
 use crate::partition::{Log, Logs};
@@ -53,6 +53,8 @@ struct Round {
     target: (u64, u64),
     len: u64,
     started: Instant,
+    /// When the first of its batches was appended.
+    waiting_since: Option<Instant>,
     is_reported: bool,
 }
 
@@ -111,7 +113,7 @@ impl Journal {
         self.in_flight.is_some() || self.files.is_preparing()
     }
 
-    /// Commits the new batches of the waiting logs. Returns false if a round is in flight, or nothing waits for one.
+    /// Commits the new batches of the waiting logs. Returns false if a round is in flight, or none is due.
     pub(super) fn start_round(
         &mut self,
         cx: &mut Cx<'_>,
@@ -127,15 +129,25 @@ impl Journal {
         {
             return false;
         }
+        // Under overload, producers slow down to the rate at which the segments take their batches.
+        let is_paused = io.volumes[self.dir].filling_bytes > io.space(self.dir).filling_bytes;
+        if !is_requested && (is_paused || self.waits_for_more(cx, io)) {
+            return false;
+        }
 
         if !self.has_torn_record {
             self.files.advance(cx, io, has_disk_space);
         }
         let has_backlog = io.tails.bytes > BACKLOG_FACTOR * io.config.hot_bytes;
         let may_mark = has_disk_space && !io.stopping;
-        let (entries, batches) = self.take_batches(cx, io, logs, |cx, log| {
-            may_mark && markers.admit(cx, log) && is_locked && !has_backlog
-        });
+        let first_waiting = io.volumes[self.dir].journal_queue.front().copied();
+        let (entries, batches) = if is_paused {
+            (Vec::new(), Parts::new())
+        } else {
+            self.take_batches(cx, io, logs, |cx, log| {
+                may_mark && markers.admit(cx, log) && is_locked && !has_backlog
+            })
+        };
         let Some(current) = self
             .files
             .current
@@ -158,7 +170,13 @@ impl Journal {
             entries: entries.iter().map(|(_, entry)| *entry).collect(),
         };
         let record = table.encode_record(batches, io.config.journal_block());
+        io.volumes[self.dir]
+            .round_spacing
+            .on_round_started(cx.now.mono);
         self.in_flight = Some(Round {
+            waiting_since: first_waiting
+                .filter(|_| !entries.is_empty())
+                .map(|(_, since)| since),
             entries,
             has_marks: !table.marks.is_empty(),
             target: (current.salt, current.position),
@@ -173,6 +191,16 @@ impl Journal {
             write.op,
         );
         true
+    }
+
+    /// Sets a timer if the next round is to wait for more batches.
+    fn waits_for_more(&self, cx: &Cx<'_>, io: &mut Io) -> bool {
+        let spacing = &io.volumes[self.dir].round_spacing;
+        let until = spacing.wait_until(cx.now.mono, io.config.journal_bypass_bytes);
+        io.schedule
+            .timers
+            .extend(until.map(|until| (until, Timer::JournalRound)));
+        until.is_some()
     }
 
     /// The entries of the round in flight, unless an earlier call has returned them.
@@ -203,7 +231,7 @@ impl Journal {
             .clamp(1, ROUND_BYTES);
         while entries.len() < Logs::CHUNK
             && (batches.len() as u64) < enough
-            && let Some(id) = io.volumes[self.dir].journal_queue.pop_front()
+            && let Some((id, _)) = io.volumes[self.dir].journal_queue.pop_front()
         {
             if let Some(log) = logs.get_mut(id) {
                 let marks = io.volumes[self.dir].marks.len();
@@ -250,9 +278,13 @@ impl Journal {
         let round = self.in_flight.take().expect("a round is in flight");
         self.ended.0 += 1;
         self.has_torn_record = !is_durable;
+        let (volume, now) = (&mut io.volumes[self.dir], cx.now.mono);
+        volume.round_spacing.on_round_ended(round.started, now);
+        if let Some(since) = round.waiting_since {
+            volume.waits.on_commit(since, now);
+        }
         if round.len >= io.config.journal_bypass_bytes {
-            let duration = cx.now.mono.since(round.started);
-            io.volumes[self.dir].commit_path.on_large_round(duration);
+            volume.commit_path.on_large_round(now.since(round.started));
         }
         if is_durable && let Some(current) = &mut self.files.current {
             invariant!(

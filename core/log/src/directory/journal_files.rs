@@ -34,6 +34,9 @@ const LARGE_ROUND_BYTES: u64 = 64 << 10;
 /// The ring gives back the spare files that it has not needed for this many calls of
 /// [`JournalFiles::shrink`].
 const SHRINK_PERIOD: u8 = 10;
+/// A new file needs several syncs, which on a busy disk take longer than a load needs to fill one.
+/// So the ring keeps a file ready for every two full ones, up to this many.
+const FILES_AHEAD_MAX: usize = 16;
 /// A file that has grown to this many times the normal size is given back too.
 const OVERSIZE_FACTOR: u64 = 3;
 
@@ -197,7 +200,9 @@ impl JournalFiles {
     pub fn on_prepared(&mut self, number: u64, succeeded: bool) {
         self.spare
             .extend(self.preparing.remove(&number).filter(|_| succeeded));
-        self.has_changed = true;
+        // While enough files are ready, those of a cycle share one manifest.
+        let ready = self.spare.iter().filter(|file| file.listed_len.is_some());
+        self.has_changed |= self.preparing.is_empty() || ready.count() < FILES_AHEAD_MAX;
     }
 
     pub(super) fn is_preparing(&self) -> bool {
@@ -225,11 +230,16 @@ impl JournalFiles {
         record.min(io.space(self.root.dir).journal_file_bytes / 4)
     }
 
-    /// Whether the full files must be freed without delay.
+    /// Whether the full files are to be freed before the timer expires.
     pub(super) fn needs_writeback(&self, io: &Io) -> bool {
+        self.is_writeback_urgent(io) || self.full_bytes >= io.space(self.root.dir).journal_bytes / 2
+    }
+
+    /// Whether they must be freed as fast as the disk allows.
+    pub(super) fn is_writeback_urgent(&self, io: &Io) -> bool {
         !self.full.is_empty()
             && (self.is_overflowing
-                || self.full_bytes >= io.space(self.root.dir).journal_bytes / 2
+                || self.full_bytes >= io.space(self.root.dir).journal_bytes / 4 * 3
                 || self
                     .full
                     .iter()
@@ -277,17 +287,17 @@ impl JournalFiles {
         {
             self.full_bytes += current.len;
             self.full.push_back(std::mem::replace(current, next));
-            self.period.1 = self.period.1.min(self.spare.len());
+            let surplus = (self.spare.len() + 1).saturating_sub(files_ahead(self.full.len()));
+            self.period.1 = self.period.1.min(surplus);
             cx.out.mark(Mark::FrontierRotated);
         }
-        let needs_spare = (current.position > file_bytes / 4 || current.outcome != Outcome::Reuse)
-            && self.spare.is_empty()
-            && self.preparing.is_empty();
-        self.is_overflowing = needs_spare && !has_disk_space;
+        let ahead = self.spare.len() + self.preparing.len();
+        let is_used = current.position > file_bytes / 4 || current.outcome != Outcome::Reuse;
+        self.is_overflowing = is_used && ahead == 0 && !has_disk_space;
         // Even a full disk gets a second file. With only one, the marks would use up the reserve.
-        let may_grow = self.full.is_empty()
-            || (has_disk_space && self.full_bytes + file_bytes < space.journal_bytes);
-        if needs_spare && may_grow && !io.stopping {
+        let bytes = self.full_bytes + (1 + ahead as u64) * file_bytes;
+        let may_grow = self.full.is_empty() || (has_disk_space && bytes < space.journal_bytes);
+        if is_used && ahead < files_ahead(self.full.len()) && may_grow && !io.stopping {
             let has_small_rounds = current.position < current.records * LARGE_ROUND_BYTES;
             let fill = if has_disk_space && has_small_rounds && current.outcome == Outcome::Reuse {
                 Fill::Zeros
@@ -457,6 +467,11 @@ impl JournalFiles {
 enum Fill {
     Sparse,
     Zeros,
+}
+
+/// The files to keep ready beside so many `full` ones.
+fn files_ahead(full: usize) -> usize {
+    (1 + full / 2).min(FILES_AHEAD_MAX)
 }
 
 pub(super) fn file_name(number: u64) -> Name {

@@ -536,7 +536,10 @@ impl Directory {
             return;
         }
         let has_disk_space = !self.reserve.has_shortage();
-        self.journal.files.shrink(cx, io, has_disk_space);
+        // A cycle needs the most files at its end, which may be many seconds away.
+        if !has_disk_space || !self.writeback.is_filling() {
+            self.journal.files.shrink(cx, io, has_disk_space);
+        }
         self.journal.request_switch();
         if has_disk_space {
             self.journal.record_progress();

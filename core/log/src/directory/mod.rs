@@ -14,6 +14,7 @@ mod removals;
 mod reserve;
 mod rounds;
 mod startup;
+mod sweep;
 mod writeback;
 
 pub use checkpoints::{Checkpoints, Versions};

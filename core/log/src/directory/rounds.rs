@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use trialog_base::invariant;
 use trialog_base::io::Cx;
+use trialog_base::time::Instant;
 use trialog_wire::ids::LogId;
 
 use super::journal::{Journal, Ticket};
@@ -24,6 +25,7 @@ pub struct Rounds {
     logs: Vec<(LogId, frontier::Mark)>,
     /// The journal round with the marks of the earlier rounds.
     marks: Ticket,
+    started: Instant,
     is_synced: bool,
     /// When more logs wait than a round takes, the next round starts with this one.
     cursor: u32,
@@ -84,8 +86,11 @@ impl Rounds {
         }
         volume.lane(lane).syncing = Some(files.clone());
         let sync = volume.root.sync_files(files);
-        io.ops.issue(
+        self.started = cx.now.mono;
+        io.ops.issue_as(
             cx,
+            lane.priority(),
+            None,
             Waiter::Directory(dir, DirectoryOp::SyncRound(lane)),
             sync.op,
         );
@@ -111,8 +116,10 @@ impl Rounds {
         taken
     }
 
-    pub fn on_synced(&mut self) {
+    /// Returns when the round began.
+    pub fn on_synced(&mut self) -> Instant {
         self.is_synced = true;
+        self.started
     }
 
     /// Ends the round if it is complete, and returns the logs to notify.

@@ -1,35 +1,40 @@
 //! Brings the journal's batches into their segments, and frees the journal.
 //!
-//! A batch is written to its segment shortly before the cache needs its memory, together with all later batches of its log. A *cycle* then
-//! syncs the segments, a group of logs at a time, checkpoints the recovery points, and recycles the files that were full when it began.
+//! The [sweep](super::sweep) writes a log's batches to its segment before the cache needs their memory. A *cycle* waits for one revolution
+//! of it, which a timer helps along. It then syncs the segments, a group of logs at a time, checkpoints the recovery points, and recycles
+//! the files that were full when it began. Only speed depends on the sweep: the sync writes whatever it has left.
 
-use std::collections::VecDeque;
-
+use trialog_base::indexed_map::IndexedMap;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
-use trialog_base::log_set::LogSet;
 use trialog_wire::ids::{LogId, Lsn, Offset};
 
 use super::checkpoints::Checkpoints;
 use super::journal::{Journal, Ticket};
+use super::sweep::{Position, Sweep};
 use crate::disk::{Io, Task, Timer};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::journal::{Entry, LogEnd};
 use crate::instrumentation::Mutant;
 use crate::partition::Logs;
 
-/// The logs that a cycle syncs at a time. A round shares the disk with no more than their writes.
+/// The logs that a cycle syncs at a time.
 const GROUP_LOGS: usize = 256;
+/// A cycle moves the sweep by this many logs at each tick, or by enough to end after [`TICKS_MAX`].
+const TICK_LOGS: usize = 16;
+const TICK_MS: u64 = 100;
+const TICKS_MAX: usize = 200;
 /// An estimate of the memory that an entry's batches need beside their bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
 
 #[derive(Clone, Debug, Default)]
 pub struct Writeback {
-    /// The recent entries, the oldest first: log, end offset and size. Older ones are in their segments, or being written.
-    recent: VecDeque<(LogId, Offset, u64)>,
-    recent_bytes: u64,
-    /// The logs that have had an entry since the last cycle began.
-    dirty: LogSet,
+    sweep: Sweep,
+    /// The logs that have had an entry since the last cycle began, with the end of the latest.
+    dirty: IndexedMap<LogId, Offset>,
+    /// Those that the cycle has yet to sync, the next one last.
+    remaining: Vec<(LogId, Offset)>,
+    is_tick_set: bool,
     timer: TimerState,
     phase: Phase,
     /// The number of journal files that the cycle frees.
@@ -52,9 +57,13 @@ enum TimerState {
 enum Phase {
     #[default]
     Idle,
+    Filling {
+        end: Position,
+        /// The logs by which the cycle may still move the sweep in this tick.
+        allowance: usize,
+    },
     Syncing {
         group: Vec<(LogId, LogEnd)>,
-        remaining: LogSet,
     },
     /// Waits for the recovery points, which replace the marks in the files.
     Checkpointing,
@@ -72,21 +81,25 @@ impl Writeback {
         dir: usize,
         entries: &[(LogId, Entry)],
     ) {
+        let mut bytes = 0;
         for (id, entry) in entries {
-            let bytes = u64::from(entry.len) + ENTRY_OVERHEAD_BYTES;
-            self.recent.push_back((*id, entry.log.end, bytes));
-            self.recent_bytes += bytes;
-            self.dirty.insert(*id);
+            bytes += u64::from(entry.len) + ENTRY_OVERHEAD_BYTES;
+            self.sweep.add(*id);
+            self.dirty.insert(*id, entry.log.end);
         }
-        let backlog_bytes = io.space(dir).backlog_bytes;
-        while self.recent_bytes > backlog_bytes
-            && let Some((id, end, bytes)) = self.recent.pop_front()
-        {
-            self.recent_bytes -= bytes;
-            if let Some(log) = logs.get_mut(id) {
-                log.fill_below(cx, io, end);
-            }
+        self.sweep.advance(bytes, io.space(dir).backlog_bytes);
+        fill_due(cx, io, logs, &mut self.sweep);
+    }
+
+    pub fn on_tick(&mut self) {
+        self.is_tick_set = false;
+        if let Phase::Filling { allowance, .. } = &mut self.phase {
+            *allowance = TICK_LOGS.max(self.remaining.len() / TICKS_MAX);
         }
+    }
+
+    pub(super) fn is_filling(&self) -> bool {
+        matches!(self.phase, Phase::Filling { .. })
     }
 
     pub fn on_timer(&mut self) {
@@ -112,13 +125,38 @@ impl Writeback {
                     }
                     self.files = journal.files.full_files();
                     self.round = journal.last_round();
-                    Phase::Syncing {
-                        group: Vec::new(),
-                        remaining: std::mem::take(&mut self.dirty),
+                    let dirty = std::mem::take(&mut self.dirty);
+                    self.remaining = dirty.iter().map(|(id, end)| (*id, *end)).collect();
+                    self.remaining.reverse();
+                    Phase::Filling {
+                        end: self.sweep.end(),
+                        allowance: TICK_LOGS,
                     }
                 }
-                Phase::Syncing { group, remaining } => {
-                    if !sync_logs(cx, io, logs, dir, group, remaining) {
+                Phase::Filling { end, allowance } => {
+                    let is_urgent = journal.files.is_writeback_urgent(io);
+                    let mut step_logs = 0..GROUP_LOGS;
+                    while self.sweep.has_logs_until(*end) {
+                        // Half of the limit, so that the cycle does not pause the rounds.
+                        let is_busy =
+                            io.volumes[dir].filling_bytes > io.space(dir).filling_bytes / 2;
+                        if is_busy || (*allowance == 0 && !is_urgent) {
+                            if !std::mem::replace(&mut self.is_tick_set, true) {
+                                io.schedule.after(cx, TICK_MS, Timer::Sweep(dir));
+                            }
+                            return;
+                        }
+                        if step_logs.next().is_none() {
+                            return io.schedule.resume(Task::Sweep);
+                        }
+                        *allowance = allowance.saturating_sub(1);
+                        self.sweep.skip_to_next();
+                        fill_due(cx, io, logs, &mut self.sweep);
+                    }
+                    Phase::Syncing { group: Vec::new() }
+                }
+                Phase::Syncing { group } => {
+                    if !sync_logs(cx, io, logs, dir, group, &mut self.remaining) {
                         return;
                     }
                     io.volumes[dir].commit_path.on_written_back(cx.now.mono);
@@ -170,6 +208,14 @@ impl Writeback {
     }
 }
 
+fn fill_due(cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs, sweep: &mut Sweep) {
+    while let Some(id) = sweep.pop_due() {
+        if let Some(log) = logs.get_mut(id) {
+            log.fill_below(cx, io, log.offsets().journaled);
+        }
+    }
+}
+
 /// Starts the next group when the previous one is synced. Returns true after the last. A log was drained before it moved away.
 fn sync_logs(
     cx: &mut Cx<'_>,
@@ -177,7 +223,7 @@ fn sync_logs(
     logs: &mut Logs,
     dir: usize,
     group: &mut Vec<(LogId, LogEnd)>,
-    remaining: &mut LogSet,
+    remaining: &mut Vec<(LogId, Offset)>,
 ) -> bool {
     loop {
         while let Some((id, end)) = group.last() {
@@ -202,9 +248,9 @@ fn sync_logs(
         if remaining.is_empty() {
             return true;
         }
-        for id in std::iter::from_fn(|| remaining.pop_first()).take(GROUP_LOGS) {
+        for (id, end) in std::iter::from_fn(|| remaining.pop()).take(GROUP_LOGS) {
             let log = logs.get_mut(id).filter(|log| log.dir() == dir);
-            group.extend(log.map(|log| (id, log.write_back(cx, io))));
+            group.extend(log.map(|log| (id, log.write_back(cx, io, end))));
         }
     }
 }

@@ -129,6 +129,16 @@ impl Io {
         }
     }
 
+    /// Queues a log for the next sync round that a commit or a change may wait for.
+    pub fn queue_urgent_sync(&mut self, dir: usize, log: LogId) {
+        let lane = if self.ops.metadata_log == Some(log) {
+            Lane::Metadata
+        } else {
+            Lane::Urgent
+        };
+        self.volumes[dir].queue_sync(log, lane);
+    }
+
     pub fn end_sync_round(&mut self, cx: &mut Cx<'_>, dir: usize, lane: Lane) {
         self.volumes[dir].lane(lane).syncing = None;
         for file in std::mem::take(&mut self.volumes[dir].close_after_sync) {

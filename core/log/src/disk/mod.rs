@@ -7,17 +7,19 @@ mod hold;
 mod io;
 mod operations;
 mod plan;
+mod round_spacing;
 mod schedule;
 mod space;
 mod step;
 mod throttle;
 mod volume;
 mod waiter;
+mod waits;
 
 pub use file_reads::{FileError, FileResult};
 pub use hold::Held;
 pub use io::Io;
-pub use operations::{Change, InFlight};
+pub use operations::{Change, InFlight, SegmentWrite};
 pub use schedule::{Task, Timer};
 pub use step::{Folder, Stage, Step};
 pub use throttle::Throttle;
@@ -25,3 +27,4 @@ pub use waiter::{
     DirectoryOp, DirectoryPlan, DiskResult, FileUse, Lane, LogOp, LogPlan, PlanId, Purpose, Signal,
     StartFile, Waiter,
 };
+pub use waits::DiskWaits;

@@ -1,11 +1,11 @@
 //! Disk operations and jobs in flight, and the ids of files and directories.
 
-use trialog_base::io::{Boot, Component, Cx, DiskOp, Effect, Token};
+use trialog_base::io::{Boot, Component, Cx, DiskOp, DiskPriority, Effect, Token};
 use trialog_base::log_counts::LogCounts;
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
 use trialog_base::work::Job;
-use trialog_wire::ids::{DirId, FileId, LogId};
+use trialog_wire::ids::{DirId, FileId, LogId, Offset};
 
 use super::waiter::{LogOp, Waiter};
 use crate::instrumentation::Mark;
@@ -25,6 +25,16 @@ pub struct InFlight {
     /// The log whose files the operation uses.
     pub log: Option<LogId>,
     pub change: Option<Change>,
+    pub segment_write: Option<SegmentWrite>,
+}
+
+/// A write of batches to their segment.
+#[derive(Clone, Copy, Debug)]
+pub struct SegmentWrite {
+    pub dir: usize,
+    pub bytes: u64,
+    pub priority: DiskPriority,
+    pub issued: Instant,
 }
 
 #[derive(Clone, Debug)]
@@ -34,6 +44,8 @@ pub struct Operations {
     changes: (usize, Instant),
     /// Per log id, the operations that use its files: in flight, or waiting for disk space. Sync rounds do not count.
     users: LogCounts,
+    /// All its operations have [`DiskPriority::Metadata`].
+    pub metadata_log: Option<LogId>,
     last_id: u64,
     last_handle: u64,
 }
@@ -45,6 +57,7 @@ impl Operations {
             pending: Pending::new(Component::Log),
             changes: (0, Instant(0)),
             users: LogCounts::default(),
+            metadata_log: None,
             last_id: 0,
             last_handle: handles.max().unwrap_or(0),
         }
@@ -84,31 +97,78 @@ impl Operations {
 
     /// Issues an operation that uses the files of `log`, if that is given.
     pub fn issue_using(&mut self, cx: &mut Cx<'_>, log: Option<LogId>, waiter: Waiter, op: DiskOp) {
-        self.acquire(log);
-        let change = Change::of(&op);
-        if change.is_some() {
+        self.issue_as(cx, DiskPriority::Commit, log, waiter, op);
+    }
+
+    /// As [`Operations::issue_using`], with another priority than that of a commit.
+    pub fn issue_as(
+        &mut self,
+        cx: &mut Cx<'_>,
+        priority: DiskPriority,
+        log: Option<LogId>,
+        waiter: Waiter,
+        op: DiskOp,
+    ) {
+        let in_flight = InFlight {
+            log,
+            ..InFlight::new(waiter)
+        };
+        self.submit(cx, priority, in_flight, op);
+    }
+
+    /// Issues the write of the batches of log `id` up to offset `last`.
+    pub fn issue_segment_write(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        last: Offset,
+        write: SegmentWrite,
+        op: DiskOp,
+    ) {
+        let in_flight = InFlight {
+            log: Some(id),
+            segment_write: Some(write),
+            ..InFlight::new(Waiter::Log(id, LogOp::Append(last)))
+        };
+        self.submit(cx, write.priority, in_flight, op);
+    }
+
+    fn submit(
+        &mut self,
+        cx: &mut Cx<'_>,
+        mut priority: DiskPriority,
+        mut in_flight: InFlight,
+        op: DiskOp,
+    ) {
+        if is_on_background_file(&op) {
+            priority = DiskPriority::Background;
+        } else if in_flight.log.is_some() && in_flight.log == self.metadata_log {
+            priority = DiskPriority::Metadata;
+        }
+        self.acquire(in_flight.log);
+        // A busy machine may starve the threads of background work, which is no stall of the disk.
+        in_flight.change = Change::of(&op).filter(|_| priority != DiskPriority::Background);
+        if in_flight.change.is_some() {
             let (count, since) = self.changes;
             self.changes = (count + 1, if count == 0 { cx.now.mono } else { since });
         }
-        cx.out.disk(
-            self.pending.wait(InFlight {
-                waiter,
-                log,
-                change,
-            }),
+        let token = self.pending.wait(in_flight);
+        cx.out.push(Effect::Disk {
+            token,
             op,
-        );
+            priority,
+        });
     }
 
     pub fn start_job(&mut self, cx: &mut Cx<'_>, id: LogId, waiter: LogOp, job: Job) -> Token {
-        let token = self.pending.wait(InFlight::job(Waiter::Log(id, waiter)));
+        let token = self.pending.wait(InFlight::new(Waiter::Log(id, waiter)));
         cx.out.push(Effect::Work { token, job });
         token
     }
 
     /// Starts a job whose result does not matter.
     pub fn detach_job(&mut self, cx: &mut Cx<'_>, job: Job) {
-        let token = self.pending.wait(InFlight::job(Waiter::Ignored));
+        let token = self.pending.wait(InFlight::new(Waiter::Ignored));
         cx.out.push(Effect::Work { token, job });
     }
 
@@ -160,33 +220,31 @@ impl Operations {
 }
 
 impl InFlight {
-    fn job(waiter: Waiter) -> InFlight {
+    fn new(waiter: Waiter) -> InFlight {
         InFlight {
             waiter,
             log: None,
             change: None,
+            segment_write: None,
         }
     }
 }
 
 impl Change {
-    /// Background files do not count, because a busy machine may starve their threads.
     fn of(op: &DiskOp) -> Option<Change> {
         match op {
-            DiskOp::Write { file, .. }
-            | DiskOp::Truncate { file, .. }
-            | DiskOp::Allocate { file, .. }
-            | DiskOp::SetModified { file, .. } => (!file.is_background()).then_some(Change::Write),
-            DiskOp::MakeDir { .. }
+            DiskOp::Write { .. }
+            | DiskOp::Truncate { .. }
+            | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. }
+            | DiskOp::MakeDir { .. }
             | DiskOp::RemoveDir { .. }
             | DiskOp::Create { .. }
             | DiskOp::Rename { .. }
             | DiskOp::Unlink { .. } => Some(Change::Write),
-            DiskOp::Sync { files, .. } => {
-                (!files.iter().any(|file| file.is_background())).then_some(Change::Sync)
+            DiskOp::Sync { .. } | DiskOp::WriteSynced { .. } | DiskOp::SyncDir { .. } => {
+                Some(Change::Sync)
             }
-            DiskOp::WriteSynced { file, .. } => (!file.is_background()).then_some(Change::Sync),
-            DiskOp::SyncDir { .. } => Some(Change::Sync),
             DiskOp::OpenDir { .. }
             | DiskOp::CloseDir { .. }
             | DiskOp::List { .. }
@@ -194,5 +252,29 @@ impl Change {
             | DiskOp::Close { .. }
             | DiskOp::Read { .. } => None,
         }
+    }
+}
+
+/// Whether `op` uses the content of a [background file](FileId::in_background).
+fn is_on_background_file(op: &DiskOp) -> bool {
+    match op {
+        DiskOp::Read { file, .. }
+        | DiskOp::Write { file, .. }
+        | DiskOp::WriteSynced { file, .. }
+        | DiskOp::Truncate { file, .. }
+        | DiskOp::Allocate { file, .. }
+        | DiskOp::SetModified { file, .. } => file.is_background(),
+        DiskOp::Sync { files, .. } => files.iter().any(|file| file.is_background()),
+        DiskOp::MakeDir { .. }
+        | DiskOp::OpenDir { .. }
+        | DiskOp::CloseDir { .. }
+        | DiskOp::RemoveDir { .. }
+        | DiskOp::SyncDir { .. }
+        | DiskOp::List { .. }
+        | DiskOp::Create { .. }
+        | DiskOp::Open { .. }
+        | DiskOp::Close { .. }
+        | DiskOp::Rename { .. }
+        | DiskOp::Unlink { .. } => false,
     }
 }

@@ -135,6 +135,7 @@ impl Plan {
     fn issue(&mut self, cx: &mut Cx<'_>, ops: &mut Operations, step: usize) {
         self.in_flight += 1;
         let op = self.current[step].op.clone();
-        ops.issue_using(cx, self.purpose.log(), Waiter::Plan(self.id, step), op);
+        let waiter = Waiter::Plan(self.id, step);
+        ops.issue_as(cx, self.purpose.priority(), self.purpose.log(), waiter, op);
     }
 }

@@ -33,6 +33,10 @@ pub enum Timer {
     Move(u64),
     /// The batches in this directory's journal are due for their segments.
     Writeback(usize),
+    /// The writeback of this directory fills the next segments.
+    Sweep(usize),
+    /// A journal round has waited for more batches.
+    JournalRound,
     /// The files of this directory's journal are checked.
     JournalWatch(usize),
 }
@@ -47,6 +51,8 @@ pub enum Task {
     BuildCheckpoints(usize),
     CheckpointStart(LogId),
     WriteIndexIntervals(usize),
+    /// Only wakes the store, which then advances the writeback.
+    Sweep,
     Retention,
     ExpireProducers(LogId),
     OpenLogs,
@@ -86,7 +92,9 @@ impl Schedule {
         }
         let (deadline, timer) = self.timers.first()?;
         let wake = match timer {
-            Timer::Flush(_) | Timer::Writeback(_) => Wake::SyncRound,
+            Timer::Flush(_) | Timer::Writeback(_) | Timer::Sweep(_) | Timer::JournalRound => {
+                Wake::SyncRound
+            }
             Timer::Checkpoint | Timer::IdleLogs(_) => Wake::Checkpoint,
             Timer::Retention
             | Timer::Producers

@@ -5,6 +5,8 @@ use crate::types::DiskUsage;
 
 /// A larger share of the cache does not enlarge the journal of a directory.
 const TAIL_SHARE_MAX: u64 = 256 << 20;
+/// The journal is eight times that share up to this size, and four times beyond it.
+const SMALL_JOURNAL_BYTES: u64 = 256 << 20;
 /// A small volume does not lower a journal file or the reserve below these sizes.
 const FILE_BYTES_MIN: u64 = 256 << 10;
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
@@ -19,6 +21,8 @@ pub struct Space {
     pub journal_file_bytes: u64,
     /// The bytes of batches that may be in the journal but not in their segments.
     pub backlog_bytes: u64,
+    /// While writes of so many journaled bytes are in flight, the journal takes no more batches.
+    pub filling_bytes: u64,
     /// The reserve, without the part for the backlog.
     pub reserve_bytes: u64,
 }
@@ -35,7 +39,8 @@ impl Space {
         let tail_share = (config.hot_bytes / dirs as u64).min(TAIL_SHARE_MAX);
         let file_bytes = (total / 128).max(FILE_BYTES_MIN);
         let journal_file_bytes = config.journal_file_bytes.min(file_bytes);
-        let journal_bytes = (8 * tail_share).min(total / 16).min(usable / 2);
+        let capacity = SMALL_JOURNAL_BYTES.clamp(4 * tail_share, 8 * tail_share);
+        let journal_bytes = capacity.min(total / 16).min(usable / 2);
         let backlog_bytes = match config.journal_bypass_bytes {
             0 => 0,
             _ => (tail_share / 8 * 7).min(total / 64),
@@ -45,6 +50,7 @@ impl Space {
             journal_bytes: journal_bytes.max(journal_file_bytes.saturating_mul(4)),
             journal_file_bytes,
             backlog_bytes,
+            filling_bytes: (tail_share / 4).max(config.journal_bypass_bytes),
             reserve_bytes: config.reserve_bytes.min(reserve_bytes),
         }
     }

@@ -2,11 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use trialog_base::io::DiskPriority;
+use trialog_base::time::Instant;
 use trialog_wire::ids::{FileId, LogId};
 
 use super::commit_path::CommitPath;
+use super::operations::SegmentWrite;
+use super::round_spacing::RoundSpacing;
 use super::step::Folder;
 use super::waiter::Lane;
+use super::waits::DiskWaits;
 use crate::format::journal::LogEnd;
 use crate::types::DiskUsage;
 
@@ -20,8 +25,12 @@ pub struct Volume {
     /// As the driver last reported it.
     pub usage: Option<DiskUsage>,
     pub commit_path: CommitPath,
-    /// Logs whose new batches wait for the next journal round.
-    pub journal_queue: VecDeque<LogId>,
+    pub round_spacing: RoundSpacing,
+    pub waits: DiskWaits,
+    /// The bytes of the writeback's writes in flight.
+    pub filling_bytes: u64,
+    /// Logs whose new batches wait for the next journal round, and since when.
+    pub journal_queue: VecDeque<(LogId, Instant)>,
     /// Synced offsets that the next journal round records.
     pub marks: BTreeMap<LogId, LogEnd>,
     lanes: [LaneState; Lane::ALL.len()],
@@ -45,10 +54,27 @@ impl Volume {
             failure: None,
             usage: None,
             commit_path: CommitPath::default(),
+            round_spacing: RoundSpacing::default(),
+            waits: DiskWaits::default(),
+            filling_bytes: 0,
             journal_queue: VecDeque::new(),
             marks: BTreeMap::new(),
             lanes: Default::default(),
             close_after_sync: Vec::new(),
+        }
+    }
+
+    pub fn on_segment_write_issued(&mut self, write: SegmentWrite) {
+        if write.priority == DiskPriority::Writeback {
+            self.filling_bytes += write.bytes;
+        }
+    }
+
+    pub fn on_segment_write_ended(&mut self, now: Instant, write: SegmentWrite) {
+        if write.priority == DiskPriority::Writeback {
+            self.filling_bytes -= write.bytes;
+        } else {
+            self.waits.on_wait(write.issued, now);
         }
     }
 

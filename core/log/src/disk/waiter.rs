@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trialog_base::io::{DiskDone, DiskError, Name};
+use trialog_base::io::{DiskDone, DiskError, DiskPriority, Name};
 use trialog_wire::ids::{FileId, LogId, Offset, Uuid};
 
 use crate::format::checkpoint::{self, CheckpointKind};
@@ -55,6 +55,8 @@ pub enum DirectoryOp {
 /// Each lane has its own sync rounds, so that no commit waits for the sync of a thousand segments.
 #[derive(Clone, Copy, Debug)]
 pub enum Lane {
+    /// The metadata log alone.
+    Metadata,
     /// A commit, a truncation, a move or a shutdown waits for the sync.
     Urgent,
     /// The journal has the batches.
@@ -62,7 +64,15 @@ pub enum Lane {
 }
 
 impl Lane {
-    pub const ALL: [Lane; 2] = [Lane::Urgent, Lane::Writeback];
+    pub const ALL: [Lane; 3] = [Lane::Metadata, Lane::Urgent, Lane::Writeback];
+
+    pub fn priority(self) -> DiskPriority {
+        match self {
+            Lane::Metadata => DiskPriority::Metadata,
+            Lane::Urgent => DiskPriority::Commit,
+            Lane::Writeback => DiskPriority::Writeback,
+        }
+    }
 }
 
 /// The purpose of a plan.
@@ -73,6 +83,15 @@ pub enum Purpose {
 }
 
 impl Purpose {
+    /// The plans that follow from the writeback share its priority. A commit may wait for any other.
+    pub(super) fn priority(self) -> DiskPriority {
+        match self {
+            Purpose::Log(_, LogPlan::IndexFlushed(_) | LogPlan::RecoverySnapshot)
+            | Purpose::Directory(DirectoryPlan::JournalFileReady(_)) => DiskPriority::Writeback,
+            Purpose::Log(..) | Purpose::Directory(_) => DiskPriority::Commit,
+        }
+    }
+
     /// The log whose files the plan uses.
     pub fn log(self) -> Option<LogId> {
         match self {

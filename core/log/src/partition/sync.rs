@@ -75,7 +75,7 @@ impl SyncState {
         let is_written_back = offsets.synced < self.writeback_end && self.writeback_end <= end;
         if urgent || is_due || has_rolled(data, end) {
             self.relaxed_bytes = 0;
-            io.volumes[dir].queue_sync(data.id(), Lane::Urgent);
+            io.queue_urgent_sync(dir, data.id());
         } else if is_written_back || self.relaxed_bytes >= sync_ahead_bytes(data) {
             self.relaxed_bytes = 0;
             io.volumes[dir].queue_sync(data.id(), Lane::Writeback);

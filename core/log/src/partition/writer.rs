@@ -6,13 +6,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use trialog_base::decision;
 use trialog_base::invariant;
-use trialog_base::io::{Cx, DiskOp};
+use trialog_base::io::{Cx, DiskOp, DiskPriority};
 use trialog_base::work::ValidBatch;
 use trialog_wire::Parts;
 use trialog_wire::batch::{
     BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, PREFIX_LEN, header_and_body, prefix,
 };
-use trialog_wire::ids::{FileId, LogId, Offset, ProducerId};
+use trialog_wire::ids::{FileId, Offset, ProducerId};
 
 use super::contents::Contents;
 use super::producers::Undo;
@@ -20,7 +20,7 @@ use super::rejected::Rejected;
 use super::rolling;
 
 use crate::config::BATCH_MAX;
-use crate::disk::{Io, LogOp, LogPlan, Stage, Step};
+use crate::disk::{Io, LogPlan, SegmentWrite, Stage, Step};
 use crate::format::frontier;
 use crate::format::names::LOG;
 use crate::instrumentation::{Mark, Mutant};
@@ -328,7 +328,7 @@ impl Writer {
 
     /// Writes the buffered batches of the last created segment. The journaled ones get a write of
     /// their own, because a full disk delays them and rolls the others back.
-    pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+    pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, priority: DiskPriority) {
         if self.disk_full.is_some() || self.buffered.0 == 0 {
             return;
         }
@@ -351,7 +351,7 @@ impl Writer {
                 batch.state = WriteState::Pending;
                 batch.write = write.last;
             }
-            issue_write(cx, io, data.id(), file, write);
+            issue_write(cx, io, data, file, write, priority);
         }
     }
 
@@ -436,7 +436,7 @@ impl Writer {
             .file_of(data, batches.start)
             .zip(self.gather(data, batches))
         {
-            issue_write(cx, io, data.id(), file, write);
+            issue_write(cx, io, data, file, write, DiskPriority::Bypass);
         }
     }
 
@@ -559,9 +559,24 @@ fn gap_filler(data: &Contents, next: &BatchHeader) -> Option<Append> {
     })
 }
 
-fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write: Write) {
+fn issue_write(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &Contents,
+    file: FileId,
+    write: Write,
+    priority: DiskPriority,
+) {
+    let issued = SegmentWrite {
+        dir: data.folder().dir,
+        bytes: write.data.len() as u64,
+        priority,
+        issued: cx.now.mono,
+    };
+    io.volumes[issued.dir].on_segment_write_issued(issued);
     let op = Step::write(file, write.position.into(), write.data).op;
-    io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op);
+    io.ops
+        .issue_segment_write(cx, data.id(), write.last, issued, op);
 }
 
 /// Makes the last created segment active again, without its unwritten batches. Returns the stages

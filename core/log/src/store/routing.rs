@@ -37,10 +37,14 @@ impl LogStore {
             waiter,
             log,
             change,
+            segment_write,
         }) = self.io.ops.complete(cx, token)
         else {
             return;
         };
+        if let Some(write) = segment_write {
+            self.io.volumes[write.dir].on_segment_write_ended(cx.now.mono, write);
+        }
         if let Some(change) = change {
             self.on_change_completed(cx, waiter, change);
         }
@@ -197,6 +201,7 @@ impl LogStore {
             Task::BuildCheckpoints(dir) => dirs[dir].build_checkpoints(cx, io, logs),
             Task::CheckpointStart(id) => _ = self.with_log(cx, id, Log::checkpoint_start),
             Task::WriteIndexIntervals(dir) => dirs[dir].index_intervals.write(cx, io, dir),
+            Task::Sweep => {}
             Task::Retention => self.retention.resume(cx, io, logs),
             Task::ExpireProducers(from) => super::producer_check::resume(cx, io, logs, from),
             Task::OpenLogs => self.opener.resume(cx, io, logs, dirs),
@@ -217,6 +222,9 @@ impl LogStore {
                 self.with_log(cx, id, Log::on_flush_timer);
             }
             Timer::Writeback(dir) => dirs[dir].writeback.on_timer(),
+            Timer::Sweep(dir) => dirs[dir].writeback.on_tick(),
+            // `submit` starts it.
+            Timer::JournalRound => {}
             Timer::JournalWatch(dir) => dirs[dir].on_watch_timer(cx, io),
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Producers => super::producer_check::resume(cx, io, logs, LogId(0)),
@@ -296,7 +304,10 @@ impl LogStore {
                 io.fail_directory(dir, format!("fsync: {error}"))
             }
             (DirectoryOp::SyncRound(lane), Ok(_)) => {
-                directory.rounds[lane as usize].on_synced();
+                let started = directory.rounds[lane as usize].on_synced();
+                if matches!(lane, Lane::Urgent) && directory.startup.is_none() {
+                    io.volumes[dir].waits.on_commit(started, cx.now.mono);
+                }
                 self.end_sync_rounds(cx, dir);
             }
         }

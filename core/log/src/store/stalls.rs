@@ -10,7 +10,7 @@ use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 
 use super::state::LogStore;
-use crate::disk::{Change, Waiter};
+use crate::disk::{Change, DiskWaits, Waiter};
 use crate::instrumentation::Mutant;
 
 impl LogStore {
@@ -24,6 +24,11 @@ impl LogStore {
     #[must_use]
     pub fn is_metadata_dir_stalled(&self) -> bool {
         self.is_stalled(self.io.config.metadata_dir)
+    }
+
+    /// The path of each log directory, and how long producers have waited for its disk.
+    pub fn disk_waits(&self) -> impl Iterator<Item = (&str, DiskWaits)> {
+        (self.io.volumes.iter()).map(|volume| (volume.path.as_str(), volume.waits))
     }
 
     pub(super) fn next_stall_check(&self) -> Option<Instant> {

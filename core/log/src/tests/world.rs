@@ -80,7 +80,7 @@ impl World {
         self.store.submit(&mut cx);
         for effect in std::mem::take(&mut self.out.effects) {
             match effect {
-                Effect::Disk { token, op } => self.disk.issue(token, op),
+                Effect::Disk { token, op, .. } => self.disk.issue(token, op),
                 Effect::Work { token, job } => self.jobs.push((token, job)),
                 other => panic!("the store asked for {other:?}"),
             }

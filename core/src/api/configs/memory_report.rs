@@ -71,10 +71,7 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
 /// cluster's properties.
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<BudgetReport> {
-    let entries = response.results.iter().flat_map(|result| &result.configs);
-    let values = entries.filter_map(|entry| entry.value.as_deref());
-    values
-        .flat_map(str::lines)
+    report::lines(response)
         .filter_map(BudgetReport::decode)
         .collect()
 }

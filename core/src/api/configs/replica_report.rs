@@ -69,9 +69,7 @@ pub fn read(response: &DescribeConfigsResponse) -> Vec<ConcernReport> {
             examples: words.map(str::to_owned).collect(),
         })
     };
-    let entries = response.results.iter().flat_map(|result| &result.configs);
-    let values = entries.filter_map(|entry| entry.value.as_deref());
-    values.flat_map(str::lines).filter_map(decode).collect()
+    report::lines(response).filter_map(decode).collect()
 }
 
 /// `None` for any other request.

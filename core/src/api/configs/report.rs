@@ -22,6 +22,13 @@ pub fn request(broker: i32, key: &'static str) -> DescribeConfigsRequest {
     }
 }
 
+/// The lines of the report in `response`.
+pub fn lines(response: &DescribeConfigsResponse) -> impl Iterator<Item = &str> {
+    let entries = response.results.iter().flat_map(|result| &result.configs);
+    let values = entries.filter_map(|entry| entry.value.as_deref());
+    values.flat_map(str::lines)
+}
+
 /// `None` unless the request is for `key`.
 pub fn handle(
     request: &DescribeConfigsRequest,

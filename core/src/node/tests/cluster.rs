@@ -214,7 +214,7 @@ impl Cluster {
 
     pub(super) fn carry_out(&mut self, at: usize, effect: Effect, inputs: &mut VecDeque<Input>) {
         match effect {
-            Effect::Disk { token, op } => {
+            Effect::Disk { token, op, .. } => {
                 let result = self.members[at].disk.run(op);
                 inputs.push_back(Input::Disk { token, result });
             }

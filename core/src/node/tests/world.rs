@@ -213,7 +213,7 @@ impl World {
 
     /// Runs one queued effect.
     pub fn happen(&mut self, effect: Effect) {
-        if let Effect::Disk { token, op } = effect {
+        if let Effect::Disk { token, op, .. } = effect {
             let grows = matches!(
                 op,
                 DiskOp::Write { .. } | DiskOp::Create { .. } | DiskOp::Allocate { .. }

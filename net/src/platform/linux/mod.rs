@@ -95,10 +95,18 @@ impl Platform for Linux {
         rustix::io::pwritev2(file, &[IoSlice::new(bytes)], at, ReadWriteFlags::DSYNC)
     }
 
-    /// A flag that waits would consume the error of a failed writeback, which the next sync needs.
-    fn start_writeback(&self, file: &OwnedFd) {
-        // SAFETY: the descriptor is open, and the call takes no pointer.
-        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    fn start_writeback(&self, file: &OwnedFd, end: u64) {
+        let _ = sync_file_range(file, 0..end, libc::SYNC_FILE_RANGE_WRITE);
+    }
+
+    fn wait_for_writeback(&self, file: &OwnedFd, range: Range<u64>) -> Result<(), Errno> {
+        match sync_file_range(file, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE) {
+            // The call did not run: a sandbox lacks or forbids it, or the file is no regular one.
+            Err(Errno::NOSYS | Errno::PERM | Errno::OPNOTSUPP | Errno::INVAL | Errno::SPIPE) => {
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn allocate(&self, file: &OwnedFd, range: Range<u64>) -> Result<(), Errno> {
@@ -165,5 +173,17 @@ impl Platform for Linux {
         } else {
             Err(io::Error::last_os_error())
         }
+    }
+}
+
+fn sync_file_range(file: &OwnedFd, range: Range<u64>, flags: libc::c_uint) -> Result<(), Errno> {
+    let (start, len) = (
+        range.start.cast_signed(),
+        (range.end - range.start).cast_signed(),
+    );
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), start, len, flags) } {
+        0 => Ok(()),
+        _ => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO)),
     }
 }

@@ -6,7 +6,7 @@ use trialog_wire::batch::BatchHeader;
 use trialog_wire::ids::{FileId, LeaderEpoch, Offset};
 
 use super::state::{Change, Log, State};
-use crate::disk::{Io, Lane, Signal};
+use crate::disk::{Io, Signal};
 use crate::format::checkpoint::CheckpointKind;
 use crate::format::frontier;
 use crate::instrumentation::Mutant;
@@ -152,7 +152,7 @@ impl Log {
     /// Requests a sync round, whatever the flush policy.
     pub(super) fn flush(&self, io: &mut Io) {
         if self.data.offsets.filled > self.data.offsets.synced {
-            io.volumes[self.dir()].queue_sync(self.data.id(), Lane::Urgent);
+            io.queue_urgent_sync(self.dir(), self.data.id());
         }
     }
 

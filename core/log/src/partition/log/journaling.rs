@@ -3,7 +3,7 @@
 //! A journal entry starts at the log's durable end, so it repeats any batch whose segment sync is still in flight. The two paths can
 //! therefore complete in any order without leaving a gap.
 
-use trialog_base::io::Cx;
+use trialog_base::io::{Cx, DiskPriority};
 use trialog_base::mutant::Mutants;
 use trialog_wire::Parts;
 use trialog_wire::ids::Offset;
@@ -20,11 +20,14 @@ impl Log {
         path.on_append(cx.now.mono, batch_bytes as u64);
         if batch_bytes as u64 >= path.bypass_bytes(&io.config) || !self.may_use_journal(cx.mutants)
         {
-            self.write_through(cx, io);
-        } else if !std::mem::replace(&mut self.awaits_journal, true) {
-            io.volumes[self.dir()]
+            return self.write_through(cx, io);
+        }
+        let volume = &mut io.volumes[self.dir()];
+        volume.round_spacing.on_append(batch_bytes as u64);
+        if !std::mem::replace(&mut self.awaits_journal, true) {
+            volume
                 .journal_queue
-                .push_back(self.data.id());
+                .push_back((self.data.id(), cx.now.mono));
         }
     }
 
@@ -125,7 +128,7 @@ impl Log {
             self.report_durable(io, &before);
             // A larger write would be no cheaper.
             if self.writer.buffered_bytes() >= io.config.journal_bypass_bytes {
-                self.fill(cx, io);
+                self.fill_as(cx, io, DiskPriority::Writeback);
             }
         }
     }
@@ -146,24 +149,34 @@ impl Log {
             .first_buffered()
             .is_some_and(|first| first < end)
         {
-            self.fill(cx, io);
+            self.fill_as(cx, io, DiskPriority::Writeback);
         }
     }
 
+    /// Writes all batches to their segments, for a producer or a change that waits.
     pub(super) fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let priority = if self.data.config.has_relaxed_flush() {
+            DiskPriority::Bulk
+        } else {
+            DiskPriority::Bypass
+        };
+        self.fill_as(cx, io, priority);
+    }
+
+    fn fill_as(&mut self, cx: &mut Cx<'_>, io: &mut Io, priority: DiskPriority) {
         if self.is_serving()
             && (!io.has_failed(self.dir()) || cx.mutants.has(Mutant::AppendToFailedDirectory))
             && (!self.is_held()
                 || (self.writer.first_buffered().is_some()
                     && cx.mutants.has(Mutant::WriteDuringMove)))
         {
-            self.writer.fill(cx, io, &self.data);
+            self.writer.fill(cx, io, &self.data, priority);
         }
     }
 
-    /// Writes and syncs the journaled batches in the background. Returns their end, for [`needs_journal`](Log::needs_journal).
-    pub fn write_back(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> LogEnd {
-        let end = self.data.offsets.journaled;
+    /// Writes and syncs the journaled batches below `end` in the background. Returns their end, for [`needs_journal`](Log::needs_journal).
+    pub fn write_back(&mut self, cx: &mut Cx<'_>, io: &mut Io, end: Offset) -> LogEnd {
+        let end = end.min(self.data.offsets.journaled);
         if self.is_serving() {
             self.fill_below(cx, io, end);
             self.sync.note_writeback(end);

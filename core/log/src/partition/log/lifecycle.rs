@@ -122,6 +122,7 @@ impl Log {
     pub(super) fn set_online(&mut self, io: &mut Io) {
         self.state = State::Online;
         if self.data.identity.is_metadata() {
+            io.ops.metadata_log = Some(self.data.id());
             io.notify(LogEvent::MetadataLogOpened(self.data.id()));
             io.signal(Signal::MetadataLogOpened);
         } else {

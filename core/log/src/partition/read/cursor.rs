@@ -12,7 +12,7 @@ use super::goal::Goal;
 use super::lookup::Search;
 use crate::cache::{Block, BlockBatch, part_of};
 use crate::config::BATCH_MAX;
-use crate::disk::{FileUse, Io, LogOp};
+use crate::disk::{FileUse, Io, LogOp, Waiter};
 use crate::format::index::{EntryCounts, IndexFiles, IndexKey, SegmentIndex};
 use crate::format::names::{LOG, file_name};
 use crate::instrumentation::{Mark, Mutant};
@@ -368,8 +368,9 @@ impl Cursor {
             at: position,
             len: u32::try_from(self.requested).unwrap_or(u32::MAX),
         };
+        let waiter = Waiter::Log(data.id(), LogOp::Read(self.id));
         io.ops
-            .issue_for_log(cx, data.id(), LogOp::Read(self.id), op);
+            .issue_as(cx, self.goal.priority(), Some(data.id()), waiter, op);
         Status::Waiting
     }
 

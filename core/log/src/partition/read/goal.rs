@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use trialog_base::io::DiskPriority;
 use trialog_base::work::{Scanned, ScannedBatch};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -23,6 +24,15 @@ pub enum Goal {
 }
 
 impl Goal {
+    pub(super) fn priority(&self) -> DiskPriority {
+        match self {
+            Goal::Scrub(_) => DiskPriority::Background,
+            Goal::Records(_) | Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => {
+                DiskPriority::Bulk
+            }
+        }
+    }
+
     /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
     /// segment may, because it is parked if it reaches them.
     pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {

@@ -18,7 +18,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::lengths::Lengths;
 use super::scanner::Findings;
-use crate::disk::{Io, Lane, LogPlan, Stage};
+use crate::disk::{Io, LogPlan, Stage};
 use crate::format::names::{PRODUCER_SNAPSHOT, file_name, name};
 use crate::format::truncation::Target;
 use crate::format::{compacted, frontier, recovery_snapshot};
@@ -142,7 +142,7 @@ impl Barrier {
                     epoch,
                     crc,
                 });
-                io.volumes[data.folder().dir].queue_sync(data.id(), Lane::Urgent);
+                io.queue_urgent_sync(data.folder().dir, data.id());
             }
         }
         if self.step != Step::WritingDerivedFiles {

@@ -12,7 +12,7 @@ mod swap;
 use std::time::Duration;
 
 use trialog_base::event::{Event, StorageEvent};
-use trialog_base::io::{Cx, DiskError};
+use trialog_base::io::{Cx, DiskError, DiskPriority};
 use trialog_base::rng::Purpose;
 use trialog_base::time::Instant;
 use trialog_wire::ids::{LogId, Offset};
@@ -271,7 +271,10 @@ impl LogStore {
             && let Some((op, uses_log)) = current.copier.next_op(&mut self.io, log, chunk)
         {
             let log = uses_log.then_some(current.log);
-            self.io.ops.issue_using(cx, log, Waiter::Move(number), op);
+            // Producers wait for the last pass, so it must not queue behind a relaxed log.
+            self.io
+                .ops
+                .issue_as(cx, DiskPriority::Writeback, log, Waiter::Move(number), op);
         }
     }
 

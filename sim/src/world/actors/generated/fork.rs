@@ -190,7 +190,7 @@ impl<'a> Fork<'a> {
                 }
                 None
             }
-            Effect::Disk { token, op } => {
+            Effect::Disk { token, op, .. } => {
                 outcome.has_written |=
                     matches!(op, DiskOp::Write { .. } | DiskOp::WriteSynced { .. });
                 let disk = self.disk.to_mut();

@@ -1,0 +1,33 @@
+//! Names the disks that limit their broker. That is only a note, since producers just slow down.
+
+use trialog_core::api::disk_report::DiskReport;
+use trialog_core::log::DiskWaits;
+
+use super::Probes;
+use super::cluster::{Cluster, Problem};
+use crate::output::plain;
+
+/// Less is a burst, such as the creation of a topic.
+const SATURATED_PERCENT_MIN: u64 = 50;
+
+pub fn check(cluster: &mut Cluster, probes: &Probes) {
+    for (broker, probe) in probes {
+        let disks = probe.iter().flat_map(|probe| &probe.disks);
+        let saturated = disks.filter(|disk| disk.saturated_percent >= SATURATED_PERCENT_MIN);
+        cluster
+            .notes
+            .extend(saturated.map(|disk| note(*broker, disk)));
+    }
+}
+
+fn note(broker: i32, disk: &DiskReport) -> Problem {
+    Problem {
+        what: format!(
+            "Warning: the disk of {} limits broker {broker}. For {} % of the last seconds, writes waited {} ms or longer for it.",
+            plain(&disk.path),
+            disk.saturated_percent,
+            DiskWaits::LONG.as_millis()
+        ),
+        to_do: "Unless the broker is short of CPU, raise the volume's throughput or IOPS, give the journal its own volume with trialog.journal.dir, or add brokers.".to_owned(),
+    }
+}

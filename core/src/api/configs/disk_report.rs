@@ -1,0 +1,54 @@
+//! The report with which `trialog status` finds the disks that limit their broker.
+//!
+//! The value has one line for each log directory: a percentage, and its path.
+
+use trialog_base::time::Instant;
+use trialog_log::LogStore;
+use trialog_wire::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+use super::report;
+
+const KEY: &str = "trialog.disk.report";
+
+/// One log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskReport {
+    /// Its path.
+    pub path: String,
+    /// See [`trialog_log::DiskWaits::saturated_percent`].
+    pub saturated_percent: u64,
+}
+
+/// The request for the report of `broker`.
+#[must_use]
+pub fn request(broker: i32) -> DescribeConfigsRequest {
+    report::request(broker, KEY)
+}
+
+/// Empty if the broker has no such report, or the client no right to read it.
+#[must_use]
+pub fn read(response: &DescribeConfigsResponse) -> Vec<DiskReport> {
+    let decode = |line: &str| {
+        let (percent, path) = line.split_once(' ')?;
+        Some(DiskReport {
+            path: path.to_owned(),
+            saturated_percent: percent.parse().ok()?,
+        })
+    };
+    report::lines(response).filter_map(decode).collect()
+}
+
+/// `None` for any other request.
+pub(crate) fn handle(
+    request: &DescribeConfigsRequest,
+    node_id: i32,
+    store: &LogStore,
+    now: Instant,
+) -> Option<DescribeConfigsResponse> {
+    report::handle(request, node_id, KEY, || {
+        let lines = store
+            .disk_waits()
+            .map(|(path, waits)| format!("{} {path}\n", waits.saturated_percent(now)));
+        lines.collect()
+    })
+}
