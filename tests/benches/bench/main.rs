@@ -4,6 +4,7 @@
 #![cfg(not(madsim))]
 
 mod acls;
+mod chart;
 mod compaction;
 mod datapath;
 mod disk;
@@ -98,6 +99,9 @@ fn main() {
         datapath,
         ..
     } = clap::Parser::parse();
+    if chosen == ["chart"] {
+        return chart::draw();
+    }
     let mut names = vec!["datapath"];
     names.extend(PARTS.map(|(name, _)| name));
     let is_chosen = |name| chosen.is_empty() || chosen.iter().any(|part| selects(part, name));

@@ -1,12 +1,12 @@
 //! The latency of a light load, alone and beside a consumer that reads from the disk.
 
 use super::settings::Settings;
-use super::table::{Tables, medians};
+use super::table::Tables;
 use super::target::Target;
 
 const COLUMNS: &str = "Beside | Broker | p50 ms | p99 ms | Reader's MB/s";
 /// About 500 records a second, each in a request of its own.
-const LIGHT_LOAD: &str = "--producers 1 --batch-size 1KiB --rate 535kB";
+pub const LIGHT_LOAD: &str = "--producers 1 --batch-size 1KiB --rate 535kB";
 const COLD_MEGABYTES: u64 = 8_000;
 /// The reader does not reach the topic's end in this time, unless it exceeds 1.6 GB/s.
 const COLD_SECONDS: f64 = 4.0;
@@ -18,7 +18,7 @@ pub fn table(settings: &Settings, tables: &mut Tables, targets: &mut [Target]) {
     tables.compare("Nothing", targets, |target| {
         let topic = target.topic(1);
         let flags = format!("{LIGHT_LOAD} {}", settings.durations(1.0, 30.0));
-        medians(|| {
+        settings.medians(|| {
             rustix::fs::sync();
             let [p50, p99] = target.perf(&topic, &flags).latencies_ms();
             vec![p50, p99, f64::NAN]
@@ -29,7 +29,7 @@ pub fn table(settings: &Settings, tables: &mut Tables, targets: &mut [Target]) {
         let megabytes = settings.scaled(COLD_MEGABYTES);
         let fill = "--batch-size 64KiB --fetchers 0 --warm-up 0s --duration 1h --size";
         target.perf(&cold, &format!("{fill} {megabytes}MB"));
-        let figures = medians(|| beside_cold_reads(settings, target, &live, &cold));
+        let figures = settings.medians(|| beside_cold_reads(settings, target, &live, &cold));
         target.delete_topic(&cold);
         figures
     });

@@ -2,8 +2,10 @@
 //!
 //! All load comes from `trialog perf`, so the figures do not depend on how this program was compiled.
 
+mod comparison;
 mod device;
 mod instructions;
+mod journal_volume;
 mod latency;
 mod perf;
 mod scale;
@@ -14,10 +16,11 @@ mod target;
 
 use trialog_tests::cluster::NODES;
 
+pub use self::comparison::COLUMNS as COMPARISON_COLUMNS;
 pub use self::settings::Settings;
 use self::settings::Subject;
 use self::table::Tables;
-use self::target::Target;
+use self::target::{Placement, Target};
 
 /// Prints the tables. Returns false if a row failed or was skipped.
 pub fn run(settings: &Settings) -> bool {
@@ -25,7 +28,21 @@ pub fn run(settings: &Settings) -> bool {
     if settings.selects(Subject::Disk) {
         sustained::disk(settings, tables);
     }
-    let mut targets = Target::both(settings, 1);
+    if let Some(limited) = settings.limited_dir.clone().map(Placement::new) {
+        if settings.selects(Subject::Limited) {
+            comparison::on_limited_disk(settings, tables, &limited);
+        }
+        if let Some(volume) = &settings.journal_dir
+            && settings.selects(Subject::JournalVolume)
+        {
+            journal_volume::table(settings, tables, &limited, volume);
+        }
+    }
+    let local = Placement::new(std::env::temp_dir());
+    let mut targets = Target::both(settings, 1, &local);
+    if settings.selects(Subject::Local) {
+        comparison::on_machine(settings, tables, &mut targets);
+    }
     if settings.selects(Subject::Sustained) {
         sustained::table(
             settings,
@@ -48,7 +65,7 @@ pub fn run(settings: &Settings) -> bool {
     if settings.selects(Subject::Idle) {
         scale::idle_partitions(settings, tables);
     }
-    let mut targets = Target::both(settings, NODES);
+    let mut targets = Target::both(settings, NODES, &local);
     if settings.selects(Subject::SustainedReplicas) {
         let title = "Sustained load on three replicas";
         sustained::table(

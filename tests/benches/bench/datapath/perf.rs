@@ -92,10 +92,13 @@ impl Run {
         self.figure("produced", "records")
     }
 
+    pub fn produced_bytes(&self) -> f64 {
+        self.figure("produced", "bytes")
+    }
+
     /// On all replicas together.
     pub fn stored_bytes(&self) -> f64 {
-        self.figure("produced", "bytes")
-            * self.report["replication_factor"].as_f64().expect("a count")
+        self.produced_bytes() * self.report["replication_factor"].as_f64().expect("a count")
     }
 
     /// p50 and p99.

@@ -6,7 +6,7 @@ use trialog_tests::broker::{self, Broker, Kind, Setup};
 
 use super::perf::{Run, TOUCH};
 use super::settings::Settings;
-use super::table::{RUNS, Tables, medians};
+use super::table::Tables;
 use super::target::format_node;
 use crate::generator::quantile;
 
@@ -32,7 +32,7 @@ pub fn recovery(settings: &Settings, tables: &mut Tables) {
         let mut node = Node::start(settings);
         let fill = format!("--keep-topic -p {partitions} --batch-size 64KiB --fetchers 0 --warm-up 0s --duration 1h --size {megabytes}MB");
         let topic = node.perf(&fill, 180.0).topic();
-        let restarts = [(); RUNS].map(|()| node.restart(&topic));
+        let restarts = [(); 3].map(|()| node.restart(&topic));
         let [ready, served] = [0, 1].map(|column| quantile(&restarts.map(|times| times[column]), 0.5));
         vec![ready, served, restarts[0][0], node.peak_rss_mb()]
     });
@@ -65,7 +65,7 @@ pub fn idle_partitions(settings: &Settings, tables: &mut Tables) {
                     45.0,
                 )
                 .topic();
-            let mut figures = medians(|| node.restart(&topic).to_vec());
+            let mut figures = settings.medians(|| node.restart(&topic).to_vec());
             figures.push(node.peak_rss_mb());
             figures
         },

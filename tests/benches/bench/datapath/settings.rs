@@ -1,9 +1,12 @@
 //! The options of the data path benchmark, and its time limit.
 
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::sustained::Load;
+use crate::generator::quantile;
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of the part datapath")]
@@ -11,23 +14,36 @@ pub struct Settings {
     /// The tables to measure (default: all).
     #[arg(long, value_delimiter = ',')]
     tables: Vec<Subject>,
-    /// Only the sustained rows with these partition counts.
+    /// Only the rows with these partition counts.
     #[arg(long, value_delimiter = ',')]
     partitions: Vec<u64>,
     /// Only the sustained rows with these loads.
     #[arg(long, value_delimiter = ',')]
     loads: Vec<Load>,
+    /// A cloud volume, or one of `tests/chore limited-disk`. Two tables need it.
+    #[arg(long, required_if_eq_any = [("tables", "limited"), ("tables", "journal-volume")])]
+    pub limited_dir: Option<PathBuf>,
+    /// A second such volume, for the journal.
+    #[arg(
+        long,
+        requires = "limited_dir",
+        required_if_eq("tables", "journal-volume")
+    )]
+    pub journal_dir: Option<PathBuf>,
+    /// Each figure is the median of so many runs.
+    #[arg(long, default_value = "3")]
+    runs: NonZeroUsize,
     /// Measure only Trialog.
     #[arg(long)]
     pub without_kafka: bool,
-    /// A factor for the durations of measurements and warm-ups.
+    /// A factor for the durations of measurements. The first warm-up keeps its length.
     #[arg(long, default_value_t = 1.0)]
     time: f64,
     /// A factor for the amounts of data and the partition counts.
     #[arg(long, default_value_t = 1.0)]
     size: f64,
     /// Skip what is left after this many seconds.
-    #[arg(long, default_value_t = 7200)]
+    #[arg(long, default_value_t = 10_800)]
     limit: u64,
     #[arg(skip)]
     started: OnceLock<Instant>,
@@ -36,6 +52,9 @@ pub struct Settings {
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
     Disk,
+    Limited,
+    JournalVolume,
+    Local,
     Sustained,
     Latency,
     Instructions,
@@ -50,8 +69,23 @@ impl Settings {
     }
 
     pub fn selects_row(&self, partitions: u64, load: Load) -> bool {
-        (self.partitions.is_empty() || self.partitions.contains(&partitions))
-            && (self.loads.is_empty() || self.loads.contains(&load))
+        self.selects_partitions(partitions) && (self.loads.is_empty() || self.loads.contains(&load))
+    }
+
+    pub fn selects_partitions(&self, partitions: u64) -> bool {
+        self.partitions.is_empty() || self.partitions.contains(&partitions)
+    }
+
+    pub fn runs(&self) -> usize {
+        self.runs.get()
+    }
+
+    /// The median of each figure that `run` returns.
+    pub fn medians(&self, run: impl FnMut() -> Vec<f64>) -> Vec<f64> {
+        let runs = Vec::from_iter(std::iter::repeat_with(run).take(self.runs()));
+        let median =
+            |column: usize| quantile(&Vec::from_iter(runs.iter().map(|run| run[column])), 0.5);
+        (0..runs[0].len()).map(median).collect()
     }
 
     pub fn duration(&self, seconds: f64) -> Duration {

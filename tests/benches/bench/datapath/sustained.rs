@@ -3,9 +3,10 @@
 
 use trialog_tests::broker::Kind;
 
+use super::comparison::with_final_sync;
 use super::device::{self, Syncs};
 use super::settings::Settings;
-use super::table::{RUNS, Tables, medians};
+use super::table::Tables;
 use super::target::{Listener, Target};
 use crate::generator::quantile;
 
@@ -59,7 +60,7 @@ pub fn disk(settings: &Settings, tables: &mut Tables) {
     ] {
         let duration = settings.duration(DISK_SECONDS);
         tables.row(label, || {
-            medians(|| vec![device::mb_per_second(duration, syncs)])
+            settings.medians(|| vec![device::mb_per_second(duration, syncs)])
         });
     }
 }
@@ -102,10 +103,7 @@ fn alternate(
     partitions: u64,
     load: Load,
 ) -> Vec<Vec<Sample>> {
-    for index in 0..targets.len() {
-        let pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
-        targets[index].prepare(pids);
-    }
+    Target::prepare_all(targets);
     let sample = |target, seconds| Sample::new(settings, target, partitions, load, seconds);
     for kafka in targets.iter().filter(|target| target.kind() == Kind::Kafka) {
         for _ in 0..WARM_UPS_MAX {
@@ -115,7 +113,7 @@ fn alternate(
         }
     }
     let mut samples = Vec::from_iter(targets.iter().map(|_| Vec::new()));
-    for _ in 0..RUNS {
+    for _ in 0..settings.runs() {
         for (target, samples) in targets.iter().zip(&mut samples) {
             samples.push(sample(target, RUN_SECONDS));
         }
@@ -181,10 +179,11 @@ impl Sample {
         target.settle();
         let before = device::written_bytes();
         let run = target.perf_on(listener, &topic, &flags);
+        let mb_per_second = with_final_sync(run.produced_bytes() / 1e6, run.mb_per_second());
         let written = device::written_bytes() - before;
         target.delete_topic(&topic);
         Sample {
-            mb_per_second: run.mb_per_second(),
+            mb_per_second,
             write_amplification: written / run.stored_bytes(),
             usage: run.usage,
         }

@@ -5,13 +5,9 @@ use std::time::Duration;
 
 use super::settings::Settings;
 use super::target::Target;
-use crate::generator::quantile;
 
 /// No row starts with less time left.
 const ROW_TIME_MIN: Duration = Duration::from_secs(8);
-
-/// Each figure is the median of so many runs.
-pub const RUNS: usize = 3;
 
 /// The tables of a run.
 pub struct Tables<'a> {
@@ -78,13 +74,6 @@ impl Tables<'_> {
         }
         self.ratio(&format!("{label} | ratio"), &rows);
     }
-}
-
-/// The median of each figure that `run` returns.
-pub fn medians(mut run: impl FnMut() -> Vec<f64>) -> Vec<f64> {
-    let runs = [(); RUNS].map(|()| run());
-    let median = |column: usize| quantile(&runs.each_ref().map(|run| run[column]), 0.5);
-    (0..runs[0].len()).map(median).collect()
 }
 
 fn print_row(label: &str, figures: impl Iterator<Item = f64>) {

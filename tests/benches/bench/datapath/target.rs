@@ -23,6 +23,7 @@ pub struct Target<'a> {
     settings: &'a Settings,
     kind: Kind,
     replicas: usize,
+    placement: Placement,
     nodes: Nodes,
     /// By partition count. None is deleted, because that would run in the background of later rows.
     topics: BTreeMap<u64, String>,
@@ -30,6 +31,22 @@ pub struct Target<'a> {
     idle_pids: Vec<u32>,
     /// Only a single node listens there.
     tls_address: String,
+}
+
+/// Where a single node has its files, and its further properties.
+#[derive(Clone)]
+pub struct Placement {
+    parent: PathBuf,
+    pub properties: Vec<(&'static str, String)>,
+}
+
+impl Placement {
+    pub fn new(parent: PathBuf) -> Placement {
+        Placement {
+            parent,
+            properties: Vec::new(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,7 +81,11 @@ pub fn configure(setup: Setup) -> Setup {
 
 impl Target<'_> {
     /// Trialog and Kafka. Each starts with its first row.
-    pub fn both(settings: &Settings, replicas: usize) -> Vec<Target<'_>> {
+    pub fn both<'a>(
+        settings: &'a Settings,
+        replicas: usize,
+        placement: &Placement,
+    ) -> Vec<Target<'a>> {
         let kinds = [
             Some(Kind::Trialog),
             (!settings.without_kafka).then_some(Kind::Kafka),
@@ -73,6 +94,7 @@ impl Target<'_> {
             settings,
             kind,
             replicas,
+            placement: placement.clone(),
             nodes: Nodes::Stopped,
             topics: BTreeMap::new(),
             idle_pids: Vec::new(),
@@ -90,6 +112,13 @@ impl Target<'_> {
 
     pub fn bootstrap(&self) -> String {
         self.brokers()[0].bootstrap()
+    }
+
+    pub fn prepare_all(targets: &mut [Target]) {
+        for index in 0..targets.len() {
+            let pids = Vec::from_iter(targets.iter().flat_map(Target::pids));
+            targets[index].prepare(pids);
+        }
     }
 
     /// Starts the nodes, also if an earlier row has crashed one. `all_pids` are those of both targets.
@@ -208,12 +237,14 @@ impl Target<'_> {
         self.nodes = if self.replicas == NODES {
             Nodes::Three(Cluster::start_with(self.kind, &[], configure))
         } else {
-            let home = tempfile::tempdir().expect("a temporary directory");
+            let home = tempfile::tempdir_in(&self.placement.parent).expect("a temporary directory");
             let setup = tls::with_stores(format_node(self.kind, &home)).with_listener(
                 "SECURE",
                 "SSL",
                 &self.tls_address,
             );
+            let properties = self.placement.properties.iter();
+            let setup = properties.fold(setup, |setup, (name, value)| setup.with(name, value));
             Nodes::One(Box::new(setup.start()), home)
         };
     }
@@ -226,7 +257,7 @@ impl Target<'_> {
             (Kind::Kafka, _) => 22.0,
         };
         let topic = self.topic(self.settings.scaled(100));
-        let durations = self.settings.durations(0.0, seconds);
+        let durations = format!("--warm-up 0s --duration {}ms", seconds * 1e3);
         for flags in ["--batches-per-request 2", "--rate 1MB"] {
             self.perf(
                 &topic,
