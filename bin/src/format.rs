@@ -5,6 +5,7 @@
 
 pub mod directory_id;
 mod discovery;
+pub mod journal_dir;
 mod release;
 mod variable;
 
@@ -470,6 +471,9 @@ fn format(
     }
     .files()
     .map_err(|why| Failure::config(format_args!("cannot format: {why}.")))?;
+    if !dirs.iter().all(|dir| is_formatted(dir)) {
+        journal_dir::create(config)?;
+    }
     let mut outcomes = Vec::new();
     for (dir, files) in dirs.into_iter().zip(files) {
         let shown = dir.display();

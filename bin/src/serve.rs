@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::config::Config;
 use trialog_core::ids::DirId;
-use trialog_core::io::{Boot, Halt, ListenerBoot};
+use trialog_core::io::{Boot, Halt, JournalDirBoot, ListenerBoot};
 use trialog_core::node::Node;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::allocator::ThreadCache;
@@ -174,16 +174,20 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         roots.push((DirId(n), root));
     }
+    let journal_dir = format::journal_dir::require(&config)?;
+    let journal_root = journal_dir.map(|path| (DirId(roots.len() as u64), absolute(path)));
+    let all_roots = Vec::from_iter(roots.iter().chain(&journal_root).cloned());
     lost_metadata::check(&config)?;
     let tuning = runtime::tune(&config, serve.options.io)?;
-    let for_log_dirs = roots.len() * tuning.disk.descriptors_per_dir();
+    let for_log_dirs = all_roots.len() * tuning.disk.descriptors_per_dir();
     let for_metrics = serve
         .options
         .metrics
         .as_ref()
         .map_or(0, |_| metrics::DESCRIPTORS);
     let descriptors = machine::descriptors(for_log_dirs + for_metrics, config.listeners().len());
-    let disk = FileDisk::open(&roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
+    let disk =
+        FileDisk::open(&all_roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
     for (_, root) in &roots {
         format::directory_id::add_if_missing(root, config.node_id());
     }
@@ -198,9 +202,15 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         boot_id: machine::boot_id(),
         log_dirs: roots
             .iter()
-            .map(|(dir, path)| trialog_net::disk::fingerprint::describe(*dir, &absolute(path)))
+            .map(|(dir, path)| {
+                trialog_net::disk::fingerprint::describe(*dir, &absolute(path), journal_dir)
+            })
             .collect(),
         listeners: published,
+        journal_dir: journal_root.map(|(dir, path)| JournalDirBoot {
+            dir,
+            path: path.display().to_string(),
+        }),
     };
     let seed: [u8; 32] = rand::random();
     let witness = record(&serve.options.recording, &config, seed, &boot)?;

@@ -20,15 +20,17 @@ pub fn measure(path: &str) -> Option<DiskUsage> {
     })
 }
 
-/// Sends [`Input::DiskUsage`] for each log directory whenever its space has changed. Each has its own thread, so that a stalled one delays
+/// Sends [`Input::DiskUsage`] for each directory of `boot` whenever its space has changed. Each has its own thread, so that a stalled one delays
 /// no other. The threads end with the receiver.
 ///
 /// # Errors
 /// A thread cannot be started.
 pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
-    let (sender, receiver) = mpsc::channel(boot.log_dirs.len().max(1));
-    for (log_dir, dir) in boot.log_dirs.iter().zip(0..) {
-        let (path, sender) = (log_dir.path.clone(), sender.clone());
+    let (sender, receiver) = mpsc::channel(boot.log_dirs.len() + 1);
+    let paths = boot.log_dirs.iter().map(|dir| &dir.path);
+    let paths = paths.chain(boot.journal_dir.iter().map(|dir| &dir.path));
+    for (path, dir) in paths.zip(0..) {
+        let (path, sender) = (path.clone(), sender.clone());
         let report = move || {
             let mut last = None;
             while !sender.is_closed() {

@@ -22,7 +22,8 @@ slow_tests=(a_large_session_is_served metadata_of_many_named_partitions a_waitin
 # The tests that depend on the driver of the disks, or on the number of network threads and fetchers.
 driver_tests=(
   nodes::kill:: clients::{compaction::,rdkafka::produces}
-  storage::power::{acknowledged_records,every_sync,a_format} storage::{power_ext4,disk_full}::
+  storage::power::{acknowledged_records,every_sync,a_format} storage::{power_ext4,disk_full,stalled_disk}::
+  storage::damage::a_damaged_journal
   clusters::cluster::{repair::,log_dirs::replicas_move}
   clusters::{replication::clients_lose_nothing,security::librdkafka}
 )
@@ -120,7 +121,7 @@ run_driver_tests() {
   local tests
   # With the end of the name, since the excluded tests extend the names of others.
   mapfile -t tests < <(suite_tests "${driver_tests[@]}" | grep -v with_the_second_driver | sed 's/$/\\>/')
-  TRIALOG_TESTS=small TRIALOG_IO=tokio KAFKA_NUM_NETWORK_THREADS=3 KAFKA_NUM_REPLICA_FETCHERS=3 \
+  TRIALOG_TESTS=small TRIALOG_IO=tokio TRIALOG_JOURNAL=other KAFKA_NUM_NETWORK_THREADS=3 KAFKA_NUM_REPLICA_FETCHERS=3 \
     run_suite tokio "${tests[@]}"
 }
 

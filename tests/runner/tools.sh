@@ -31,7 +31,7 @@ needs python clusters::{chaos::python,cluster::,groups::,security::}
 needs python clusters::chaos_shapes::python
 needs seaweedfs tiered::lifecycle::a_cluster
 needs site site
-needs tmpfs storage::journal_damage::records_get_most tiered::full_disk::
+needs tmpfs storage::journal_damage::records_get_most storage::journal_volume::a_full tiered::full_disk::
 needs upstream sample upstream
 
 # install_tools FILE: installs the tools of the selected groups. It runs in the background, so it

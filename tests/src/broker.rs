@@ -3,6 +3,7 @@
 //! Owns the process and its ports: whatever happens to a test, dropping the [`Broker`] ends it. Never looks inside a data directory.
 
 use crate::client::Client;
+use crate::layout::Layout;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
@@ -269,9 +270,16 @@ impl Setup {
         (home, broker)
     }
 
-    /// Sets a property.
+    /// Chooses where the journal is. Call it before the node is formatted.
+    pub fn with_layout(self, layout: Layout) -> Setup {
+        let (name, value) = layout.property();
+        self.with(name, value)
+    }
+
+    /// Sets a property. `{data}` in its value stands for the log directory.
     pub fn with(mut self, name: &str, value: &str) -> Setup {
-        self.properties.insert(name.to_owned(), value.to_owned());
+        let value = value.replace("{data}", &self.data.to_string_lossy());
+        self.properties.insert(name.to_owned(), value);
         self
     }
 

@@ -28,6 +28,7 @@ pub mod golden;
 #[cfg(not(madsim))]
 pub mod guide;
 #[cfg(not(madsim))]
+pub mod layout;
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;

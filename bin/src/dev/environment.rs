@@ -37,7 +37,7 @@ pub fn below(
         };
         match name.as_str() {
             "advertised.listeners" => !are_advertised,
-            "metadata.log.dir" | "cordoned.log.dirs" => !has_data,
+            "metadata.log.dir" | "cordoned.log.dirs" | "trialog.journal.dir" => !has_data,
             name => !(are_named && OF_LISTENERS.contains(&name)),
         }
     })

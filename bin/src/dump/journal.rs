@@ -1,6 +1,7 @@
 //! Finds the batches that a crashed node's journal has for a partition, by the rules of recovery (`core/log/src/partition/recovery/replay.rs`).
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use trialog_core::ids::{Offset, Uuid};
@@ -8,6 +9,7 @@ use trialog_core::ids::{Offset, Uuid};
 use trialog_core::log::format::frontier::{self, Prover};
 use trialog_core::log::format::journal::{self, Digest, Entry};
 use trialog_core::log::format::journal_check::{Found, JournalCheck};
+use trialog_core::log::format::journal_link::{self, JournalLink};
 use trialog_core::log::format::journal_summary::{JournalSummary, JournaledLog};
 use trialog_core::log::format::manifest::Manifest;
 use trialog_core::log::format::names::METADATA_TOPIC;
@@ -20,6 +22,8 @@ use super::files::{self, Listing};
 #[derive(Clone, Default)]
 pub struct Journal {
     summary: JournalSummary,
+    /// The path of each journal file, by number.
+    pub files: BTreeMap<u64, PathBuf>,
     /// The comparison of the files with the manifest.
     pub check: JournalCheck,
     /// The files for which a node takes the directory offline, each with the cause.
@@ -27,22 +31,45 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn read(dir: &Listing, manifest: Manifest, evidence: Found) -> Journal {
-        let (mut found, mut frontiers) = (Journal::default(), Vec::new());
-        // As in recovery, a clean shutdown makes the journal obsolete.
-        for name in dir.names.iter().filter(|_| !evidence.is_clean) {
-            let content =
-                || files::read(&dir.path.join(name)).map_err(|error| format!("{name}: {error}"));
-            if let Some(number) = journal::number(name) {
-                match content() {
-                    // The check below reports the file's damage.
-                    Ok(content) => drop(found.summary.add_file(number, &content)),
-                    Err(cause) => found.unreadable.push(cause),
-                }
-            } else if frontier::number(name).is_some() {
-                frontiers.extend(content().ok().and_then(frontier::decode));
+    /// `journal_dir` replaces the `trialog.journal.dir` of the last start. `id` is that of `dir`.
+    pub fn read(
+        dir: &Listing,
+        id: Option<Uuid>,
+        journal_dir: Option<&Path>,
+        manifest: Manifest,
+        evidence: Found,
+    ) -> Journal {
+        let mut found = Journal {
+            files: journal_files(dir),
+            ..Journal::default()
+        };
+        let has_link = found.files.remove(&journal_link::NUMBER).is_some();
+        if has_link || (found.files.is_empty() && evidence.is_locked && journal_dir.is_some()) {
+            match linked_files(&dir.path, id, journal_dir) {
+                Ok(files) => found.files = files,
+                Err(_) if evidence.is_clean => {}
+                Err(cause) => found
+                    .unreadable
+                    .push(format!("{}: {cause}", journal_link::FILE)),
             }
         }
+        // As in recovery, a clean shutdown makes the journal obsolete.
+        for (number, path) in found.files.iter().filter(|_| !evidence.is_clean) {
+            match files::read(path) {
+                // The check below reports the file's damage.
+                Ok(content) => drop(found.summary.add_file(*number, &content)),
+                Err(error) => found
+                    .unreadable
+                    .push(format!("{}: {error}", files::name(path))),
+            }
+        }
+        let frontiers = dir
+            .names
+            .iter()
+            .filter(|name| !evidence.is_clean && frontier::number(name).is_some());
+        let frontiers = Vec::from_iter(
+            frontiers.filter_map(|name| frontier::decode(files::read(&dir.path.join(name)).ok()?)),
+        );
         found.unreadable.extend(found.summary.unreadable.take());
         found.check = JournalCheck::new(manifest, &found.summary, evidence);
         found.summary.add_frontier(
@@ -79,6 +106,44 @@ impl Journal {
         });
         Some(log)
     }
+}
+
+fn journal_files(dir: &Listing) -> BTreeMap<u64, PathBuf> {
+    let names = dir.names.iter();
+    names
+        .filter_map(|name| Some((journal::number(name)?, dir.path.join(name))))
+        .collect()
+}
+
+/// The files on another volume, by the rules of `core/log/src/directory/journal_search.rs`.
+fn linked_files(
+    dir: &Path,
+    id: Option<Uuid>,
+    journal_dir: Option<&Path>,
+) -> Result<BTreeMap<u64, PathBuf>, String> {
+    let link = files::read(&dir.join(journal_link::FILE)).unwrap_or_default();
+    let link = JournalLink::decode(&link);
+    let folder = match (&link, journal_dir) {
+        (Some(link), None) => PathBuf::from(&link.path),
+        (Some(link), Some(volume)) => volume.join(link.folder()),
+        (None, Some(volume)) => volume.join(journal_link::folder_name(id, 0)),
+        (None, None) => {
+            return Err(
+                "it is damaged. Pass --journal-dir to `dump`, or set trialog.journal.dir"
+                    .to_owned(),
+            );
+        }
+    };
+    let path = folder.display().to_string();
+    let listing = Listing::read(&folder).map_err(|error| {
+        let remedy = journal_link::remedy(&path);
+        format!("the journal {path} cannot be listed: {error}. {remedy}")
+    })?;
+    let mut files = journal_files(&listing);
+    let last = files.keys().next_back().copied().unwrap_or(0);
+    let link = link.unwrap_or_else(|| JournalLink::to_series_of(path, last));
+    files.retain(|number, _| link.covers(*number));
+    Ok(files)
 }
 
 /// Whether `batches` are those of the entry.

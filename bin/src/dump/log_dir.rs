@@ -10,11 +10,11 @@ use trialog_core::log::format::checkpoint::{
     CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, MetaProperties, OffsetsReader,
     decode_meta_properties,
 };
+use trialog_core::log::format::frontier;
 use trialog_core::log::format::journal_check::Found;
 use trialog_core::log::format::journal_summary::JournaledLog;
 use trialog_core::log::format::manifest::{self, Manifest};
 use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
-use trialog_core::log::format::{frontier, journal};
 
 use super::files::{self, Listing};
 use super::journal::Journal;
@@ -44,14 +44,11 @@ impl LogDir {
         path.join(META_PROPERTIES).exists() || path.join(recovery_points).exists()
     }
 
-    pub fn read(listing: Listing) -> LogDir {
+    /// `journal_dir` replaces the `trialog.journal.dir` of the last start.
+    pub fn read(listing: Listing, journal_dir: Option<&Path>) -> LogDir {
         let is_clean = listing.names.contains(CLEAN_SHUTDOWN);
         let numbers = listing.names.iter();
         let numbers = Vec::from_iter(numbers.filter_map(|name| frontier::number(name)));
-        let has_journal = listing
-            .names
-            .iter()
-            .any(|name| journal::number(name).is_some());
         let (mut checkpoints, mut defects) = (BTreeMap::new(), Vec::new());
         let content = |name: &str| files::read(&listing.path.join(name)).ok();
         let meta = content(META_PROPERTIES).and_then(|file| decode_meta_properties(&file).ok());
@@ -68,7 +65,7 @@ impl LogDir {
         };
         let manifest = manifest.unwrap_or_default();
         let generation_min = manifest.start_generation;
-        let journal = Journal::read(&listing, manifest, evidence);
+        let journal = Journal::read(&listing, meta.directory_id, journal_dir, manifest, evidence);
         for name in CheckpointKind::ALL.map(CheckpointKind::file) {
             if !listing.names.contains(name) {
                 continue;
@@ -84,7 +81,7 @@ impl LogDir {
             listing,
             meta,
             is_clean,
-            has_frontier: (has_journal || !numbers.is_empty())
+            has_frontier: (!journal.files.is_empty() || !numbers.is_empty())
                 && !numbers.contains(&frontier::AFTER_KAFKA),
             journal,
             checkpoints,
@@ -93,13 +90,13 @@ impl LogDir {
     }
 
     /// The log directory whose files describe this partition. They say nothing about one that was deleted or set aside.
-    pub fn of_partition(partition: &Path) -> Option<LogDir> {
+    pub fn of_partition(partition: &Path, journal_dir: Option<&Path>) -> Option<LogDir> {
         // The partition may be a link to another disk, so the path is first tried as it was given.
         let candidates = [std::path::absolute(partition), partition.canonicalize()];
         candidates.into_iter().flatten().find_map(|path| {
             parse_log_name(files::name(&path))?;
             let parent = path.parent().filter(|parent| LogDir::exists_at(parent))?;
-            Some(LogDir::read(Listing::read(parent).ok()?))
+            Some(LogDir::read(Listing::read(parent).ok()?, journal_dir))
         })
     }
 

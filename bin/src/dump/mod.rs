@@ -41,6 +41,9 @@ pub struct Args {
     /// Decode the records of a segment that was copied out of its directory. Default: by the name of the directory.
     #[arg(long)]
     decoder: Option<Decoder>,
+    /// Where the node's `trialog.journal.dir` is now, as in a mounted snapshot. Default: where it was at the last start.
+    #[arg(long, value_name = "DIR")]
+    journal_dir: Option<PathBuf>,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -63,7 +66,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     let mut output = Output::new(args.json);
     let result = match args.verify {
-        true => verify::run(&args.paths, &mut output),
+        true => verify::run(&args.paths, args.journal_dir.as_deref(), &mut output),
         false => print::run(args, &mut output),
     };
     output.flush().and(result)

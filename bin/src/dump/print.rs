@@ -61,7 +61,7 @@ impl Printer<'_> {
     fn directory(&mut self, path: &Path) -> Result<(), Failure> {
         let listing = Listing::read(path).map_err(|error| unreadable(path, &error))?;
         if LogDir::exists_at(path) {
-            return self.log_directory(&LogDir::read(listing));
+            return self.log_directory(&LogDir::read(listing, self.args.journal_dir.as_deref()));
         }
         if !listing.is_partition() {
             return Err(super::not_a_log(path));
@@ -75,9 +75,11 @@ impl Printer<'_> {
         let decoder = self.args.decoder;
         let decoder = decoder.unwrap_or_else(|| Decoder::of_directory(path));
         let bases = listing.offsets(LOG);
-        let journaled = LogDir::of_partition(path)
-            .and_then(|dir| dir.journaled(path))
-            .unwrap_or_default();
+        let dir = LogDir::of_partition(path, self.args.journal_dir.as_deref());
+        for defect in dir.iter().flat_map(|dir| &dir.journal.unreadable) {
+            crate::exit::say(format_args!("the newest records may be missing: {defect}."));
+        }
+        let journaled = dir.and_then(|dir| dir.journaled(path)).unwrap_or_default();
         for (index, base) in bases.iter().enumerate() {
             let next = bases.get(index + 1);
             if base.0 <= *self.offsets.end()

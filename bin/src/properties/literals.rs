@@ -10,7 +10,9 @@ pub fn mistakes(name: &str, value: &str) -> Vec<&'static str> {
     const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
     // A secret may contain any character, so it needs stronger evidence.
     let is_plain = !is_secret(name);
-    let is_path = directories::NAMES.contains(&name) || name.ends_with(".location");
+    let is_path = directories::NAMES.contains(&name)
+        || name == "trialog.journal.dir"
+        || name.ends_with(".location");
     let value = value.trim();
     let items = || value.split(',').map(str::trim);
     let has_quotes = match is_plain {

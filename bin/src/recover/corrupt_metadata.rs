@@ -33,7 +33,11 @@ pub fn set_aside(config: &Config) -> Result<Option<PathBuf>, Failure> {
     let (Ok(dir), Ok(log)) = (Listing::read(path), Listing::read(&path.join(METADATA_LOG))) else {
         return Ok(None);
     };
-    let dir = LogDir::read(dir);
+    let dir = LogDir::read(dir, config.journal_dir().map(Path::new));
+    // Without the journal, as when its volume is not mounted, no verdict is certain.
+    if !dir.journal.unreadable.is_empty() {
+        return Ok(None);
+    }
     let faults = verify::faults(&log, &dir, std::slice::from_ref(&dir));
     if !faults.contains_key(&Kind::Corruption) || !format::has_other_nodes(config) {
         return Ok(None);

@@ -67,7 +67,7 @@ fn is_alone(config: &Config, log: &Path) -> bool {
 
 /// What shows that the node has had metadata. Both are written only after that is synced.
 fn evidence_of_use(path: &Path) -> Option<String> {
-    let dir = LogDir::read(Listing::read(path).ok()?);
+    let dir = LogDir::read(Listing::read(path).ok()?, None);
     let mut logs = dir.directories().filter(|name| *name != METADATA_LOG);
     if let Some(name) = logs.find(|name| parse_log_name(name).is_some()) {
         return Some(format!("{} holds the partition {name}", path.display()));

@@ -158,8 +158,8 @@ impl<'a> Survey<'a> {
         metadata_dir: &Path,
         from: Option<&Path>,
     ) -> Result<Survey<'a>, Failure> {
-        let read = |path: &Path| match Listing::read(path) {
-            Ok(listing) => Ok(LogDir::read(listing)),
+        let read = |path: &Path, journal_dir| match Listing::read(path) {
+            Ok(listing) => Ok(LogDir::read(listing, journal_dir)),
             Err(error) => Err(unreadable(path, &error)),
         };
         let paths = config.log_dirs().iter().map(Path::new);
@@ -170,9 +170,12 @@ impl<'a> Survey<'a> {
                 missing.display()
             )));
         }
-        let dirs = paths.map(read).collect::<Result<Vec<_>, _>>()?;
+        let journal_dir = config.journal_dir().map(Path::new);
+        let dirs = paths
+            .map(|path| read(path, journal_dir))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut sources = dirs.clone();
-        sources.extend(from.map(read).transpose()?);
+        sources.extend(from.map(|path| read(path, None)).transpose()?);
         let mut journals = sources.iter().flat_map(|dir| {
             let defects = dir.journal.unreadable.iter();
             defects.map(|defect| format!("{}/{defect}", dir.listing.path.display()))

@@ -171,6 +171,17 @@ pub struct Boot {
     pub log_dirs: Vec<LogDirBoot>,
     /// The listeners that the driver has bound, in the order of `listeners`.
     pub listeners: Vec<ListenerBoot>,
+    /// `trialog.journal.dir`, if it is set.
+    pub journal_dir: Option<JournalDirBoot>,
+}
+
+/// The directory in which the log directories keep their journals. It exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalDirBoot {
+    /// The id of the directory itself.
+    pub dir: DirId,
+    /// Its absolute path.
+    pub path: String,
 }
 
 /// One of `log.dirs`.
@@ -290,7 +301,7 @@ pub enum Input {
     },
     /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
     DiskUsage {
-        /// The index in [`Boot::log_dirs`].
+        /// The index in [`Boot::log_dirs`]. The one after the last stands for [`Boot::journal_dir`].
         dir: u32,
         /// The size of the file system.
         total_bytes: u64,
@@ -616,7 +627,7 @@ pub enum DiskOp {
     },
     /// Make the completed changes to these files of one log directory durable. [`DiskDone::Synced`]. A driver may sync more.
     Sync {
-        /// The log directory that they are in: an id of [`Boot::log_dirs`].
+        /// The log directory that they are in: an id of [`Boot::log_dirs`] or [`Boot::journal_dir`].
         root: DirId,
         /// The files, without duplicates.
         files: Vec<FileId>,

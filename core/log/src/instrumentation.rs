@@ -168,6 +168,12 @@ trialog_base::mutants! {
     KeepEntryOverMovedLog = 544,
     RejectRemoteMetadataOnFullDisk = 530,
     TrustFirstSegmentAsStart = 553,
+    StartWithoutJournalVolume = 670,
+    ReplayStaleJournalFiles = 671,
+    JournalWithoutLink = 672,
+    ForgetJournalFolderSync = 673,
+    MoveJournalAfterCrash = 674,
+    CountStallsAcrossVolumes = 675,
 }
 
 trialog_base::marks! {

@@ -8,16 +8,17 @@ use std::time::UNIX_EPOCH;
 
 use trialog_core::ids::DirId;
 use trialog_core::io::LogDirBoot;
+use trialog_core::log::format::journal_link::{self, JournalLink};
 
 /// Describes the log directory at `path` to a node that is about to start.
 #[must_use]
-pub fn describe(dir: DirId, path: &Path) -> LogDirBoot {
+pub fn describe(dir: DirId, path: &Path, journal_dir: Option<&Path>) -> LogDirBoot {
     let properties = fs::metadata(path.join("meta.properties"));
     LogDirBoot {
         dir,
         path: path.display().to_string(),
         fingerprint: properties.map_or(0, |file| fingerprint(&file)),
-        copied: has_copied_journal(path),
+        copied: has_copied_journal(path) || has_copied_linked_journal(path, journal_dir),
     }
 }
 
@@ -44,6 +45,14 @@ fn has_copied_journal(path: &Path) -> bool {
         .any(|(created, modified)| created > modified)
 }
 
+fn has_copied_linked_journal(path: &Path, journal_dir: Option<&Path>) -> bool {
+    journal_dir.is_some_and(|journal_dir| {
+        let link = fs::read(path.join(journal_link::FILE)).unwrap_or_default();
+        JournalLink::decode(&link)
+            .is_some_and(|link| has_copied_journal(&journal_dir.join(link.folder())))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -56,10 +65,10 @@ mod tests {
             fs::create_dir(path)?;
             fs::write(path.join("meta.properties"), "version=1")?;
         }
-        let before = describe(DirId(0), &original).fingerprint;
+        let before = describe(DirId(0), &original, None).fingerprint;
         fs::rename(&original, &renamed)?;
-        assert_eq!(describe(DirId(0), &renamed).fingerprint, before);
-        assert_ne!(describe(DirId(0), &copy).fingerprint, before);
+        assert_eq!(describe(DirId(0), &renamed, None).fingerprint, before);
+        assert_ne!(describe(DirId(0), &copy, None).fingerprint, before);
         Ok(())
     }
 

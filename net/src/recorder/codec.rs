@@ -9,8 +9,8 @@ use bytes::Bytes;
 use trialog_core::config::memory::{Budget, BudgetUsage};
 use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId};
 use trialog_core::io::{
-    Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot,
-    LogDirBoot, Name, Token,
+    Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, JournalDirBoot,
+    ListenerBoot, LogDirBoot, Name, Token,
 };
 use trialog_core::object::{ObjectDone, ObjectError};
 use trialog_core::sasl::{Outcome, Secret};
@@ -391,6 +391,32 @@ macro_rules! newtypes {
 }
 newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret WallMs);
 
+/// It ends the first chunk, so `journal_dir` can be absent, as it is before release 0.6.0.
+impl Item for Boot {
+    fn put(&self, to: &mut Writer) {
+        let Boot {
+            boot_id,
+            log_dirs,
+            listeners,
+            journal_dir,
+        } = self;
+        boot_id.put(to);
+        log_dirs.put(to);
+        listeners.put(to);
+        if let Some(dir) = journal_dir {
+            dir.put(to);
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Boot, Torn> {
+        Ok(Boot {
+            boot_id: Item::take(from)?,
+            log_dirs: Item::take(from)?,
+            listeners: Item::take(from)?,
+            journal_dir: (!from.is_empty()).then(|| Item::take(from)).transpose()?,
+        })
+    }
+}
+
 /// Structures, field by field.
 macro_rules! structures {
     ($($type:ident { $($field:ident),* $(,)? })*) => { $(impl Item for $type {
@@ -433,7 +459,7 @@ macro_rules! enums {
 
 structures! {
     Origin { version, payloads, properties, seed, boot }
-    Boot { boot_id, log_dirs, listeners }
+    JournalDirBoot { dir, path }
     LogDirBoot { dir, path, fingerprint, copied }
     ListenerBoot { name, host, port }
     BudgetUsage { budget, limit_bytes, used_bytes, waiting, waiting_since }

@@ -235,6 +235,7 @@ fn origin(payloads: bool) -> Origin {
 fn boot() -> Boot {
     Boot {
         boot_id: [1; 16],
+        journal_dir: None,
         log_dirs: vec![LogDirBoot {
             dir: DirId(0),
             path: "/data".into(),

@@ -660,6 +660,10 @@ impl Machine {
             boot_id,
             log_dirs,
             listeners: listeners.collect(),
+            journal_dir: self
+                .config
+                .journal_dir()
+                .map(|path| self.disk.open_journal_volume(path)),
         };
         let mut seed = [0; 32];
         for word in seed.chunks_exact_mut(8) {

@@ -70,6 +70,27 @@ bank! {
     /// The node continues to commit to a journal file that another process has deleted.
     WriteToDeletedJournal: on storage [Damaged, Lost],
 
+    /// After a crash, a node starts although the volume of its journal is not mounted, and writes a second journal below the mount point.
+    StartWithoutJournalVolume: on storage [Lost],
+
+    /// A start replays files that a rollback of the journal's volume has brought back from before a clean stop.
+    ReplayStaleJournalFiles: on storage [Lost, Damaged, Undeleted]
+        missed "the rollback must reach across a clean stop, and a log must have been replaced since; a unit test does it",
+
+    /// Nothing in a log directory shows that its journal is on another volume, so an earlier release opens it after a crash.
+    JournalWithoutLink: on storage [Lost, Progress],
+
+    /// The journal's folder on its volume is not synced. A power loss takes it.
+    ForgetJournalFolderSync: on storage [NodeInvariant],
+
+    /// The journal moves to its own volume after a crash, and leaves files behind that later starts ignore.
+    MoveJournalAfterCrash: on storage [Lost, Damaged]
+        missed "the world changes the layout only after a clean stop; a unit test does it after a crash",
+
+    /// The syncs of a log directory hide that the volume of its journal has stalled.
+    CountStallsAcrossVolumes: on 3 [Progress]
+        missed "a simulated stall blocks both volumes; a unit test blocks one",
+
     /// A Produce whose batch waits for space gets no response until it times out.
     WaitForSpaceToProduce: on 1 [Late]
         missed "the disk must fill between the admission of a batch and its write; the scenario journal covers it",

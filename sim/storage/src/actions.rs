@@ -409,6 +409,7 @@ impl World {
             .trace
             .note(|| format!("the disk has {free} bytes left"));
         self.full_for = process.draws.between(1, 4);
+        self.limit_journal_volume(free);
     }
 
     pub fn free_disk(&mut self) {

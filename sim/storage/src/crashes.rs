@@ -137,6 +137,8 @@ impl World {
 
     fn recover_from(&mut self, crash: Crash) -> Checked {
         self.crash(crash);
+        self.check_links()?;
+        self.start_with_wrong_mount()?;
         if self.process.draws.one_in(2) {
             self.ignore_unlocked_journals();
         }

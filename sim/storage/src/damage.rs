@@ -8,7 +8,8 @@ use bytes::Bytes;
 use trialog_core::ids::Offset;
 use trialog_core::log::format::checkpoint::OffsetsReader;
 use trialog_core::log::format::manifest::{self, Manifest};
-use trialog_sim_base::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
+use trialog_sim_base::choice::Draws;
+use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_sim_base::disk::{Disk, PowerLoss};
 use trialog_sim_model::medium;
 
@@ -82,8 +83,7 @@ impl World {
         self.free_disk();
         self.process.next_failure = None;
         let root = self.process.draws.index(self.setup.dirs);
-        let mut names = self.process.disk.list(root, &[]).unwrap_or_default();
-        names.retain(|name| Kind::of(name) == Some(Kind::Journal));
+        let names = self.process.disk.journal_files(root);
         let name = self.process.draws.choose(names);
         // The store watches its journal only while a log needs it.
         let is_watched = self.partitions.iter().any(|partition| {
@@ -113,14 +113,12 @@ impl World {
             if is_locked(&self.process.disk, root) {
                 continue;
             }
-            for name in self.process.disk.list(root, &[]).unwrap_or_default() {
-                if Kind::of(&name) == Some(Kind::Journal) {
-                    self.process.trace.note(|| {
-                        format!("/d{root}/{name} is ignored, because meta.properties has version=1")
-                    });
-                    let edit = Edit::Write(name, Vec::new());
-                    self.process.disk.edit(root, &[edit]);
-                }
+            for name in self.process.disk.journal_files(root) {
+                self.process.trace.note(|| {
+                    format!("/d{root}/{name} is ignored, because meta.properties has version=1")
+                });
+                let edit = Edit::Write(name, Vec::new());
+                self.process.disk.edit(root, &[edit]);
             }
         }
     }
@@ -155,7 +153,6 @@ impl World {
         self.check_logs()
     }
 
-    /// Draws a cell that has a target. The files with records are as likely as all others together.
     fn damage_file(&mut self) -> Checked {
         let draws = &mut self.process.draws;
         let root = draws.index(self.setup.dirs);
@@ -163,18 +160,15 @@ impl World {
         require_rows(&now)?;
         let (version, none) = (draws.choose(&self.versions).cloned(), Snapshot::default());
         let older = version.as_ref().map_or(&none, |version| &version[root]);
-        let has_records = draws.one_in(2);
-        let mut kinds = now.kinds();
-        kinds.retain(|kind| has_records == matches!(kind, Kind::Journal | Kind::Segment));
-        let kind = draws.choose(kinds);
-        let cells = Cell::all().filter(|cell| Some(cell.kind) == kind);
-        let Some(cell) = draws.choose(cells) else {
+        let damage = if self.process.uses_journal_volume && draws.one_in(4) {
+            now.damage_journal_volume((!draws.one_in(3)).then_some(older))
+        } else {
+            draw_damage(&now, older, draws)
+        };
+        let Some(damage) = damage else {
             return Ok(());
         };
-        let Some(path) = now.draw_target(cell, older, |_| true, draws) else {
-            return Ok(());
-        };
-        let damage = now.damage(cell, path, Extent::draw(draws), older);
+        let (cell, path) = (damage.cell, damage.path.as_str());
         self.process.disk.edit(root, &damage.edits);
         let outcome = damage.outcome;
         self.process
@@ -296,6 +290,17 @@ impl Partition {
     pub fn may_be_rejected(&self) -> bool {
         self.damage != Outcome::Unaffected
     }
+}
+
+/// Draws a cell and its target. The files with records are as likely as all others together.
+fn draw_damage(now: &Snapshot, older: &Snapshot, draws: &mut Draws) -> Option<Damage> {
+    let has_records = draws.one_in(2);
+    let mut kinds = now.kinds();
+    kinds.retain(|kind| has_records == matches!(kind, Kind::Journal | Kind::Segment));
+    let kind = draws.choose(kinds);
+    let cell = draws.choose(Cell::all().filter(|cell| Some(cell.kind) == kind))?;
+    let path = now.draw_target(cell, older, |_| true, draws)?;
+    Some(now.damage(cell, path, Extent::draw(draws), older))
 }
 
 /// Whether the node crashed before its manifest rejected the log start offsets of `older`. No file

@@ -75,6 +75,8 @@ pub struct Process {
     pub was_full: bool,
     /// New operations may be held back.
     pub may_hold: bool,
+    /// `trialog.journal.dir` is set at the next start.
+    pub uses_journal_volume: bool,
     setup: Setup,
     rng: Rng,
     boot_id: u8,
@@ -92,7 +94,7 @@ impl Process {
             disk.install(dir, None, &name, text.as_bytes());
         }
         Process {
-            store: new_store(&setup, &mut disk, 1),
+            store: LogStore::new(setup.store.clone(), &boot(&mut disk, 1)),
             disk,
             now: Now {
                 mono: Instant(0),
@@ -108,6 +110,7 @@ impl Process {
             has_failed: false,
             was_full: false,
             may_hold: true,
+            uses_journal_volume: setup.has_journal_volume,
             setup,
             rng: Rng::new([0; 32]),
             boot_id: 1,
@@ -117,7 +120,14 @@ impl Process {
 
     pub fn start(&mut self) -> Checked {
         self.trace.note(|| "start".to_owned());
-        self.store = new_store(&self.setup, &mut self.disk, self.boot_id);
+        let mut boot = boot(&mut self.disk, self.boot_id);
+        if self.uses_journal_volume {
+            boot.journal_dir = Some(
+                self.disk
+                    .open_journal_volume(&format!("/d{}", self.setup.dirs)),
+            );
+        }
+        self.store = LogStore::new(self.setup.store.clone(), &boot);
         let key = self.draws.word().to_le_bytes();
         let mut seed = [0; 32];
         for (index, byte) in seed.iter_mut().enumerate() {
@@ -297,17 +307,17 @@ impl Process {
     }
 }
 
-fn new_store(setup: &Setup, disk: &mut Disk, boot_id: u8) -> LogStore {
+fn boot(disk: &mut Disk, boot_id: u8) -> Boot {
     let log_dirs = disk.open_roots().into_iter().map(|dir| LogDirBoot {
         dir,
         path: format!("/d{}", dir.0),
         fingerprint: 0,
         copied: false,
     });
-    let boot = Boot {
+    Boot {
         boot_id: [boot_id; 16],
         log_dirs: log_dirs.collect(),
         listeners: Vec::new(),
-    };
-    LogStore::new(setup.store.clone(), &boot)
+        journal_dir: None,
+    }
 }

@@ -12,6 +12,8 @@ pub const RETENTION_MS: u64 = 1_000;
 pub struct Setup {
     pub seed: u64,
     pub dirs: usize,
+    /// The journals begin on a volume of their own, and may move at each clean stop.
+    pub has_journal_volume: bool,
     pub has_transactions: bool,
     pub store: StoreConfig,
     pub topics: Vec<(&'static str, LogConfig)>,
@@ -37,6 +39,7 @@ impl Setup {
         Setup {
             seed,
             dirs: draws.pick(&[1, 2]),
+            has_journal_volume: Draws::new(seed, "storage layout", 0).one_in(3),
             has_transactions: draws.one_in(2),
             topics: Vec::from_iter(names.iter().map(|name| (*name, topic(draws, log.clone())))),
             hold_one_in: draws.pick(&[15, 60, 300]),
@@ -92,6 +95,9 @@ impl fmt::Display for Setup {
             "log directories: {}; segment.bytes={segment_bytes}",
             self.dirs
         )?;
+        if self.has_journal_volume {
+            write!(f, "; journal volume: /d{}", self.dirs)?;
+        }
         for (name, config) in &self.topics {
             write!(f, "; topic {name}")?;
             let traits = [

@@ -218,6 +218,7 @@ impl World {
                 .map_err(|(_, message)| (Invariant::Derived, message))?;
             }
         }
+        self.change_layout();
         self.check_length_markers()
     }
 }

@@ -54,6 +54,8 @@ pub struct World {
     pub has_stopped: bool,
     /// The number of actions for which the disk stays full.
     pub full_for: u64,
+    /// The process has started without its journal volume, and must exit.
+    pub lacks_journal_volume: bool,
     pub appends: u64,
     pub crashes: Crashes,
 }
@@ -87,6 +89,7 @@ impl World {
             versions: Vec::new(),
             has_stopped: false,
             full_for: 0,
+            lacks_journal_volume: false,
             appends: 0,
             crashes: Crashes::default(),
             setup,
@@ -196,6 +199,7 @@ impl World {
         match event {
             LogEvent::AllOpened if self.phase == Phase::Starting => self.phase = Phase::Running,
             LogEvent::Stopped => self.phase = Phase::Stopped,
+            LogEvent::Fatal(_) if self.lacks_journal_volume => self.phase = Phase::Fatal,
             LogEvent::Fatal(message) => {
                 require!(
                     has_cause

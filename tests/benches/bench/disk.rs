@@ -30,6 +30,7 @@ pub fn boot(config: &Config) -> Boot {
     let roots = ROOTS.iter().take(config.log_dirs().len());
     Boot {
         boot_id: [1; 16],
+        journal_dir: None,
         log_dirs: roots
             .map(|(dir, path, _)| LogDirBoot {
                 dir: *dir,

@@ -486,3 +486,16 @@ fn a_single_pod_grows_into_a_quorum() {
                 .contains("out of sync in 1 of its partitions")
     });
 }
+
+#[test]
+fn a_pod_keeps_its_journal_on_a_second_volume() {
+    let mut release = Release::install("replicas=1,storage.journal.size=4Gi");
+    let claim = &release.objects["StatefulSet"]["spec"]["volumeClaimTemplates"][1];
+    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "4Gi");
+    let mount = release.container()["volumeMounts"][1].clone();
+    assert_eq!(mount["name"], claim["metadata"]["name"]);
+    release.start(0);
+    release.await_probes(0);
+    let folder = trialog_tests::layout::journal_folder(&release.volume(0).join("data"));
+    assert!(folder.starts_with(release.localize(0, string(&mount["mountPath"]))));
+}

@@ -152,6 +152,23 @@ fn other_software_rejects_the_directory_after_a_crash() {
     directory.open(CURRENT);
 }
 
+#[test]
+fn with_a_journal_volume_other_software_needs_a_clean_stop() {
+    let (directory, broker) =
+        Directory::format(|setup| setup.with("trialog.journal.dir", "{data}.journal"));
+    directory.end_under_load(broker, Broker::kill);
+    let before = checksums(directory.setup.data());
+    let started = PREVIOUS(directory.setup.clone()).try_start(TIMEOUT);
+    let why = started.err().expect("the directory is rejected");
+    assert!(why.contains("its version 2 is unknown"), "{why}");
+    assert_eq!(checksums(directory.setup.data()), before);
+    directory.end_under_load(directory.open(CURRENT), stop);
+    directory.end_under_load(directory.open(KAFKA), stop);
+    directory.end_under_load(directory.open(CURRENT), stop);
+    directory.end_under_load(directory.open(PREVIOUS), Broker::kill);
+    directory.open(CURRENT);
+}
+
 /// The checksum, size and path of every file but the lock.
 fn checksums(data: &Path) -> BTreeSet<String> {
     let mut find = Command::new("find");

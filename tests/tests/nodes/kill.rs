@@ -3,16 +3,31 @@
 
 use std::time::{Duration, Instant};
 use trialog_tests::broker::{self, Kind, Setup};
+use trialog_tests::layout::Layout;
 use trialog_tests::load::{Load, Loads};
 
 #[test]
 fn acknowledged_records_survive_kill_9() {
-    kill_repeatedly(|setup| setup, broker::full_or_smoke(50, 3));
+    kill_repeatedly(
+        |setup| setup.with_layout(Layout::Shared),
+        broker::full_or_smoke(50, 3),
+    );
 }
 
 #[test]
 fn acknowledged_records_survive_kill_9_with_the_second_driver() {
-    kill_repeatedly(Setup::with_second_driver, 1);
+    kill_repeatedly(
+        |setup| setup.with_second_driver().with_layout(Layout::Shared),
+        1,
+    );
+}
+
+#[test]
+fn acknowledged_records_survive_kill_9_with_a_journal_volume() {
+    kill_repeatedly(
+        |setup| setup.with_layout(Layout::Separate),
+        broker::full_or_smoke(10, 1),
+    );
 }
 
 /// Waits until the load has more than `before` acknowledged records, for at most a minute.

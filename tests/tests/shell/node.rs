@@ -59,6 +59,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
     let (sockets, bound) = listen::bind(&listens).await.expect("the ports are free");
     let boot = Boot {
         boot_id: [1; 16],
+        journal_dir: None,
         log_dirs: vec![LogDirBoot {
             dir: DirId(0),
             path: "/data".into(),

@@ -13,11 +13,13 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
+use trialog_core::log::format::journal_link::is_linked;
 use trialog_core::wire::batch::batches;
 use trialog_sim::damage::{Cell, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
 use trialog_tests::broker::full_or_smoke;
 use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::layout::{Layout, journal_folder};
 
 const VICTIM: usize = 0;
 const RECORDS: usize = 100;
@@ -28,7 +30,7 @@ const SMALL_SEGMENTS: (&str, &str) = ("internal.segment.bytes", "2500");
 
 #[test]
 fn a_damaged_journal_or_log_directory_file_loses_nothing() {
-    let mut site = Site::with_separate_controller();
+    let mut site = Site::with_layout(Layout::Separate);
     site.round(&[cell("journal empty")], Target::Newest, &[]);
     site.round(&[cell("journal zeroed-end")], Target::Newest, &[]);
     // The repair needs the directory id, which is among the zeroed bytes.
@@ -160,7 +162,13 @@ impl Site {
 
     /// The damaged broker returns first, so it is elected.
     fn with_separate_controller() -> Site {
-        let cluster = Cluster::start_separate(1, &properties("120000"));
+        Site::with_layout(Layout::Shared)
+    }
+
+    fn with_layout(layout: Layout) -> Site {
+        let mut properties = Vec::from(properties("120000"));
+        properties.push(layout.property());
+        let cluster = Cluster::start_separate(1, &properties);
         Site::new(cluster, vec![vec![NODES], vec![VICTIM], vec![1, 2]])
     }
 
@@ -197,6 +205,7 @@ impl Site {
 
         let data = self.cluster.data(VICTIM).to_owned();
         let now = snapshot(&data);
+        let journal = journal_folder(&data);
         assert_eq!(now.unknown_path(), None, "the table lacks a row");
         let mut may_exit = false;
         for (index, cell) in cells.iter().enumerate() {
@@ -213,7 +222,9 @@ impl Site {
                 continue;
             };
             println!("{topic}: {cell}: {}", damage.path);
-            damage.edits.iter().for_each(|edit| apply(&data, edit));
+            for edit @ (Edit::Remove(path) | Edit::Write(path, _)) in &damage.edits {
+                apply(if is_linked(path) { &journal } else { &data }, edit);
+            }
             may_exit |= cell.kind.scope() != Scope::Partition
                 && cell.kind != Kind::Journal
                 && cell.outcome() != Outcome::Unaffected;
@@ -346,7 +357,7 @@ fn value(number: usize) -> String {
     format!("record {number}")
 }
 
-/// Reads a log directory. A file that its running node removes meanwhile is left out.
+/// Reads a log directory with its journal. A file that its running node removes meanwhile is left out.
 fn snapshot(data: &Path) -> Snapshot {
     let list = |folder: &str| {
         let entries = fs::read_dir(data.join(folder))
@@ -363,12 +374,19 @@ fn snapshot(data: &Path) -> Snapshot {
         .iter()
         .filter(|path| path.ends_with('/'))
         .flat_map(|folder| list(folder));
-    let paths = top.iter().cloned().chain(nested);
+    let journal = journal_folder(data);
+    let linked = fs::read_dir(&journal).into_iter().flatten().flatten();
+    let linked = linked
+        .map(|entry| entry.file_name().display().to_string())
+        .filter(|name| is_linked(name));
+    let paths = top.iter().cloned().chain(nested).chain(linked);
     Snapshot::from_iter(paths.filter_map(|path| {
         // The reserve has no content, and is large.
         let is_empty = path.ends_with('/') || Kind::of(&path) == Some(Kind::Reserve);
         let content = if is_empty {
             Vec::new()
+        } else if is_linked(&path) {
+            fs::read(journal.join(&path)).ok()?
         } else {
             fs::read(data.join(&path)).ok()?
         };

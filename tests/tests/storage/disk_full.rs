@@ -10,6 +10,7 @@ use trialog_tests::broker::{binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
+use trialog_tests::layout::Layout;
 use trialog_tests::links::Links;
 
 const TOPIC: &str = "orders";
@@ -17,16 +18,16 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 
 #[test]
 fn the_active_controller_hands_over_its_partitions_while_its_disk_is_full() {
-    fill_disk_of_controller(2_000_000);
+    fill_disk_of_controller(2_000_000, Layout::Separate);
 }
 
 #[test]
 fn the_active_controller_resigns_when_it_cannot_write_metadata() {
-    fill_disk_of_controller(0);
+    fill_disk_of_controller(0, Layout::Shared);
 }
 
 /// `reserve`: the bytes that the node can still write once its disk is full.
-fn fill_disk_of_controller(reserve: u64) {
+fn fill_disk_of_controller(reserve: u64, layout: Layout) {
     let home = tempfile::tempdir().expect("a directory");
     let disks: Vec<CrashFs> = (0..NODES)
         .map(|_| CrashFs::mount().expect("a mount"))
@@ -35,6 +36,7 @@ fn fill_disk_of_controller(reserve: u64) {
         symlink(disk.path(), home.path().join(format!("{id}"))).expect("a link");
     }
     let properties = [
+        layout.property(),
         ("broker.session.timeout.ms", "2000"),
         ("broker.heartbeat.interval.ms", "300"),
         // Longer than the test waits, so that the follower must leave the ISR on its own.

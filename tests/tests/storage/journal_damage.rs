@@ -7,9 +7,10 @@ use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{PLAIN, batch};
 use trialog_tests::cluster::until;
+use trialog_tests::layout::{Layout, journal_folder};
 use trialog_tests::tmpfs::Tmpfs;
 
-const RECORDS: usize = 30;
+pub(super) const RECORDS: usize = 30;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 const MIB: u64 = 1 << 20;
 
@@ -25,7 +26,7 @@ fn shorten(file: &Path) {
 }
 
 fn journal_files(data: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(data).unwrap().flatten();
+    let entries = fs::read_dir(journal_folder(data)).unwrap().flatten();
     let is_journal = |entry: &fs::DirEntry| {
         let name = entry.file_name();
         name.to_string_lossy().starts_with("trialog-journal-")
@@ -34,7 +35,7 @@ fn journal_files(data: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts a new node, and writes to t-0 until the journal has batches. t-1 stays empty.
-fn start_with_records(setup: &Setup) -> Broker {
+pub(super) fn start_with_records(setup: &Setup) -> Broker {
     setup.format();
     let node = setup.start();
     node.client().create_topic("t", 2, &[]).unwrap();
@@ -42,21 +43,21 @@ fn start_with_records(setup: &Setup) -> Broker {
     node
 }
 
-fn write(node: &Broker, count: usize) {
+pub(super) fn write(node: &Broker, count: usize) {
     let mut client = node.client();
     for _ in 0..count {
         client.touch("t", 1).unwrap();
     }
 }
 
-fn await_line(node: &Broker, part: &str) {
+pub(super) fn await_line(node: &Broker, part: &str) {
     until(part, || {
         fs::read_to_string(node.log_path()).unwrap().contains(part)
     });
 }
 
 /// Starts the node twice. Each time t-0 must be offline for this cause.
-fn assert_offline(setup: &Setup, cause: &str) {
+pub(super) fn assert_offline(setup: &Setup, cause: &str) {
     for _ in 0..2 {
         let mut node = setup.start();
         await_line(&node, cause);
@@ -71,9 +72,10 @@ fn assert_offline(setup: &Setup, cause: &str) {
 #[test]
 fn a_log_stays_offline_until_its_damaged_journal_is_back() {
     let damages: [(Damage, &str); 2] = [(delete, "it is missing"), (shorten, "it has 8192 of")];
-    for (damage, cause) in damages {
+    for ((damage, cause), layout) in damages.into_iter().zip([Layout::Separate, Layout::Shared]) {
         let home = tempfile::tempdir().unwrap();
-        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
+        let setup =
+            Setup::new(Kind::Trialog, home.path(), &home.path().join("data")).with_layout(layout);
         start_with_records(&setup).kill();
         let file = journal_files(setup.data()).remove(0);
         let intact = fs::read(&file).unwrap();
@@ -130,6 +132,7 @@ fn a_running_node_replaces_a_damaged_journal() {
     for (nth, damage) in [delete, shorten, replace].into_iter().enumerate() {
         let home = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
+        setup = setup.with_layout([Layout::Shared, Layout::Separate][nth % 2]);
         if nth == 0 {
             setup = setup.with_second_driver();
         }

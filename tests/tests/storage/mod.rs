@@ -5,6 +5,7 @@ mod crashfs;
 mod damage;
 mod disk_full;
 mod journal_damage;
+mod journal_volume;
 mod power;
 mod power_ext4;
 mod stalled_directory;

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use table::Sync;
 use trialog_tests::broker::{self, Broker, Kind, Setup};
 use trialog_tests::crashfs::{CrashFs, Plan, PowerCutReport, SyncKind};
+use trialog_tests::layout::Layout;
 use trialog_tests::load::{Load, Loads, Verdict};
 
 struct Fixture {
@@ -24,11 +25,12 @@ struct Fixture {
     _home: tempfile::TempDir,
 }
 
-fn fixture(kind: Kind) -> Fixture {
+fn fixture(kind: Kind, layout: Layout) -> Fixture {
     let home = tempfile::tempdir().expect("a home");
     let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
-    let setup =
-        Setup::new(kind, home.path(), &fs.path().join("data")).with("log.segment.bytes", "1048576");
+    let setup = Setup::new(kind, home.path(), &fs.path().join("data"))
+        .with("log.segment.bytes", "1048576")
+        .with_layout(layout);
     setup.format();
     Fixture {
         fs,
@@ -157,7 +159,7 @@ fn rounds(
 
 #[test]
 fn acknowledged_records_survive_power_cuts() {
-    let mut fixture = fixture(broker::target());
+    let mut fixture = fixture(broker::target(), Layout::Shared);
     let configs: &[(&str, &str)] = if broker::target() == Kind::Kafka {
         &[("flush.messages", "1")]
     } else {
@@ -183,7 +185,7 @@ fn acknowledged_records_survive_power_cuts() {
 
 #[test]
 fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
-    let mut fixture = fixture(Kind::Trialog);
+    let mut fixture = fixture(Kind::Trialog, Layout::Shared);
     fixture.setup = fixture.setup.with_second_driver();
     let running = fixture.setup.start();
     let mut loads = Loads::new("power", 4, &[]);
@@ -191,10 +193,20 @@ fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
     assert!(verdict.complaints.is_empty(), "{verdict:#?}");
 }
 
+#[test]
+fn acknowledged_records_survive_power_cuts_with_a_journal_volume() {
+    let mut fixture = fixture(Kind::Trialog, Layout::Separate);
+    let running = fixture.setup.start();
+    let mut loads = Loads::new("power", 4, &[]);
+    let seeds = 3..broker::full_or_smoke(21, 5);
+    let verdict = rounds(&mut fixture, running, &mut loads, seeds, Plan::drawn).unwrap();
+    assert!(verdict.complaints.is_empty(), "{verdict:#?}");
+}
+
 /// The proof that the file system bites: Apache Kafka at its defaults acknowledges what only the page cache has.
 #[test]
 fn apache_kafka_at_its_defaults_loses_what_it_acknowledged() {
-    let mut fixture = fixture(Kind::Kafka);
+    let mut fixture = fixture(Kind::Kafka, Layout::Shared);
     let running = fixture.setup.start();
     let mut loads = Loads::new("power", 2, &[]);
     let verdict = rounds(&mut fixture, running, &mut loads, 0..1, |_| Plan::lost())

@@ -4,12 +4,14 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use kafka_protocol::records::Compression;
-use trialog_tests::broker::{binary, finish};
+use trialog_tests::broker::{Kind, Setup, binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch};
 use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
+use trialog_tests::layout::Layout;
 use trialog_tests::links::Links;
 
+use super::journal_damage::{RECORDS, await_line, start_with_records};
 use super::stalled_directory::Stall;
 
 const TOPIC: &str = "orders";
@@ -25,6 +27,7 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
     let properties = [
         ("replica.lag.time.max.ms", "600000"),
         ("min.insync.replicas", "2"),
+        Layout::Shared.property(),
     ];
     let mut links = Links::default();
     let mut cluster = Cluster::start_apart(home.path(), &mut links, &properties);
@@ -64,10 +67,17 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
 
     let stall = Stall(&disks[stalled]);
     disks[stalled].hold_after(0);
-    assert!(
-        write(stalled, led as i32).is_err(),
-        "the connection must close"
-    );
+    if Layout::Shared.is_separate() {
+        // The journal commits until the node notices the stall.
+        until("the connection closes", || {
+            write(stalled, led as i32).is_err()
+        });
+    } else {
+        assert!(
+            write(stalled, led as i32).is_err(),
+            "the connection must close"
+        );
+    }
     until("other replicas lead", || {
         !cluster.topics(other)[TOPIC].contains(&id)
     });
@@ -93,4 +103,26 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
     ] {
         assert!(log.contains(&line), "{log}");
     }
+}
+
+#[test]
+fn a_stalled_journal_volume_is_named_and_resumes() {
+    let (home, volume) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
+    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+        .with("trialog.journal.dir", volume.path().to_str().unwrap())
+        .with("trialog.disk.stall.timeout.ms", "1500");
+    let node = start_with_records(&setup);
+    let folder = trialog_tests::layout::journal_folder(setup.data());
+    let (mut client, stall) = (node.client(), Stall(&volume));
+    volume.hold_after(0);
+    client.timeout(std::time::Duration::from_secs(1));
+    // The batch may be committed through its segment.
+    _ = client.produce("t", 0, -1, batch(&[vec![7]], PLAIN, Compression::None));
+    await_line(&node, &format!("{} has stalled", folder.display()));
+    drop(stall);
+    until("the node serves all records", || {
+        let records =
+            Client::connect(&setup.bootstrap()).and_then(|mut client| client.read_all("t", 0));
+        records.is_ok_and(|records| records.len() > RECORDS)
+    });
 }

@@ -21,6 +21,11 @@ storage:
   size: 20Gi
   # Default: the cluster's default storage class.
   className: ""
+  # A second volume for the journal. It nearly doubles the write rate where bandwidth is the limit.
+  journal:
+    # Such as 4Gi. Default: the journal shares the first volume.
+    size: ""
+    className: ""
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners.

@@ -8,7 +8,7 @@ mod sequence;
 mod snapshot;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use trialog_core::log::format::checkpoint::{META_PROPERTIES, decode_meta_properties};
 use trialog_core::log::format::names::{METADATA_LOG, parse_log_name};
@@ -23,7 +23,11 @@ use crate::recover;
 pub use report::Kind;
 use report::Report;
 
-pub fn run(paths: &[PathBuf], output: &mut Output) -> Result<(), Failure> {
+pub fn run(
+    paths: &[PathBuf],
+    journal_dir: Option<&Path>,
+    output: &mut Output,
+) -> Result<(), Failure> {
     let mut report = Report::new(Some(output));
     let (mut dirs, mut partitions) = (Vec::new(), Vec::new());
     for path in paths {
@@ -32,7 +36,7 @@ pub fn run(paths: &[PathBuf], output: &mut Output) -> Result<(), Failure> {
         }
         let listing = Listing::read(path).map_err(|error| unreadable(path, &error))?;
         if LogDir::exists_at(path) {
-            dirs.push(LogDir::read(listing));
+            dirs.push(LogDir::read(listing, journal_dir));
         } else if listing.is_partition() {
             partitions.push(listing);
         } else {
@@ -49,7 +53,7 @@ pub fn run(paths: &[PathBuf], output: &mut Output) -> Result<(), Failure> {
         }
     }
     for listing in &partitions {
-        let parent = LogDir::of_partition(&listing.path);
+        let parent = LogDir::of_partition(&listing.path, journal_dir);
         parent.iter().for_each(|dir| shared_files(dir, &mut report));
         partition::verify(listing, parent.as_ref(), parent.as_slice(), &mut report);
     }

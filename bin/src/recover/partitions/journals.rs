@@ -45,10 +45,8 @@ impl Journals {
             let found = salts.map(|salt| JournalId(salt.wrapping_sub(EARLIER_USES_MAX)));
             let ids = Vec::from_iter(listed.map(|journal| journal.id).chain(found));
             let is_known = |salt| ids.iter().any(|id| id.use_of(salt).is_some());
-            let names = dir.listing.names.iter();
-            for name in names.filter(|name| journal::number(name).is_some()) {
-                let path = dir.listing.path.join(name);
-                let content = files::read(&path).map_err(|error| unreadable(&path, &error))?;
+            for path in dir.journal.files.values() {
+                let content = files::read(path).map_err(|error| unreadable(path, &error))?;
                 for record in journal::salvage(&content, is_known) {
                     journals.add(&record, &content);
                 }

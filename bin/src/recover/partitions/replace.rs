@@ -20,7 +20,7 @@ use trialog_core::log::format::names::{
     topic_marker,
 };
 use trialog_core::log::format::{
-    gaps, incarnations, journal, journal_marker, manifest, truncation,
+    gaps, incarnations, journal_link, journal_marker, manifest, truncation,
 };
 
 use super::Damaged;
@@ -65,11 +65,12 @@ fn try_prepare(dir: &LogDir) -> io::Result<()> {
         fs::rename(temporary, root.join(manifest::FILE))?;
     }
     // Without the clean shutdown marker, an obsolete journal would be replayed.
-    let obsolete = names
-        .iter()
-        .filter(|name| dir.is_clean && journal::number(name).is_some());
-    for name in obsolete {
-        fs::remove_file(root.join(name))?;
+    for path in dir.journal.files.values().filter(|_| dir.is_clean) {
+        fs::remove_file(path)?;
+        sync_parent(path)?;
+    }
+    if dir.is_clean && names.contains(journal_link::FILE) {
+        fs::remove_file(root.join(journal_link::FILE))?;
     }
     sync_directory(root)?;
     for name in [incarnations::FILE, CLEAN_SHUTDOWN] {

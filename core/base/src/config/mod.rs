@@ -291,6 +291,12 @@ impl Config {
             .unwrap_or(0)
     }
 
+    /// `trialog.journal.dir`, unless it is empty.
+    #[must_use]
+    pub fn journal_dir(&self) -> Option<&str> {
+        self.trialog_journal_dir().filter(|path| !path.is_empty())
+    }
+
     /// `max.connections.per.ip.overrides`, by address in its canonical form.
     #[must_use]
     pub fn max_connections_overrides(&self) -> &BTreeMap<String, u32> {

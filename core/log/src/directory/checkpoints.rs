@@ -324,7 +324,8 @@ impl Checkpoints {
     ) -> BTreeSet<LogId> {
         if kind == CheckpointKind::RecoveryPoints {
             for file in self.retiring.drain(..) {
-                io.ops.detach(cx, self.root.unlink(file).op);
+                let unlink = io.volumes[self.root.dir].unlink_inherited(file);
+                io.ops.detach(cx, unlink.op);
             }
         }
         let checkpoint = &mut self.files[kind as usize];

@@ -15,7 +15,9 @@ use super::format_lock::FormatLock;
 use super::incarnations::{Incarnations, Missing};
 use super::index_intervals::IndexIntervals;
 use super::journal::Journal;
-use super::journal_files::file_name;
+use super::journal_files::{JournalFiles, file_name};
+use super::journal_search::JournalSearch;
+use super::journal_shortage::JournalShortage;
 use super::journal_watch::JournalWatch;
 use super::manifest::ManifestWriter;
 use super::markers::Markers;
@@ -24,11 +26,13 @@ use super::rounds::Rounds;
 use super::startup::Startup;
 use super::writeback::Writeback;
 use crate::disk::{
-    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, StartFile, Task, Waiter, files,
+    DirectoryOp, DirectoryPlan, DiskResult, Folder, Io, Lane, PlanId, StartFile, Task, Waiter,
+    files,
 };
 use crate::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::format::frontier;
 use crate::format::journal::Entry;
+use crate::format::journal_link;
 use crate::format::journal_marker::JournalId;
 use crate::format::names::{name, parse_log_name};
 use crate::instrumentation::{Mark, Mutant};
@@ -45,6 +49,7 @@ pub struct Directory {
     pub clean_epoch: Option<i64>,
     pub startup: Option<Box<Startup>>,
     pub journal: Journal,
+    pub journal_shortage: JournalShortage,
     pub markers: Markers,
     pub manifest: ManifestWriter,
     watch: JournalWatch,
@@ -71,6 +76,7 @@ impl Directory {
             clean_epoch: None,
             startup: Some(Box::default()),
             journal: Journal::new(root),
+            journal_shortage: JournalShortage::default(),
             markers: Markers::new(root.dir),
             manifest: ManifestWriter::new(root),
             watch: JournalWatch::new(root),
@@ -154,9 +160,12 @@ impl Directory {
                     return self.decode_checkpoints(cx, io);
                 }
                 StartFile::Frontier(_) => startup.frontier_files.extend(frontier::decode(content)),
+                StartFile::Journal(journal_link::NUMBER) => {
+                    startup.add_link(cx, io, self.root.dir, &content)
+                }
                 StartFile::Journal(number) => {
-                    if let Err(defect) =
-                        startup.add_journal_file(cx, io, self.root, number, &content)
+                    let folder = io.volumes[self.root.dir].journal_folder();
+                    if let Err(defect) = startup.add_journal_file(cx, io, folder, number, &content)
                     {
                         return io.fail_directory(self.root.dir, format!("reading {defect}"));
                     }
@@ -187,11 +196,39 @@ impl Directory {
         startup.pending_files -= 1;
         match (startup.pending_files, startup.is_formatted) {
             (1.., _) => {}
+(0, true) if startup.search.is_none() => self.find_journal(cx, io),
             (0, true) => self.replay_frontier(cx, io),
             (0, false) => io.notify(LogEvent::Fatal(format!(
                 "log directory {} is not formatted: it has no meta.properties. Run `trialog format` first",
                 io.path(self.root.dir)
             ))),
+        }
+    }
+
+    fn find_journal(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        let Some(startup) = &mut self.startup else {
+            return;
+        };
+        let previous = startup.previous_journal(io, self.format_lock.may_be_set());
+        match JournalSearch::start(cx, io, self.root.dir, self.id, previous) {
+            Ok(None) => self.replay_frontier(cx, io),
+            Ok(search) => startup.search = search,
+            Err(message) => io.notify(LogEvent::Fatal(message)),
+        }
+    }
+
+    pub fn on_journal_searched(&mut self, cx: &mut Cx<'_>, io: &mut Io, result: DiskResult) {
+        if let Some(startup) = &mut self.startup
+            && let Some(search) = &mut startup.search
+            && let Some(numbers) = search.on_disk(cx, io, result)
+        {
+            let folder = io.volumes[self.root.dir].journal_folder();
+            self.journal.files = JournalFiles::new(folder);
+            self.watch = JournalWatch::new(folder);
+            startup.read_linked_files(cx, io, folder, numbers);
+            if startup.pending_files == 0 {
+                self.replay_frontier(cx, io);
+            }
         }
     }
 
@@ -233,11 +270,14 @@ impl Directory {
         if startup.was_clean && cx.mutants.has(Mutant::RemoveCleanMarkerBeforeJournal) {
             stages.push(unlink_marker());
         }
-        stages.extend(
-            self.journal
-                .files
-                .create_first(cx, io, startup.last_journal_number()),
-        );
+        let last = startup.last_journal_number();
+        if let Some(search) = &startup.search {
+            stages.extend(search.prepare_folder(cx));
+        }
+        stages.extend(self.journal.files.create_first(cx, io, last));
+        if let Some(search) = &startup.search {
+            stages.extend(search.write_link(cx, io, last + 1));
+        }
         // The marker or a journal file must exist at all times. A directory with neither looks like
         // one in which Apache Kafka has crashed, and its broker has to leave every ELR.
         if startup.was_clean && !cx.mutants.has(Mutant::KeepCleanMarker) {
@@ -494,7 +534,7 @@ impl Directory {
         if !self.is_ready() || self.has_failed(io) {
             return;
         }
-        let has_disk_space = !self.reserve.has_shortage();
+        let has_disk_space = self.has_disk_space(cx);
         let is_locked = self.format_lock.is_held()
             || (!io.volumes[dir].journal_queue.is_empty()
                 && cx.mutants.has(Mutant::JournalWithoutLock));
@@ -530,12 +570,35 @@ impl Directory {
         self.reserve.fit(cx, io);
     }
 
+    /// Whether both the journal and the segments have space for new batches.
+    fn has_disk_space(&self, cx: &Cx<'_>) -> bool {
+        !self.reserve.has_shortage() && !self.journal_shortage.is_active(cx.now.mono)
+    }
+
+    /// A step has found no space for a file in `trialog.journal.dir`. Returns true if it will be retried.
+    pub fn defer_journal_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        id: PlanId,
+        step: usize,
+    ) -> bool {
+        let defers = !io.stopping && !self.has_failed(io);
+        if defers {
+            self.journal_shortage.on_full(cx, io, self.root.dir);
+            self.journal_shortage.defer(id, step);
+            self.watch.set_timer(cx, io);
+        }
+        defers
+    }
+
     /// Checks the journal's files, records their progress, and gives back those that are not needed.
     pub fn on_watch_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if self.has_failed(io) {
             return;
         }
-        let has_disk_space = !self.reserve.has_shortage();
+        self.journal_shortage.retry_deferred(cx, io);
+        let has_disk_space = self.has_disk_space(cx);
         // A cycle needs the most files at its end, which may be many seconds away.
         if !has_disk_space || !self.writeback.is_filling() {
             self.journal.files.shrink(cx, io, has_disk_space);
@@ -555,7 +618,7 @@ impl Directory {
         {
             let message = format!(
                 "{}/{} was {damage} by another process. The node syncs its records to their segments and continues with a new journal file. Never change the files of a running node",
-                io.path(self.root.dir),
+                io.volumes[self.root.dir].journal_path(),
                 file_name(file.number)
             );
             io.report(cx, Level::Error, message);
@@ -594,8 +657,16 @@ impl Directory {
         logs: &mut Logs,
         result: &DiskResult,
     ) {
+        let volume = &io.volumes[self.root.dir];
         match result {
             Ok(_) => {}
+            Err(DiskError::Full) if volume.has_separate_journal() => {
+                self.journal_shortage.on_full(cx, io, self.root.dir);
+            }
+            Err(error) if volume.has_separate_journal() => {
+                let cause = format!("fsync in {}: {error}", volume.journal_path());
+                return io.fail_directory(self.root.dir, cause);
+            }
             Err(DiskError::Full) => {
                 self.reserve.on_shortage(cx, io, logs, DiskError::Full);
             }
@@ -763,19 +834,22 @@ impl Directory {
     /// Removes the journal and the reserve, once the marker's directory entry is durable.
     pub fn on_marked_clean(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let [close, mut unlink] = self.journal.files.remove_all();
-        unlink.extend(
-            self.root.unlink_all(
-                self.evidence
-                    .drain(..)
-                    .chain(self.checkpoints.take_retired()),
-            ),
-        );
+        let volume = &io.volumes[self.root.dir];
+        let inherited = self
+            .evidence
+            .drain(..)
+            .chain(self.checkpoints.take_retired());
+        unlink.extend(inherited.map(|file| volume.unlink_inherited(file)));
         unlink.push(self.reserve.unlink());
         let mut stages = vec![close];
         if !cx.mutants.has(Mutant::RemoveJournalBeforeCleanMarker) {
             stages.push(self.root.sync(cx.mutants));
         }
-        stages.extend([unlink, self.root.sync(cx.mutants)]);
+        stages.extend([unlink, volume.journal_folder().sync(cx.mutants)]);
+        if volume.has_separate_journal() {
+            let unlink = vec![self.root.unlink(name(journal_link::FILE))];
+            stages.extend([unlink, self.root.sync(cx.mutants)]);
+        }
         stages.extend(self.format_lock.release(io, self.root));
         stages.extend(self.manifest.write_last(cx, io));
         io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Stopped);

@@ -6,6 +6,8 @@ mod incarnations;
 mod index_intervals;
 mod journal;
 mod journal_files;
+mod journal_search;
+mod journal_shortage;
 mod journal_watch;
 mod log_directory;
 mod manifest;

@@ -10,6 +10,7 @@ use trialog_wire::ids::LogId;
 
 use super::checkpoints::Checkpoints;
 use super::journal_files::file_name;
+use super::journal_search::{JournalSearch, Previous};
 use super::markers::marker_name;
 use super::reserve;
 use crate::disk::{FileUse, Folder, Io, Stage, StartFile, Step, Task};
@@ -18,6 +19,7 @@ use crate::format::frontier::{self, LogKey, Prover};
 use crate::format::index_intervals;
 use crate::format::journal;
 use crate::format::journal_check::{Found, JournalCheck, Verdict};
+use crate::format::journal_link::{self, JournalLink};
 use crate::format::journal_marker::JournalId;
 use crate::format::journal_summary::{JournalSummary, JournaledLog};
 use crate::format::manifest::{self, ListedJournal, Manifest};
@@ -44,6 +46,12 @@ pub struct Startup {
     /// The manifest exists and, once it has been read, is intact.
     pub(super) has_manifest: bool,
     has_reserve: bool,
+    /// The link to a journal on another volume exists.
+    has_link: bool,
+    /// Its content, if it is needed and intact.
+    link: Option<JournalLink>,
+    /// Set if the journal is in `trialog.journal.dir`.
+    pub(super) search: Option<JournalSearch>,
     /// The generation of `log-start-offset-checkpoint`.
     start_generation: Option<i64>,
     /// For each identified log, the incarnation of its marks and entries.
@@ -75,7 +83,9 @@ pub struct Startup {
 impl Startup {
     pub(super) fn add_entry(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize, entry: Entry) {
         let text = entry.name.as_str();
-        if !entry.dir {
+        if text == journal_link::FILE {
+            self.has_link = true;
+        } else if !entry.dir {
             self.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
             self.has_manifest |= text == manifest::FILE;
             self.has_reserve |= text == reserve::FILE;
@@ -114,6 +124,10 @@ impl Startup {
             self.has_index_intervals
                 .then_some(StartFile::IndexIntervals),
         );
+        if self.has_link && !self.was_clean {
+            self.journal_numbers.clear();
+            files.push(StartFile::Journal(journal_link::NUMBER));
+        }
         // A clean shutdown makes the journal obsolete.
         files.extend(
             self.journal_numbers
@@ -133,6 +147,49 @@ impl Startup {
                 FileUse::Startup(file),
             );
         }
+    }
+
+    pub(super) fn add_link(&mut self, cx: &mut Cx<'_>, io: &Io, dir: usize, content: &[u8]) {
+        self.link = JournalLink::decode(content);
+        if self.link.is_none() {
+            let message = format!(
+                "{}/{} is damaged: this start finds the journal by the directory's id",
+                io.path(dir),
+                journal_link::FILE
+            );
+            io.report(cx, Level::Warn, message);
+        }
+    }
+
+    pub(super) fn previous_journal(&self, io: &Io, is_locked: bool) -> Previous {
+        // A locked directory has had a journal, so it may be only the link that is lost.
+        let may_lack_link = is_locked && io.journal_dir.is_some();
+        if self.was_clean {
+            Previous::Nothing
+        } else if !self.journal_numbers.is_empty() {
+            Previous::WithLogs
+        } else if self.has_link || may_lack_link {
+            Previous::Separate(self.link.clone())
+        } else {
+            Previous::Nothing
+        }
+    }
+
+    /// Starts to read the files of a journal on another volume.
+    pub(super) fn read_linked_files(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        folder: Folder,
+        numbers: Vec<u64>,
+    ) {
+        let Some(first) = numbers.first().copied().map(StartFile::Journal) else {
+            return;
+        };
+        self.journal_numbers = numbers;
+        self.had_frontier = !self.frontier_numbers.contains(&frontier::AFTER_KAFKA);
+        self.pending_files += 1;
+        io.read_file(cx, folder, first.name(), FileUse::Startup(first));
     }
 
     /// Adds a journal file and reads the next, so that only batches that may need a replay stay in memory. The error names a file of a
@@ -245,7 +302,17 @@ impl Startup {
     }
 
     pub(super) fn last_journal_number(&self) -> u64 {
-        self.journal_numbers.last().copied().unwrap_or(0)
+        let found = self.journal_numbers.iter().copied();
+        let listed = self
+            .check
+            .manifest
+            .journals
+            .iter()
+            .map(|journal| *journal.numbers.end());
+        match &self.search {
+            Some(search) => search.last_number(found.chain(listed)),
+            None => found.max().unwrap_or(0),
+        }
     }
 
     /// Hands a log its marks and entries.
@@ -306,13 +373,15 @@ impl Startup {
 
     /// The stages that remove journal files beside a clean shutdown marker. Once the marker is gone, they would be replayed.
     pub(super) fn remove_obsolete_journal(&self, cx: &mut Cx<'_>, root: Folder) -> Vec<Stage> {
-        if !self.was_clean || self.journal_numbers.is_empty() {
+        let mut numbers = self.journal_numbers.clone();
+        numbers.extend(self.has_link.then_some(journal_link::NUMBER));
+        if !self.was_clean || numbers.is_empty() {
             return Vec::new();
         }
         vec![
             // The process may have been killed before the marker was durable.
             root.sync(cx.mutants),
-            root.unlink_all(self.journal_numbers.iter().copied().map(file_name)),
+            root.unlink_all(numbers.into_iter().map(file_name)),
             root.sync(cx.mutants),
         ]
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use trialog_base::event::{Event, Level};
-use trialog_base::io::{Boot, Cx, Name};
+use trialog_base::io::{Boot, Cx, JournalDirBoot, Name};
 use trialog_wire::ids::{FileId, LogId};
 
 use super::file_reads::{FileReads, FileResult};
@@ -12,20 +12,24 @@ use super::hold::Held;
 use super::operations::Operations;
 use super::plan::Plan;
 use super::schedule::Schedule;
-use super::space::Space;
+use super::space::{Placement, Space};
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
 use super::waiter::{DirectoryPlan, DiskResult, FileUse, Lane, LogPlan, PlanId, Purpose, Signal};
 use crate::cache::{BlockCache, TailBudget};
 use crate::config::StoreConfig;
-use crate::types::LogEvent;
+use crate::types::{DiskUsage, LogEvent};
 
 #[derive(Clone, Debug)]
 pub struct Io {
     pub config: StoreConfig,
     /// In the order of `log.dirs`.
     pub volumes: Vec<Volume>,
+    /// `trialog.journal.dir`.
+    pub journal_dir: Option<JournalDirBoot>,
+    /// The space of its volume, as the driver last reported it.
+    pub journal_usage: Option<DiskUsage>,
     pub ops: Operations,
     pub schedule: Schedule,
     pub tails: TailBudget,
@@ -52,6 +56,8 @@ impl Io {
         Io {
             config,
             volumes: volumes.collect(),
+            journal_dir: boot.journal_dir.clone(),
+            journal_usage: None,
             ops: Operations::new(boot),
             schedule: Schedule::default(),
             tails: TailBudget::default(),
@@ -147,7 +153,13 @@ impl Io {
     }
 
     pub fn space(&self, dir: usize) -> Space {
-        Space::new(&self.config, self.volumes.len(), self.volumes[dir].usage)
+        let volume = &self.volumes[dir];
+        let placement = if volume.has_separate_journal() {
+            Placement::Separate(self.journal_usage)
+        } else {
+            Placement::WithLogs
+        };
+        Space::new(&self.config, self.volumes.len(), volume.usage, placement)
     }
 
     pub fn read_file(&mut self, cx: &mut Cx<'_>, folder: Folder, name: Name, purpose: FileUse) {

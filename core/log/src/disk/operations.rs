@@ -53,6 +53,7 @@ pub struct Operations {
 impl Operations {
     pub(super) fn new(boot: &Boot) -> Operations {
         let handles = boot.log_dirs.iter().map(|root| root.dir.0 + 1);
+        let handles = handles.chain(boot.journal_dir.iter().map(|root| root.dir.0));
         Operations {
             pending: Pending::new(Component::Log),
             changes: (0, Instant(0)),

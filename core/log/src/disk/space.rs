@@ -1,4 +1,4 @@
-//! Sizes a log directory's journal and reserve from the cache and from its volume.
+//! Sizes a log directory's journal and reserve from the cache and from their volumes.
 
 use crate::config::StoreConfig;
 use crate::types::DiskUsage;
@@ -27,20 +27,41 @@ pub struct Space {
     pub reserve_bytes: u64,
 }
 
+/// The volume that has a journal.
+#[derive(Clone, Copy, Debug)]
+pub enum Placement {
+    WithLogs,
+    /// That of `trialog.journal.dir`, which all log directories share.
+    Separate(Option<DiskUsage>),
+}
+
 impl Space {
     /// The space for one of `dirs` log directories.
-    pub fn new(config: &StoreConfig, dirs: usize, usage: Option<DiskUsage>) -> Space {
-        // Some FUSE file systems report a size of 0.
-        let (total, usable) = usage
-            .filter(|usage| usage.total_bytes > 0)
-            .map_or((u64::MAX, u64::MAX), |usage| {
-                (usage.total_bytes, usage.usable_bytes)
-            });
+    pub fn new(
+        config: &StoreConfig,
+        dirs: usize,
+        usage: Option<DiskUsage>,
+        placement: Placement,
+    ) -> Space {
+        let (total, usable) = total_and_usable(usage);
+        let journal_limit = match placement {
+            Placement::WithLogs => (total / 16).min(usable / 2),
+            // After a crash, the next journal needs space beside this one.
+            Placement::Separate(usage) => {
+                let (total, usable) = total_and_usable(usage);
+                (total / 2).min(usable) / dirs as u64
+            }
+        };
         let tail_share = (config.hot_bytes / dirs as u64).min(TAIL_SHARE_MAX);
-        let file_bytes = (total / 128).max(FILE_BYTES_MIN);
-        let journal_file_bytes = config.journal_file_bytes.min(file_bytes);
+        let file_bytes = match placement {
+            Placement::WithLogs => total / 128,
+            Placement::Separate(usage) => total_and_usable(usage).0 / 32 / dirs as u64,
+        };
+        let journal_file_bytes = config
+            .journal_file_bytes
+            .min(file_bytes.max(FILE_BYTES_MIN));
         let capacity = SMALL_JOURNAL_BYTES.clamp(4 * tail_share, 8 * tail_share);
-        let journal_bytes = capacity.min(total / 16).min(usable / 2);
+        let journal_bytes = capacity.min(journal_limit);
         let backlog_bytes = match config.journal_bypass_bytes {
             0 => 0,
             _ => (tail_share / 8 * 7).min(total / 64),
@@ -54,4 +75,12 @@ impl Space {
             reserve_bytes: config.reserve_bytes.min(reserve_bytes),
         }
     }
+}
+
+fn total_and_usable(usage: Option<DiskUsage>) -> (u64, u64) {
+    // Some FUSE file systems report a size of 0.
+    let usage = usage.filter(|usage| usage.total_bytes > 0);
+    usage.map_or((u64::MAX, u64::MAX), |usage| {
+        (usage.total_bytes, usage.usable_bytes)
+    })
 }

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use trialog_base::io::DiskPriority;
+use trialog_base::io::{DiskPriority, Name};
 use trialog_base::time::Instant;
 use trialog_wire::ids::{FileId, LogId};
 
 use super::commit_path::CommitPath;
 use super::operations::SegmentWrite;
 use super::round_spacing::RoundSpacing;
-use super::step::Folder;
+use super::step::{Folder, Step};
 use super::waiter::Lane;
 use super::waits::DiskWaits;
 use crate::format::journal::LogEnd;
+use crate::format::journal_link;
 use crate::types::DiskUsage;
 
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct Volume {
     pub failure: Option<String>,
     /// As the driver last reported it.
     pub usage: Option<DiskUsage>,
+    /// The journal's folder and its path, once startup has placed it in `trialog.journal.dir`.
+    pub separate_journal: Option<(Folder, String)>,
     pub commit_path: CommitPath,
     pub round_spacing: RoundSpacing,
     pub waits: DiskWaits,
@@ -53,6 +56,7 @@ impl Volume {
             path,
             failure: None,
             usage: None,
+            separate_journal: None,
             commit_path: CommitPath::default(),
             round_spacing: RoundSpacing::default(),
             waits: DiskWaits::default(),
@@ -75,6 +79,32 @@ impl Volume {
             self.filling_bytes -= write.bytes;
         } else {
             self.waits.on_wait(write.issued, now);
+        }
+    }
+
+    pub fn has_separate_journal(&self) -> bool {
+        self.separate_journal.is_some()
+    }
+
+    /// The directory with the journal's files.
+    pub fn journal_folder(&self) -> Folder {
+        self.separate_journal
+            .as_ref()
+            .map_or(self.root, |(folder, _)| *folder)
+    }
+
+    pub fn journal_path(&self) -> &str {
+        self.separate_journal
+            .as_ref()
+            .map_or(&self.path, |(_, path)| path)
+    }
+
+    /// Removes a journal or frontier file of an earlier incarnation.
+    pub fn unlink_inherited(&self, file: Name) -> Step {
+        if journal_link::is_linked(file.as_str()) {
+            self.journal_folder().unlink(file)
+        } else {
+            self.root.unlink(file)
         }
     }
 

@@ -46,6 +46,8 @@ pub enum LogOp {
 #[derive(Clone, Copy, Debug)]
 pub enum DirectoryOp {
     List,
+    /// Opens or lists the folder in `trialog.journal.dir`.
+    FindJournal,
     JournalRound,
     JournalWatch,
     SyncRound(Lane),

@@ -113,9 +113,18 @@ pub struct Table {
 
 /// The start of a file whose writes are multiples of `block`.
 pub fn encode_header(incarnation: u64, salt: u64, block: usize) -> Vec<u8> {
+    header_of_version(VERSION, incarnation, salt, block)
+}
+
+pub(super) fn header_of_version(
+    version: u16,
+    incarnation: u64,
+    salt: u64,
+    block: usize,
+) -> Vec<u8> {
     let mut out = Vec::from(HEADER_MAGIC);
     out.put_u32(0);
-    out.put_u16(VERSION);
+    out.put_u16(version);
     out.put_u64(incarnation);
     out.put_u64(salt);
     out.put_u32(header_len(block) as u32);

@@ -10,6 +10,7 @@ pub mod index;
 pub mod index_intervals;
 pub mod journal;
 pub mod journal_check;
+pub mod journal_link;
 pub mod journal_marker;
 pub mod journal_summary;
 pub mod length_marker;

@@ -139,10 +139,12 @@ impl LogStore {
         }
     }
 
-    /// Records the space of a log directory.
+    /// Records the space of a log directory or, with the index after the last, of `trialog.journal.dir`.
     pub fn note_usage(&mut self, dir: usize, usage: crate::types::DiskUsage) {
         if let Some(volume) = self.io.volumes.get_mut(dir) {
             volume.usage = Some(usage);
+        } else {
+            self.io.journal_usage = Some(usage);
         }
     }
 

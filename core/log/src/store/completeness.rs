@@ -53,7 +53,7 @@ fn cause_of_loss(io: &Io, dirs: &[Directory], journal: JournalId) -> Option<Stri
         match startup.map(|startup| startup.check.verdict(journal)) {
             Some(Verdict::Intact) => return None,
             Some(Verdict::Damaged(damage)) => {
-                let path = io.path(dir);
+                let path = io.volumes[dir].journal_path();
                 return Some(format!("the journal of {path} is damaged ({damage})"));
             }
             Some(Verdict::Absent) | None => {}

@@ -26,16 +26,7 @@ impl LogStore {
         result: &DiskResult,
     ) {
         if let Err(shortage @ (DiskError::Full | DiskError::TooManyOpen)) = *result
-            && let Some(plan) = self.io.plan(id).filter(|plan| !plan.is_optional(step))
-            && let dir = plan.dir
-            && self.dirs[dir].reserve.defer_step(
-                cx,
-                &mut self.io,
-                &mut self.logs,
-                id,
-                step,
-                shortage,
-            )
+            && self.defer_step(cx, id, step, shortage)
         {
             return self
                 .io
@@ -43,6 +34,32 @@ impl LogStore {
         }
         self.io
             .update_plan(cx, id, |plan, _, _| plan.complete_step(step, result));
+    }
+
+    /// A step has met a shortage. Returns true if it will be retried.
+    fn defer_step(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: PlanId,
+        step: usize,
+        shortage: DiskError,
+    ) -> bool {
+        let LogStore { io, logs, dirs, .. } = self;
+        let Some(plan) = io.plan(id).filter(|plan| !plan.is_optional(step)) else {
+            return false;
+        };
+        let (dir, purpose) = (plan.dir, plan.purpose);
+        if shortage == DiskError::Full && io.volumes[dir].has_separate_journal() {
+            if let Purpose::Directory(DirectoryPlan::JournalFileReady(_)) = purpose {
+                return dirs[dir].defer_journal_step(cx, io, id, step);
+            }
+            if purpose == Purpose::Directory(DirectoryPlan::DirectoryReady) {
+                dirs[dir].journal_shortage.on_start_delayed(cx, io, dir);
+            }
+        }
+        dirs[dir]
+            .reserve
+            .defer_step(cx, io, logs, id, step, shortage)
     }
 
     pub(super) fn on_plan_ended(
@@ -110,7 +127,16 @@ impl LogStore {
     }
 
     fn fail_with_plan(&mut self, cx: &mut Cx<'_>, dir: usize, purpose: Purpose, error: DiskError) {
-        self.fail_directory(cx, dir, &format!("{purpose}: {error}"), error);
+        let cause = match (purpose, &self.io.volumes[dir].separate_journal) {
+            (
+                Purpose::Directory(
+                    DirectoryPlan::DirectoryReady | DirectoryPlan::JournalFileReady(_),
+                ),
+                Some((_, path)),
+            ) => format!("{purpose} in {path}: {error}"),
+            _ => format!("{purpose}: {error}"),
+        };
+        self.fail_directory(cx, dir, &cause, error);
     }
 
     fn on_log_plan_done(&mut self, cx: &mut Cx<'_>, id: LogId, plan: LogPlan) {

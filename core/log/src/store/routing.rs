@@ -295,6 +295,7 @@ impl LogStore {
             (DirectoryOp::List, result) => directory.on_listed(cx, io, result),
             (DirectoryOp::ReleaseReserve, _) => directory.reserve.on_released(cx, io, logs),
             _ if io.has_failed(dir) => {}
+            (DirectoryOp::FindJournal, result) => directory.on_journal_searched(cx, io, result),
             (DirectoryOp::JournalRound, result) => {
                 directory.on_journal_round(cx, io, logs, &result);
                 self.end_sync_rounds(cx, dir);

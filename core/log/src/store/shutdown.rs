@@ -66,6 +66,7 @@ impl Shutdown {
             self.has_shortage |= directory.reserve.has_shortage();
             directory.reserve.release(cx, io);
             directory.reserve.retry_deferred(cx, io, logs);
+            directory.journal_shortage.retry_deferred(cx, io);
         }
     }
 

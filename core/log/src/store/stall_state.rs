@@ -11,9 +11,17 @@ const SYNC_CHECKS: u32 = 19;
 
 #[derive(Clone, Debug, Default)]
 pub struct Stalls {
-    /// In the order of `log.dirs`.
-    pub(super) dirs: Vec<Waits>,
+    /// In the order of `log.dirs`, and then by [`Device`].
+    pub(super) dirs: Vec<[Waits; 2]>,
     pub(super) checked_at: Instant,
+}
+
+/// The volumes of a log directory are watched apart, or the progress of one would hide the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Device {
+    Logs,
+    /// That of `trialog.journal.dir`.
+    Journal,
 }
 
 /// The consecutive checks that have found a change in flight, with none completed in between. Checks are counted instead of time, so

@@ -9,15 +9,19 @@ use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
 
+use super::stall_state::Device;
 use super::state::LogStore;
-use crate::disk::{Change, DiskWaits, Waiter};
+use crate::disk::{Change, DirectoryOp, DirectoryPlan, DiskWaits, Purpose, Waiter};
 use crate::instrumentation::Mutant;
 
 impl LogStore {
     /// Whether the directory has stopped completing writes or syncs. That shows only once the node has something to write.
     #[must_use]
     pub fn is_stalled(&self, dir: usize) -> bool {
-        self.directory_online(dir) && self.stalls.dirs[dir].stalled().is_some()
+        self.directory_online(dir)
+            && self.stalls.dirs[dir]
+                .iter()
+                .any(|waits| waits.stalled().is_some())
     }
 
     /// Whether the directory of the metadata log has stalled.
@@ -48,37 +52,52 @@ impl LogStore {
         }
         let mut waiting = Vec::new();
         for (waiter, change) in self.io.ops.changes() {
-            let entry = self.dir_of(waiter).map(|dir| (dir, change));
+            let entry = self
+                .device_of(cx, waiter)
+                .map(|(dir, device)| (dir, device, change));
             waiting.extend(entry.filter(|entry| !waiting.contains(entry)));
         }
-        for dir in 0..self.stalls.dirs.len() {
+        let dirs = 0..self.stalls.dirs.len();
+        for (dir, device) in dirs.flat_map(|dir| [(dir, Device::Logs), (dir, Device::Journal)]) {
             for change in [Change::Write, Change::Sync] {
-                let checks = match waiting.contains(&(dir, change))
+                let checks = match waiting.contains(&(dir, device, change))
                     && !(change == Change::Sync && cx.mutants.has(Mutant::IgnoreStalledSyncs))
                 {
-                    true => self.stalls.dirs[dir].of(change).saturating_add(1),
+                    true => self.stalls.dirs[dir][device as usize]
+                        .of(change)
+                        .saturating_add(1),
                     false => 0,
                 };
-                self.set_checks(cx, dir, change, checks);
+                self.set_checks(cx, dir, device, change, checks);
             }
         }
     }
 
     /// Call before the waiter gets the result, which may end its plan.
     pub(super) fn on_change_completed(&mut self, cx: &mut Cx<'_>, waiter: Waiter, change: Change) {
-        if let Some(dir) = self.dir_of(waiter) {
-            self.set_checks(cx, dir, change, 0);
+        if let Some((dir, device)) = self.device_of(cx, waiter) {
+            self.set_checks(cx, dir, device, change, 0);
         }
     }
 
-    fn set_checks(&mut self, cx: &mut Cx<'_>, dir: usize, change: Change, checks: u32) {
-        let waits = &mut self.stalls.dirs[dir];
+    fn set_checks(
+        &mut self,
+        cx: &mut Cx<'_>,
+        dir: usize,
+        device: Device,
+        change: Change,
+        checks: u32,
+    ) {
+        let waits = &mut self.stalls.dirs[dir][device as usize];
         let before = waits.stalled();
         *waits.of(change) = checks;
         if before.is_some() != waits.stalled().is_some() {
             cx.wake(Trigger::Storage);
         }
-        let path = || self.io.path(dir).to_owned();
+        let path = || match device {
+            Device::Logs => self.io.path(dir).to_owned(),
+            Device::Journal => self.io.volumes[dir].journal_path().to_owned(),
+        };
         match (before, waits.stalled()) {
             (None, Some((change, intervals))) => cx.out.event(Event::DirectoryStalled {
                 path: path(),
@@ -92,6 +111,33 @@ impl LogStore {
             (Some(_), None) => cx.out.event(Event::DirectoryResumed { path: path() }),
             (None, None) | (Some(_), Some(_)) => {}
         }
+    }
+
+    fn device_of(&self, cx: &mut Cx<'_>, waiter: Waiter) -> Option<(usize, Device)> {
+        let dir = self.dir_of(waiter)?;
+        let is_separate =
+            self.io.volumes[dir].has_separate_journal() && self.changes_journal(waiter);
+        let device = if is_separate {
+            Device::Journal
+        } else {
+            Device::Logs
+        };
+        Some((
+            dir,
+            cx.mutants
+                .instead(Mutant::CountStallsAcrossVolumes, device, || Device::Logs),
+        ))
+    }
+
+    fn changes_journal(&self, waiter: Waiter) -> bool {
+        let Waiter::Plan(id, _) = waiter else {
+            return matches!(waiter, Waiter::Directory(_, DirectoryOp::JournalRound));
+        };
+        let purpose = self.io.plan(id).map(|plan| plan.purpose);
+        matches!(
+            purpose,
+            Some(Purpose::Directory(DirectoryPlan::JournalFileReady(_)))
+        )
     }
 
     /// The log directory of a change. A move copies in the background, and a detached operation has no waiter to stall.

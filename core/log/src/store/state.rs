@@ -49,7 +49,7 @@ impl LogStore {
                 .map(|volume| Directory::new(volume.root, boot))
                 .collect(),
             stalls: Stalls {
-                dirs: vec![Waits::default(); io.volumes.len()],
+                dirs: vec![[Waits::default(); 2]; io.volumes.len()],
                 ..Stalls::default()
             },
             io,

@@ -14,6 +14,7 @@ mod holes;
 mod incarnations;
 mod journal;
 mod journal_loss;
+mod journal_volume;
 mod limits;
 mod moved;
 mod old_formats;

@@ -41,6 +41,7 @@ pub(super) struct World {
 pub(super) fn boot() -> Boot {
     Boot {
         boot_id: [1; 16],
+        journal_dir: None,
         log_dirs: vec![LogDirBoot {
             dir: ROOT,
             path: "/data".to_owned(),

@@ -144,6 +144,7 @@ impl Cluster {
         };
         let boot = Boot {
             boot_id: [member.incarnation; 16],
+            journal_dir: None,
             log_dirs: vec![LogDirBoot {
                 dir: ROOT,
                 path: "/data".to_owned(),

@@ -156,6 +156,7 @@ impl World {
         };
         let boot = Boot {
             boot_id: [1; 16],
+            journal_dir: None,
             log_dirs: vec![LogDirBoot {
                 dir: ROOT,
                 path: "/data".to_owned(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskOp, Parts, Token};
-use trialog_core::log::format::journal;
+use trialog_core::log::format::{journal, journal_link};
 use trialog_core::partition::follower::TAIL_FILE_PREFIX;
 use trialog_core::wire::batch::HEADER_LEN;
 
@@ -113,7 +113,7 @@ impl Files {
             Kind::ReadFully(Source::Snapshot(file))
         } else if name.starts_with("trialog-frontier-") {
             Kind::ReadFully(Source::Frontier(file))
-        } else if name.starts_with(journal::NAME_PREFIX) {
+        } else if name.starts_with(journal::NAME_PREFIX) && name != journal_link::FILE {
             Kind::ReadFully(Source::Journal {
                 file,
                 keep_payloads,

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use trialog_core::ids::Offset;
 use trialog_core::log::format::checksum_marker::ChecksumMarker;
-use trialog_core::log::format::journal;
 use trialog_core::log::format::length_marker::LengthMarker;
 use trialog_core::log::format::names::parse_file_name;
+use trialog_core::log::format::{journal, journal_link};
 use trialog_core::wire::batch::BatchHeader;
 
 use super::table::matches;
@@ -270,6 +270,27 @@ impl Snapshot {
             outcome: self.outcome(cell, path, &edits),
             edits,
         }
+    }
+
+    /// The journal's volume returns to `older`, or is replaced by an empty one, while the log
+    /// directory stays. `None` if that changes nothing, or if the journal is not there.
+    #[must_use]
+    pub fn damage_journal_volume(&self, older: Option<&Snapshot>) -> Option<Damage> {
+        let cell = |how| Cell {
+            kind: Kind::Journal,
+            how,
+        };
+        let (none, extent) = (Snapshot::default(), Extent { depth: 1, byte: 0 });
+        let mut edits = self.edits(cell(How::Older), "", extent, older.unwrap_or(&none));
+        edits.retain(|edit| journal_link::is_linked(edit.path()));
+        let cell = cell(older.map_or(How::Matched, |_| How::Older));
+        let path = edits.first()?.path().to_owned();
+        self.contains(journal_link::FILE).then(|| Damage {
+            cell,
+            path,
+            outcome: cell.outcome(),
+            edits,
+        })
     }
 
     fn edits(&self, cell: Cell, path: &str, extent: Extent, older: &Snapshot) -> Vec<Edit> {

@@ -49,6 +49,8 @@ table! {
     LogDirectory "log-directory" in Directory []: Reported, Older => OlderLog;
     /// The ids of the cluster, the node and the directory, and the lock against older software.
     MetaProperties "meta-properties" in Directory ["meta.properties"]: Reported;
+    /// Stands for a journal on another volume, and says which of the files there are valid.
+    JournalLink "journal-link" in Directory ["trialog-journal-00000000000000000000"]: Reported;
     /// The newest batches. The manifest records where its last file ends only once a second.
     Journal "journal" in Directory ["trialog-journal-*"]:
         Reported, Zeroed | Flipped => TornWrite, ZeroedEnd | Older => ShortTail;

@@ -31,6 +31,11 @@ impl Disk {
     }
 
     fn root_of(&self, op: &DiskOp) -> Option<usize> {
+        self.target_of(op).map(|inode| self.root_of_inode(inode))
+    }
+
+    /// The open file or directory that an operation names.
+    pub(super) fn target_of(&self, op: &DiskOp) -> Option<InodeId> {
         let inode = match op {
             DiskOp::MakeDir { parent: dir, .. }
             | DiskOp::OpenDir { parent: dir, .. }
@@ -51,7 +56,7 @@ impl Disk {
             | DiskOp::SetModified { file, .. }
             | DiskOp::Allocate { file, .. } => self.files.get(file),
         };
-        inode.map(|inode| self.root_of_inode(*inode))
+        inode.copied()
     }
 
     /// # Errors

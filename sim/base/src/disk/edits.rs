@@ -36,7 +36,7 @@ impl Disk {
             let name = Name::new(name).expect("a path of a snapshot");
             let parent = match &folder {
                 Some(folder) => self.inode(root, &[], folder.as_str()),
-                None => Some(self.roots[root]),
+                None => self.parent_of(root, name.as_str()),
             };
             let inode = match edit {
                 Edit::Write(..) if path.ends_with('/') => {
@@ -51,7 +51,7 @@ impl Disk {
             if let (Edit::Write(_, content), None) = (edit, inode) {
                 self.install(root, folder.as_ref(), &name, content);
             }
-            if Kind::of(path) == Some(Kind::Journal) {
+            if matches!(Kind::of(path), Some(Kind::Journal | Kind::JournalLink)) {
                 self.forget_journal(root);
             }
         }
@@ -60,8 +60,9 @@ impl Disk {
     /// Durably removes a file of a log directory. A running process keeps its ids of the file.
     pub fn unlink_while_open(&mut self, root: usize, name: &str) {
         self.was_faulty = true;
+        let parent = self.parent_of(root, name).expect("a log directory");
         let name = Name::new(name).expect("a name from a listing");
-        if let Some(Inode::Dir(dir)) = self.inodes.get_mut(&self.roots[root]) {
+        if let Some(Inode::Dir(dir)) = self.inodes.get_mut(&parent) {
             dir.set(&name, None);
             dir.settle(dir.version());
         }
@@ -96,7 +97,7 @@ impl Disk {
     /// The path and inode of everything in a log directory.
     fn entries(&self, root: usize) -> Vec<(String, InodeId)> {
         let mut entries = Vec::new();
-        for (name, inode) in self.walk(root, &[]).into_iter().flat_map(|top| &top.now) {
+        for (name, inode) in self.top_entries(root) {
             let Some(folder) = self.dir(*inode) else {
                 entries.push((name.to_string(), *inode));
                 continue;

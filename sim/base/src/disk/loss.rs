@@ -77,15 +77,20 @@ impl Disk {
         self.end_flight(choices, Subsystem::PowerLoss);
         self.forget_process();
         let mut loss = Loss::default();
-        let severity = match (
+        let mut draw = |volume| match (
             severity,
-            choices.below(8, Subsystem::PowerLoss, subject("cut")),
+            choices.below(8, Subsystem::PowerLoss, subject(volume)),
         ) {
             (PowerLoss::Drawn, 0) => PowerLoss::Lose,
             (PowerLoss::Drawn, 1) => PowerLoss::Keep,
             (severity, _) => severity,
         };
+        let of_logs = draw("cut");
+        let of_journal = self.volume.top.map(|_| draw("journal volume"));
         for (id, inode) in &mut self.inodes {
+            let severity = of_journal
+                .filter(|_| self.volume.has(*id))
+                .unwrap_or(of_logs);
             match inode {
                 Inode::File(file) => file.lose_power(choices, *id, severity, &mut loss),
                 Inode::Dir(dir) => dir.lose_power(choices, *id, severity, &mut loss),
@@ -142,6 +147,7 @@ impl Disk {
     fn sweep(&mut self) {
         let mut reached: BTreeSet<InodeId> = BTreeSet::new();
         let mut todo = self.roots.clone();
+        todo.extend(self.volume.top);
         while let Some(inode) = todo.pop() {
             if reached.insert(inode)
                 && let Some(dir) = self.dir(inode)

@@ -11,6 +11,7 @@ mod decay;
 mod edits;
 mod inodes;
 pub mod journal;
+mod journal_volume;
 mod loss;
 mod misdirected;
 mod rules;
@@ -23,6 +24,7 @@ use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
 
 use inodes::{Change, Coverage, Directory, File, Inode, index, overwrite};
+pub use journal_volume::WrongMount;
 pub use loss::{Loss, PowerLoss};
 
 /// Identifies one operation in flight.
@@ -116,6 +118,7 @@ pub struct Disk {
     /// A fault other than a crash or a full disk has changed a file or failed an operation.
     was_faulty: bool,
     rules: rules::Rules,
+    volume: journal_volume::JournalVolume,
 }
 
 /// Describes how the core broke the disk contract.
@@ -142,6 +145,7 @@ impl Disk {
             to_repair: Vec::new(),
             was_faulty: false,
             rules: rules::Rules::default(),
+            volume: journal_volume::JournalVolume::default(),
         }
     }
 
@@ -167,7 +171,9 @@ impl Disk {
             ..File::default()
         });
         let inode = self.new_inode(root, file);
-        let mut parent = self.roots[root];
+        let mut parent = self
+            .parent_of(root, name.as_str())
+            .expect("a log directory");
         if let Some(dir) = dir {
             let known = self.dir(parent).and_then(|root| root.now.get(dir).copied());
             let inside =
@@ -189,6 +195,7 @@ impl Disk {
     pub fn set_full(&mut self, full: bool) {
         self.free_bytes = full.then_some(0);
         self.contended = false;
+        self.volume.free_bytes = None;
     }
 
     /// Sets the free space; `None` is unlimited.
@@ -281,7 +288,11 @@ impl Disk {
     }
 
     fn inode(&self, root: usize, path: &[&str], name: &str) -> Option<InodeId> {
-        self.walk(root, path)?.now.get(&Name::new(name)?).copied()
+        let dir = match path {
+            [] => self.dir(self.parent_of(root, name)?),
+            _ => self.walk(root, path),
+        };
+        dir?.now.get(&Name::new(name)?).copied()
     }
 
     fn walk(&self, root: usize, path: &[&str]) -> Option<&Directory> {
@@ -455,7 +466,7 @@ impl Disk {
         match flight.done {
             Some(done) => done,
             None => self
-                .apply(&flight.op, &flight.coverage)
+                .apply_in_volume(&flight.op, &flight.coverage)
                 .inspect(|_| self.commit_journal_record(&flight.journaled)),
         }
     }
@@ -509,7 +520,7 @@ impl Disk {
                     directory.queue.pop_front();
                     if let Some(flight) = self.flight.get(&next) {
                         let op = flight.op.clone();
-                        let done = self.apply(&op, &Coverage::new());
+                        let done = self.apply_in_volume(&op, &Coverage::new());
                         if let Some(flight) = self.flight.get_mut(&next) {
                             flight.done = Some(done);
                         }
@@ -662,7 +673,10 @@ impl Disk {
             return Err(DiskError::Exists);
         }
         self.take_space(ENTRY_BYTES)?;
-        let inode = self.new_inode(self.root_of_inode(self.dirs[&dir]), inode);
+        let parent = self.dirs[&dir];
+        let root = self.owner_of(parent, name);
+        let inode = self.new_inode(root, inode);
+        self.volume.on_created(parent, inode, root);
         self.open_dir(dir)?.set(name, Some(inode));
         Ok(inode)
     }

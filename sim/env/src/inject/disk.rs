@@ -49,6 +49,10 @@ pub(super) fn fill(env: &mut Env<impl FaultHost>, mut fault: Active) {
         1 => disk.set_free_bytes(Some(fault.draws.below(4000))),
         _ => disk.set_full(true),
     }
+    let disk = &mut env.machines[fault.machine].disk;
+    if disk.has_journal_volume() && fault.draws.one_in(2) {
+        disk.limit_journal_volume(0);
+    }
     schedule_repair(env, &fault);
 }
 

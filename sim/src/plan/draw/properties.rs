@@ -49,6 +49,9 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         drawn.limits(cluster);
         drawn.coordinator();
         drawn.cleaner();
+        if drawn.one_in(4, "journal volume") {
+            drawn.set("trialog.journal.dir", &["/journal"]);
+        }
         if cx.nodes > 1 {
             drawn.replication(cluster);
         }

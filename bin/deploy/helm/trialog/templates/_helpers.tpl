@@ -51,6 +51,9 @@ securityContext:
 resources: {{ toJson .Values.resources }}
 volumeMounts:
   - {name: data, mountPath: /var/lib/trialog}
+  {{- if (.Values.storage.journal).size }}
+  - {name: journal, mountPath: /var/lib/trialog-journal}
+  {{- end }}
   - {name: config, mountPath: /etc/trialog/config, readOnly: true}
   {{- if .Values.tls.secretName }}
   - {name: tls, mountPath: /etc/trialog/tls, readOnly: true}

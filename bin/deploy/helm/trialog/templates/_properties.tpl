@@ -19,7 +19,7 @@ ssl.keystore.certificate.chain=${dir:/etc/trialog/tls:tls.crt}
 {{- end }}
 
 {{- define "trialog.managedProperties" -}}
-node.id broker.id process.roles log.dir log.dirs metadata.log.dir listeners advertised.listeners controller.quorum.voters controller.quorum.bootstrap.servers controller.quorum.auto.join.enable
+node.id broker.id process.roles log.dir log.dirs metadata.log.dir trialog.journal.dir listeners advertised.listeners controller.quorum.voters controller.quorum.bootstrap.servers controller.quorum.auto.join.enable
 {{- end }}
 
 {{- define "trialog.jaas" -}}
@@ -36,6 +36,9 @@ org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .V
 {{- $servers = append $servers (printf "%s-%d.%s:9093" (include "trialog.name" $) . (include "trialog.domain" $)) }}
 {{- end -}}
 log.dirs=/var/lib/trialog/data
+{{- if (.Values.storage.journal).size }}
+trialog.journal.dir=/var/lib/trialog-journal
+{{- end }}
 controller.listener.names=CONTROLLER
 controller.quorum.bootstrap.servers={{ join "," $servers }}
 inter.broker.listener.name=INTERNAL

@@ -132,7 +132,7 @@ spec:
             defaultMode: 0440
         {{- end }}
         {{- range .Values.extraVolumes }}
-        {{- if has .name (list "data" "config" "tls") }}
+        {{- if has .name (list "data" "journal" "config" "tls") }}
         {{- fail (printf "extraVolumes: the chart has a volume named %s; choose another name" .name) }}
         {{- end }}
         - {{ toJson . }}
@@ -150,3 +150,17 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+    {{- if (.Values.storage.journal).size }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: journal
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.journal.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.journal.size }}
+    {{- end }}

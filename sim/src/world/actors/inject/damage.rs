@@ -12,6 +12,7 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::Subject;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::damage::{Cell, Damage, Edit, Extent, How, Kind, Outcome, Scope, Snapshot};
+use trialog_sim_base::disk::WrongMount;
 use trialog_sim_base::faults::{self, Fault};
 use trialog_sim_base::machine::{Machine, node_id};
 use trialog_sim_base::names::topic_number;
@@ -49,6 +50,8 @@ pub struct FileDamage {
     /// The node may reject its disk, now or when it reads the damaged file.
     may_reject_disk: bool,
     needs_new_disks: bool,
+    /// The latest process of the victim has started without its journal volume, and must exit.
+    lacks_journal_volume: bool,
     /// How long the victim has waited for new disks since the faults ended.
     waited: u64,
 }
@@ -112,13 +115,25 @@ impl Actor<Simulation> for FileDamage {
         if self.victim() != Some(machine) {
             return;
         }
+        self.lacks_journal_volume &= !matches!(signal, Signal::Starting { .. });
         match signal {
+            Signal::Exiting { is_expected, .. } if self.lacks_journal_volume => {
+                **is_expected = true
+            }
+            Signal::Ready if self.lacks_journal_volume => {
+                let message = format!(
+                    "node {} serves without its journal volume",
+                    node_id(machine)
+                );
+                env.host.checker.violate(Invariant::Lost, message);
+            }
             Signal::Starting { is_held } if self.needs_new_disks => {
                 **is_held |= !self.replace_disks(env, machine);
             }
             Signal::Starting { .. } if let Phase::Down(older) = &mut self.phase => {
                 let older = std::mem::take(older);
                 self.damage_files(env, machine, &older);
+                self.hide_journal_volume(env, machine);
                 self.await_repair(env);
             }
             // Another fault's disk failure has its own repair, which needs no other node.
@@ -208,9 +223,15 @@ impl FileDamage {
             let root = fault.draws.index(older.len());
             let now = env.machines[machine].disk.snapshot(root);
             let damage = (0..ATTEMPTS).find_map(|_| {
-                let cell = draw_cell(fault, &now)?;
-                let path = now.draw_target(cell, &older[root], |_| true, &mut fault.draws)?;
-                let damage = now.damage(cell, path, Extent::draw(&mut fault.draws), &older[root]);
+                let damage = if env.machines[machine].disk.has_journal_volume()
+                    && fault.draws.one_in(4)
+                {
+                    now.damage_journal_volume(fault.draws.one_in(2).then_some(&older[root]))?
+                } else {
+                    let cell = draw_cell(fault, &now)?;
+                    let path = now.draw_target(cell, &older[root], |_| true, &mut fault.draws)?;
+                    now.damage(cell, path, Extent::draw(&mut fault.draws), &older[root])
+                };
                 is_guaranteed(env, machine, &now, &damage, is_replaceable).then_some(damage)
             });
             let Some(damage) = damage else { continue };
@@ -223,6 +244,21 @@ impl FileDamage {
             if matches!(damage.outcome, Outcome::ShortTail | Outcome::OlderLog) {
                 env.count("undetectable-damage");
             }
+        }
+    }
+
+    fn hide_journal_volume(&mut self, env: &mut Env, machine: MachineId) {
+        let disk = &mut env.machines[machine].disk;
+        if let Some(fault) = &mut self.fault
+            && disk.needs_journal_volume()
+            && fault.draws.one_in(3)
+        {
+            disk.mount_wrongly(
+                fault
+                    .draws
+                    .pick(&[WrongMount::Missing, WrongMount::Foreign]),
+            );
+            self.lacks_journal_volume = true;
         }
     }
 

@@ -1,0 +1,102 @@
+//! A single node whose `trialog.journal.dir` is missing, lost, moved or full.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use trialog_tests::broker::{Kind, Setup, binary, finish, run};
+use trialog_tests::cluster::TIMEOUT;
+use trialog_tests::layout::journal_folder;
+use trialog_tests::tmpfs::Tmpfs;
+
+use super::journal_damage::{RECORDS, assert_offline, await_line, start_with_records, write};
+
+const PROPERTY: &str = "trialog.journal.dir";
+
+fn setup(home: &Path, volume: &Path) -> Setup {
+    Setup::new(Kind::Trialog, home, &home.join("data")).with(PROPERTY, volume.to_str().unwrap())
+}
+
+fn assert_rejected(setup: &Setup, advice: &str) {
+    let why = setup.try_start(TIMEOUT).err().expect("the node exits");
+    assert!(why.contains(advice), "{why}");
+}
+
+#[test]
+fn a_crashed_node_and_dump_need_the_volume_wherever_it_is() {
+    let home = tempfile::tempdir().unwrap();
+    let [volume, moved, recording] =
+        ["volume", "moved", "recording"].map(|name| home.path().join(name));
+    let setup = setup(home.path(), &volume);
+    let is_verified = |flags: &[&str]| {
+        let mut dump = Command::new(binary());
+        dump.args(["dump", "--verify"])
+            .args(flags)
+            .arg(setup.data());
+        finish(&mut dump, TIMEOUT).0.success()
+    };
+    start_with_records(&setup).kill();
+    assert!(is_verified(&[]));
+    fs::rename(&volume, &moved).unwrap();
+    assert_rejected(&setup, "Mount its volume");
+    fs::create_dir(&volume).unwrap();
+    assert_rejected(&setup, "Mount this node's journal volume");
+    assert_rejected(&setup.clone().with(PROPERTY, ""), "as before");
+    assert_rejected(
+        &setup.clone().with(PROPERTY, "{data}"),
+        "within the log directory",
+    );
+    let moved = moved.to_str().unwrap();
+    assert!(!is_verified(&[]) && is_verified(&["--journal-dir", moved]));
+
+    let setup = setup
+        .with(PROPERTY, moved)
+        .with_arguments(&["--record", recording.to_str().unwrap()]);
+    let mut node = setup.start();
+    assert_eq!(node.client().read_all("t", 0).unwrap().len(), RECORDS);
+    assert!(node.stop().0.success());
+    run(
+        Command::new(binary())
+            .args(["sim", "replay"])
+            .arg(recording),
+        TIMEOUT,
+    );
+}
+
+#[test]
+fn the_only_replica_is_offline_after_a_lost_volume_until_it_is_recovered() {
+    let home = tempfile::tempdir().unwrap();
+    let volume = home.path().join("volume");
+    let setup = setup(home.path(), &volume);
+    start_with_records(&setup).kill();
+    fs::remove_dir_all(&volume).unwrap();
+    fs::create_dir_all(journal_folder(setup.data())).unwrap();
+    assert_offline(&setup, "may lack acknowledged records");
+    let mut recover = Command::new(binary());
+    recover
+        .args(["recover", "--partitions", "--yes", "--config"])
+        .arg(home.path().join("server.properties"));
+    run(&mut recover, TIMEOUT);
+    write(&setup.start(), 1);
+}
+
+#[test]
+fn a_full_volume_rejects_no_write() {
+    let home = tempfile::tempdir().unwrap();
+    let volume = Tmpfs::mount(home.path().join("volume"), 8);
+    let setup = setup(home.path(), volume.path());
+    let mut node = start_with_records(&setup);
+    let filler = volume.path().join("filler");
+    fs::write(&filler, vec![1; 8 << 20]).unwrap_err();
+    write(&node, RECORDS);
+    await_line(&node, "commits sync the segments instead");
+    fs::remove_file(filler).unwrap();
+    write(&node, RECORDS);
+    node.kill();
+    let log = fs::read_to_string(node.log_path()).unwrap();
+    assert!(!log.contains("writes are rejected"), "{log}");
+    assert_eq!(
+        setup.start().client().read_all("t", 0).unwrap().len(),
+        3 * RECORDS
+    );
+}
