@@ -176,18 +176,23 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     }
     let journal_dir = format::journal_dir::require(&config)?;
     let journal_root = journal_dir.map(|path| (DirId(roots.len() as u64), absolute(path)));
-    let all_roots = Vec::from_iter(roots.iter().chain(&journal_root).cloned());
     lost_metadata::check(&config)?;
     let tuning = runtime::tune(&config, serve.options.io)?;
-    let for_log_dirs = all_roots.len() * tuning.disk.descriptors_per_dir();
+    let for_log_dirs =
+        (roots.len() + journal_root.iter().len()) * tuning.disk.descriptors_per_dir();
     let for_metrics = serve
         .options
         .metrics
         .as_ref()
         .map_or(0, |_| metrics::DESCRIPTORS);
     let descriptors = machine::descriptors(for_log_dirs + for_metrics, config.listeners().len());
-    let disk =
-        FileDisk::open(&all_roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
+    let disk = FileDisk::open_with_journal(
+        &roots,
+        journal_root.as_ref(),
+        descriptors.files,
+        tuning.disk,
+    )
+    .map_err(Failure::failed)?;
     for (_, root) in &roots {
         format::directory_id::add_if_missing(root, config.node_id());
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::ids::DirId;
-use trialog_core::io::{DiskOp, Token};
 use trialog_core::rng;
 use trialog_net::disk::{Completion, Disk, Submission};
 

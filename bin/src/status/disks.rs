@@ -21,13 +21,23 @@ pub fn check(cluster: &mut Cluster, probes: &Probes) {
 }
 
 fn note(broker: i32, disk: &DiskReport) -> Problem {
+    let (paths, second_volume) = if disk.journal_path == disk.path {
+        (
+            disk.path.clone(),
+            " give the journal its own volume with trialog.journal.dir,",
+        )
+    } else {
+        (format!("{} or of {}", disk.path, disk.journal_path), "")
+    };
     Problem {
         what: format!(
             "Warning: the disk of {} limits broker {broker}. For {} % of the last seconds, writes waited {} ms or longer for it.",
-            plain(&disk.path),
+            plain(&paths),
             disk.saturated_percent,
             DiskWaits::LONG.as_millis()
         ),
-        to_do: "Unless the broker is short of CPU, raise the volume's throughput or IOPS, give the journal its own volume with trialog.journal.dir, or add brokers.".to_owned(),
+        to_do: format!(
+            "Unless the broker is short of CPU, raise the volume's throughput or IOPS,{second_volume} or add brokers."
+        ),
     }
 }

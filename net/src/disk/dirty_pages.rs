@@ -11,9 +11,6 @@ use super::scheduler::OPERATION_BYTES;
 use crate::id_map::IdMap;
 use crate::pool::lock;
 
-/// A file's bytes go to the device when they reach this size.
-const EXTENT_BYTES_MIN: u64 = 2 * OPERATION_BYTES;
-
 /// Dirty bytes of one file.
 pub(super) struct Extent {
     pub(super) file: Weak<Handle>,
@@ -32,10 +29,11 @@ impl Extent {
 }
 
 impl DirtyPages {
-    /// Notes completed writes, and returns the extents that have become large enough.
+    /// Notes completed writes, and returns the extents that have reached `bytes_min`.
     pub(super) fn add<'a>(
         &self,
         writes: impl Iterator<Item = (&'a Arc<Handle>, Range<u64>)>,
+        bytes_min: u64,
     ) -> Vec<Extent> {
         let (mut files, mut large) = (lock(&self.0), Vec::new());
         for (file, mut range) in writes {
@@ -48,7 +46,7 @@ impl DirtyPages {
                 file: Arc::downgrade(file),
                 range,
             };
-            if extent.cost() >= EXTENT_BYTES_MIN {
+            if extent.cost() >= bytes_min {
                 large.push(extent);
             } else {
                 files.insert(file.key(), extent);

@@ -100,10 +100,10 @@ impl FileSystem {
         result.is_ok()
     }
 
-    fn pause(&self, duration: Duration) {
+    pub(super) fn pause(&self, duration: Duration) {
         let until = (self.opened.elapsed() + duration).as_millis();
         self.usable_from_ms
-            .store(u64::try_from(until).unwrap_or(NEVER), Ordering::Relaxed);
+            .fetch_max(u64::try_from(until).unwrap_or(NEVER), Ordering::Relaxed);
     }
 }
 

@@ -48,12 +48,12 @@ impl fmt::Display for OpenError {
         match self {
             OpenError::Directory(path, cause) => write!(
                 f,
-                "cannot open the log directory {}: {cause}. Check `log.dirs`, and that this user may read and write there",
+                "cannot open the log directory {}: {cause}. Check `log.dirs` or `trialog.journal.dir`, and that this user may read and write there",
                 path.display()
             ),
             OpenError::Locked(path) => write!(
                 f,
-                "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that broker, or change `log.dirs`",
+                "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that broker, or change `log.dirs` or `trialog.journal.dir`",
                 path.display()
             ),
             OpenError::Threads(cause) => write!(
@@ -85,14 +85,30 @@ impl FileDisk {
         descriptors_max: usize,
         options: DiskOptions,
     ) -> Result<FileDisk, OpenError> {
+        FileDisk::open_with_journal(roots, None, descriptors_max, options)
+    }
+
+    /// As [`FileDisk::open`], with the root of `trialog.journal.dir`, which needs few of the descriptors.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn open_with_journal(
+        roots: &[(DirId, PathBuf)],
+        journal: Option<&(DirId, PathBuf)>,
+        descriptors_max: usize,
+        options: DiskOptions,
+    ) -> Result<FileDisk, OpenError> {
+        let journal = journal.map(|root| (root, descriptors_max / 16));
+        let for_logs = descriptors_max - journal.map_or(0, |(_, descriptors)| descriptors);
+        let roots = roots.iter().map(|root| (root, for_logs / roots.len()));
         let (sender, outcomes) = unbounded_channel();
         let sender = Outcomes(sender);
         let (mut dirs, mut log_dirs, mut failed) = (IdMap::default(), Vec::new(), Vec::new());
         let mut schedulers = IdMap::<Dev, Arc<Scheduler>>::default();
-        for (id, path) in roots {
+        for ((id, path), descriptors) in roots.chain(journal) {
             match open_and_lock(path) {
                 Ok((dir, device, file_system)) => {
-                    let cache_size = (descriptors_max / roots.len()).max(1);
+                    let cache_size = descriptors.max(1);
                     dirs.insert(*id, Handle::root(log_dirs.len(), dir, device, cache_size));
                     let scheduler = Arc::clone(schedulers.entry(device).or_default());
                     let threads =

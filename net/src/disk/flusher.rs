@@ -8,13 +8,14 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use trialog_core::io::DiskPriority;
 
 use super::dirty_pages::Extent;
-use super::scheduler::{Direction, Scheduler};
+use super::scheduler::{Direction, OPERATION_BYTES, Scheduler};
 use crate::platform;
 use crate::pool::{Pool, Queue, Worker, count_within, lock};
 
@@ -25,6 +26,10 @@ const WINDOWS_AHEAD: u64 = 4;
 /// A writer then continues with one batch. So a disk that pauses for some seconds does not look like
 /// a frozen file system, for which the node would give up its leaderships.
 const WRITER_TIMEOUT: Duration = Duration::from_millis(500);
+
+const EXTENT_BYTES: RangeInclusive<u64> = 2 * OPERATION_BYTES..=512 << 10;
+/// The batches of relaxed logs collect only in the page cache, so their files share this many windows there.
+const RELAXED_WINDOWS: u64 = 16;
 
 pub(super) struct Flusher {
     pool: Pool<Extent>,
@@ -48,13 +53,28 @@ impl Flusher {
             shrunk: Condvar::new(),
         });
         let shared = Arc::clone(&backlog);
-        let pool = Pool::start("trialog-flush", THREADS, move || Arc::clone(&shared))?;
+        // A further thread would inherit the low CPU priority of the writer that starts it.
+        let threads = if priority == DiskPriority::Background {
+            1
+        } else {
+            THREADS
+        };
+        let pool = Pool::start("trialog-flush", threads, move || Arc::clone(&shared))?;
         Ok(Flusher { pool, backlog })
     }
 
     /// The bytes that a writer may write after each [`Flusher::wait_for_space`].
     pub(super) fn batch_bytes(&self) -> u64 {
         self.backlog.scheduler.window_bytes()
+    }
+
+    /// The size at which a file's bytes go to the device, while so many `files` are dirty.
+    pub(super) fn extent_bytes(&self, files: usize) -> u64 {
+        if self.backlog.priority != DiskPriority::Bulk {
+            return *EXTENT_BYTES.start();
+        }
+        let share = RELAXED_WINDOWS * self.batch_bytes() / files.max(1) as u64;
+        share.clamp(*EXTENT_BYTES.start(), *EXTENT_BYTES.end())
     }
 
     pub(super) fn wait_for_space(&self) {

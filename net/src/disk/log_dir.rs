@@ -163,7 +163,9 @@ impl Shared {
     }
 
     fn synced_writes(self, priority: DiskPriority) -> io::Result<Staged<SyncedWrite>> {
-        Staged::start("trialog-journal", SMALL_POOL, priority, move || {
+        // A journal volume has the rounds of all log directories.
+        let threads = self.options.io_threads.max(SMALL_POOL);
+        Staged::start("trialog-journal", threads, priority, move || {
             SyncedWriter::new(
                 Arc::clone(&self.file_system),
                 Arc::clone(&self.scheduler),

@@ -76,8 +76,7 @@ fn shrink(handle: &Handle, queue: &Queue<Arc<Handle>>, scheduler: &Scheduler) ->
         // Leave the device to others for 80 % of the time, unless more files are waiting.
         if queue.len() == 0 {
             std::thread::sleep(4 * started.elapsed());
-            scheduler.pace();
-            drop(scheduler.admit(DiskPriority::Background, Direction::Write, 0));
+            scheduler.yield_to_syncs(DiskPriority::Background, Direction::Write);
         }
     }
     Ok(())

@@ -30,7 +30,7 @@ use crate::pool::lock;
 /// A smaller write counts as this many bytes. That is about the price of an operation on a cloud volume.
 pub(super) const OPERATION_BYTES: u64 = 32 << 10;
 const WINDOW_TIME: Duration = Duration::from_millis(16);
-const WINDOW_BYTES_MIN: u64 = 1 << 20;
+const WINDOW_BYTES_MIN: u64 = 2 << 20;
 const WINDOW_BYTES_MAX: u64 = 32 << 20;
 /// The window follows the rate over this much time with writes in flight.
 const RATE_PERIOD: Duration = Duration::from_millis(200);
@@ -157,20 +157,28 @@ impl Scheduler {
         let transfers = &mut state.transfers[index];
         transfers.tickets.retain(|other| *other != ticket);
         transfers.bytes_in_flight += bytes;
-        let timeout = transfers.last_duration.min(SHORT_TIMEOUT);
         self.notify(&state);
-
-        let kinds = if priority < DiskPriority::Bulk { 1 } else { 2 };
-        if let Some(kind) = (0..kinds).find(|kind| self.is_syncing(&state, *kind)) {
-            let ended = state.ended[kind];
-            drop(self.wait_while(state, timeout, |state| state.ended[kind] == ended));
-        }
+        drop(state);
+        self.yield_to_syncs(priority, direction);
         Permit {
             scheduler: self,
             direction,
             bytes,
             requested,
             started: Instant::now(),
+        }
+    }
+
+    /// Lets a running sync end that `priority` yields to.
+    pub(super) fn yield_to_syncs(&self, priority: DiskPriority, direction: Direction) {
+        let state = lock(&self.state);
+        let kinds = if priority < DiskPriority::Bulk { 1 } else { 2 };
+        if let Some(kind) = (0..kinds).find(|kind| self.is_syncing(&state, *kind)) {
+            let timeout = state.transfers[direction as usize]
+                .last_duration
+                .min(SHORT_TIMEOUT);
+            let ended = state.ended[kind];
+            drop(self.wait_while(state, timeout, |state| state.ended[kind] == ended));
         }
     }
 
@@ -267,7 +275,6 @@ impl Drop for Permit<'_> {
         transfers.bytes_in_flight -= self.bytes;
         transfers.last_duration = now - self.started;
         if self.direction == Direction::Write
-            && self.bytes > 0
             && let Some(measured) = state.rate.add(self.bytes, self.requested, now)
         {
             // One fast or slow moment must not change much.

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use trialog_core::io::{DiskDone, DiskPriority, Token};
@@ -23,6 +24,8 @@ const FILE_SYSTEM_SYNC_MIN: usize = 12;
 
 /// A sync in the background writes out the dirty files in at most this many paced steps.
 const STEPS_MAX: usize = 500;
+/// If that takes longer, files are synced one by one. A sync without an end would look like a stall.
+const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One file or directory to sync.
 pub(super) struct SyncTask {
@@ -101,9 +104,9 @@ impl Worker<SyncTask> for Syncer {
         if tasks.len() > self.engine.batch_size() {
             queue.push(tasks.drain(self.engine.batch_size()..));
         }
-        if self.priority > DiskPriority::Commit && !tasks.is_empty() {
-            self.scheduler.pace();
-            drop(self.scheduler.admit(self.priority, Direction::Write, 0));
+        if self.priority >= DiskPriority::Bulk {
+            self.scheduler
+                .yield_to_syncs(self.priority, Direction::Write);
         }
         self.sync_each(tasks, &mut done);
         self.outcomes.send(done);
@@ -116,12 +119,13 @@ impl Syncer {
     }
 
     /// A sync of the file system writes all dirty files at once, so one in the background first
-    /// writes them out gradually. Returns false if too many others are dirty for a commit to wait.
+    /// writes them out gradually. Returns false if too many other files are dirty.
     fn prepare_file_system(&self, tasks: usize) -> bool {
         let files_max = (self.scheduler.window_bytes() / OPERATION_BYTES) as usize;
         if self.priority <= DiskPriority::Commit {
             return self.dirty.file_count() <= 2 * tasks + files_max;
         }
+        let started = Instant::now();
         // Writes continue meanwhile, so each pass is four times as fast as the last.
         let mut step = self
             .dirty
@@ -130,6 +134,10 @@ impl Syncer {
             .clamp(1, files_max);
         while self.dirty.file_count() > files_max {
             for keys in self.dirty.keys().chunks(step) {
+                if started.elapsed() > WRITE_OUT_TIMEOUT {
+                    self.file_system.pause(WRITE_OUT_TIMEOUT);
+                    return false;
+                }
                 let extents = Vec::from_iter(keys.iter().filter_map(|key| self.dirty.take(*key)));
                 if !extents.is_empty() {
                     self.scheduler.pace();

@@ -91,7 +91,8 @@ impl Worker<Write> for Writer {
         }
         if let Some(flusher) = &self.flusher {
             let written = groups.iter().map(|group| (&group[0].file, range_of(group)));
-            flusher.push(self.dirty.add(written));
+            let bytes_min = flusher.extent_bytes(self.dirty.file_count());
+            flusher.push(self.dirty.add(written, bytes_min));
         }
         // Release the handles first, so that a later `Close` really closes the file.
         drop(writes);

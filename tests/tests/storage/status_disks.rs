@@ -1,4 +1,4 @@
-//! `trialog status` names a stalled disk, and a listener at its connection limit.
+//! `trialog status` names a stalled or saturated disk, and a listener at its connection limit.
 
 use std::process::Command;
 
@@ -51,6 +51,31 @@ fn the_stalled_disk_of_the_only_node_is_named() {
     assert_eq!(report["nodes"][0]["stalled_log_dirs"], json!([data]));
     drop(stall);
     until("the node is healthy", || status(&broker, &[]).0 == Some(0));
+}
+
+#[test]
+fn a_disk_that_keeps_producers_waiting_is_a_note() {
+    let (home, disk) = (tempfile::tempdir().unwrap(), CrashFs::mount().unwrap());
+    let data = disk.path().join("data");
+    let setup = Setup::new(Kind::Trialog, home.path(), &data);
+    setup.format();
+    let broker = setup.start();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]).unwrap();
+    client.touch("t", 1).unwrap();
+    let note = format!("the disk of {} limits broker 1", data.display());
+    until("status names the disk", || {
+        let stall = Stall(&disk);
+        disk.hold_after(0);
+        let (code, text) = std::thread::scope(|scope| {
+            scope.spawn(|| client.touch("t", 1).unwrap());
+            let status = status(&broker, &[]);
+            std::thread::sleep(std::time::Duration::from_millis(500));
+            drop(stall);
+            status
+        });
+        code == Some(0) && text.contains(&note)
+    });
 }
 
 #[test]

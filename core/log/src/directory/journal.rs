@@ -283,7 +283,8 @@ impl Journal {
         if let Some(since) = round.waiting_since {
             volume.waits.on_commit(since, now);
         }
-        if round.len >= io.config.journal_bypass_bytes {
+        // On its own volume, the journal takes no bandwidth from the segments.
+        if round.len >= io.config.journal_bypass_bytes && !volume.has_separate_journal() {
             volume.commit_path.on_large_round(now.since(round.started));
         }
         if is_durable && let Some(current) = &mut self.files.current {

@@ -30,9 +30,9 @@ impl LogStore {
         self.is_stalled(self.io.config.metadata_dir)
     }
 
-    /// The path of each log directory, and how long producers have waited for its disk.
-    pub fn disk_waits(&self) -> impl Iterator<Item = (&str, DiskWaits)> {
-        (self.io.volumes.iter()).map(|volume| (volume.path.as_str(), volume.waits))
+    /// The paths of each log directory and of its journal, and how long producers have waited for its disk.
+    pub fn disk_waits(&self) -> impl Iterator<Item = ([&str; 2], DiskWaits)> {
+        (self.io.volumes.iter()).map(|volume| ([&volume.path, volume.journal_path()], volume.waits))
     }
 
     pub(super) fn next_stall_check(&self) -> Option<Instant> {

@@ -27,6 +27,7 @@ mod start_offset;
 mod transactions;
 mod truncation;
 mod world;
+mod writeback;
 
 use proptest::prelude::*;
 use trialog_base::io::{LogDirBoot, Name};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::event::Event;
-use trialog_base::io::{Boot, Cx, Effect, Effects, LogDirBoot, Token};
+use trialog_base::io::{Boot, Cx, DiskOp, DiskPriority, Effect, Effects, LogDirBoot, Token};
 use trialog_base::mark::MarkId;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
@@ -31,6 +31,9 @@ pub(super) struct World {
     pub(super) now: Now,
     pub(super) mutants: Mutants,
     pub(super) config: StoreConfig,
+    /// The operations of this priority collect in `starved`, and do not reach the disk.
+    pub(super) starved_priority: Option<DiskPriority>,
+    pub(super) starved: Vec<(Token, DiskOp)>,
     jobs: Vec<(Token, Job)>,
     out: Effects,
     /// All events that the store has reported so far.
@@ -66,6 +69,8 @@ impl World {
             },
             mutants: Mutants::NONE,
             config,
+            starved_priority: None,
+            starved: Vec::new(),
             jobs: Vec::new(),
             out: Effects::default(),
             reported: Vec::new(),
@@ -81,6 +86,11 @@ impl World {
         self.store.submit(&mut cx);
         for effect in std::mem::take(&mut self.out.effects) {
             match effect {
+                Effect::Disk {
+                    token,
+                    op,
+                    priority,
+                } if Some(priority) == self.starved_priority => self.starved.push((token, op)),
                 Effect::Disk { token, op, .. } => self.disk.issue(token, op),
                 Effect::Work { token, job } => self.jobs.push((token, job)),
                 other => panic!("the store asked for {other:?}"),

@@ -1,6 +1,7 @@
 //! The report with which `trialog status` finds the disks that limit their broker.
 //!
-//! The value has one line for each log directory: a percentage, and its path.
+//! The value has one line for each log directory: a percentage, its path and that of its journal,
+//! separated by tabs.
 
 use trialog_base::time::Instant;
 use trialog_log::LogStore;
@@ -15,6 +16,8 @@ const KEY: &str = "trialog.disk.report";
 pub struct DiskReport {
     /// Its path.
     pub path: String,
+    /// The same, unless the journal has its own volume.
+    pub journal_path: String,
     /// See [`trialog_log::DiskWaits::saturated_percent`].
     pub saturated_percent: u64,
 }
@@ -29,9 +32,11 @@ pub fn request(broker: i32) -> DescribeConfigsRequest {
 #[must_use]
 pub fn read(response: &DescribeConfigsResponse) -> Vec<DiskReport> {
     let decode = |line: &str| {
-        let (percent, path) = line.split_once(' ')?;
+        let (percent, paths) = line.split_once('\t')?;
+        let (path, journal_path) = paths.split_once('\t')?;
         Some(DiskReport {
             path: path.to_owned(),
+            journal_path: journal_path.to_owned(),
             saturated_percent: percent.parse().ok()?,
         })
     };
@@ -46,9 +51,9 @@ pub(crate) fn handle(
     now: Instant,
 ) -> Option<DescribeConfigsResponse> {
     report::handle(request, node_id, KEY, || {
-        let lines = store
-            .disk_waits()
-            .map(|(path, waits)| format!("{} {path}\n", waits.saturated_percent(now)));
+        let lines = store.disk_waits().map(|([path, journal], waits)| {
+            format!("{}\t{path}\t{journal}\n", waits.saturated_percent(now))
+        });
         lines.collect()
     })
 }

@@ -101,10 +101,8 @@ impl Platform for Linux {
 
     fn wait_for_writeback(&self, file: &OwnedFd, range: Range<u64>) -> Result<(), Errno> {
         match sync_file_range(file, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE) {
-            // The call did not run: a sandbox lacks or forbids it, or the file is no regular one.
-            Err(Errno::NOSYS | Errno::PERM | Errno::OPNOTSUPP | Errno::INVAL | Errno::SPIPE) => {
-                Ok(())
-            }
+            // Without flags the call does nothing. If that fails alike, a sandbox forbids the call.
+            Err(errno) if sync_file_range(file, 0..0, 0) == Err(errno) => Ok(()),
             result => result,
         }
     }
