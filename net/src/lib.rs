@@ -23,6 +23,7 @@ pub mod machine;
 pub mod metrics;
 #[cfg_attr(madsim, path = "objects/absent.rs")]
 pub mod objects;
+mod peer_hosts;
 pub mod platform;
 mod pool;
 pub mod recorder;

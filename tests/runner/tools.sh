@@ -22,6 +22,7 @@ needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,se
 needs kcat searches::report::a_chaos_report
 needs kcat clusters::chaos_shapes::kcat limits::production_day::no_client
 needs loop storage::power_ext4::
+needs namespaces nodes::lost_network::
 needs openssl manual::readme::the_secured_cluster
 needs packaging packaging
 needs previous migrations::{rolling::the_previous_release,rollback::}
@@ -140,6 +141,12 @@ install_packaging() {
   cmp $requirements $venv/requirements.txt && return
   python3 -m venv --clear $venv && $venv/bin/pip install -q --disable-pip-version-check --no-compile -r $requirements && cp $requirements $venv ||
     missing[packaging]="the Python packages of $requirements did not install"
+}
+
+install_namespaces() {
+  command -v ip || debian namespaces iproute2
+  unshare -rmn sh -c 'ip link add type veth && ip link add type bridge' ||
+    missing[namespaces]="a private network cannot be built: it takes iproute2, and root or user namespaces"
 }
 
 install_fuse() {

@@ -130,6 +130,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         inbox: sender,
         frame_memory: Arc::new(FrameMemory::new(world.frame_limits)),
         sockets: world.sockets,
+        hosts: Default::default(),
     };
     let listening = watch::Sender::new(());
     let listen = |(socket, index)| network.listen(socket, ListenerId(index), listening.subscribe());
@@ -512,7 +513,9 @@ impl<M: Machine> Driver<M> {
         traffic: Traffic,
         input: impl FnOnce(ConnId) -> Input,
     ) -> ConnId {
-        let (conn, control, out) = self.connections.add(conn::peer_name(&socket.stream));
+        let peer = conn::peer_name(&socket.stream);
+        self.network.hosts.on_opened(&peer);
+        let (conn, control, out) = self.connections.add(peer);
         self.admission.opened(conn, class);
         self.step(input(conn));
         let task = self.network.serve(conn, traffic, socket, control, out);
@@ -546,6 +549,7 @@ impl<M: Machine> Driver<M> {
     fn remove(&mut self, conn: ConnId, reason: CloseReason) -> Option<String> {
         let peer = self.connections.remove(conn)?;
         self.admission.closed(conn);
+        self.network.hosts.on_closed(&peer, reason);
         self.step(Input::Closed { conn, reason });
         Some(peer)
     }

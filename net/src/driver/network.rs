@@ -16,6 +16,7 @@ use crate::admission::ACCEPTED_MAX;
 use crate::conn::{self, Control, Message, Socket, Task};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{FrameMemory, Traffic};
+use crate::peer_hosts::PeerHosts;
 use crate::socket::SocketOptions;
 use crate::tls::{self, Endpoint, State, Tls};
 
@@ -35,6 +36,7 @@ pub(super) struct Network {
     pub(super) inbox: Sender<Message>,
     pub(super) frame_memory: Arc<FrameMemory>,
     pub(super) sockets: SocketOptions,
+    pub(super) hosts: PeerHosts,
 }
 
 impl Network {
@@ -60,6 +62,7 @@ impl Network {
 
     pub(super) fn connect(&self, token: Token, host: String, port: u16, timeout: Duration) {
         let (inbox, sockets) = (self.inbox.clone(), self.sockets);
+        let hosts = self.hosts.clone();
         // A probe needs no credentials, and the core reports its failures.
         let is_probe = token.component == Component::Monitor;
         let endpoint = if is_probe {
@@ -74,8 +77,13 @@ impl Network {
                     _ = inbox.try_send(Message::Warning { kind, line });
                 }
             };
-            let result =
-                crate::connect::connect((&host, port), timeout, sockets, endpoint, warn).await;
+            let attempt = crate::connect::connect((&host, port), timeout, sockets, endpoint, warn);
+            // Only these two act on a refusal.
+            let result = if is_probe || token.component == Component::Quorum {
+                hosts.watch(&(host.clone(), port), timeout, attempt).await
+            } else {
+                attempt.await
+            };
             let _ = inbox.send(Message::Connected { token, result }).await;
         }));
     }

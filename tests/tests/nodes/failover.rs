@@ -52,7 +52,7 @@ fn a_killed_controller_is_replaced_without_a_timeout() {
     }
 }
 
-fn write_to_all_partitions(nodes: &[String]) {
+pub fn write_to_all_partitions(nodes: &[String]) {
     for partition in 0..NODES as i32 {
         until("a node acknowledges a record", || {
             nodes.iter().any(|node| {

@@ -1,0 +1,155 @@
+//! Three nodes, each in a network namespace of its own, of which one loses its network.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use serde_json::Value;
+use trialog_tests::broker::{binary, run};
+use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cluster::{TIMEOUT, until};
+
+use super::failover::write_to_all_partitions;
+
+/// A bridge with three hosts and no other link. Names come only from a private hosts file.
+const NETWORK: &str = "
+    mount -t tmpfs tmpfs /run
+    echo 'hosts: files' >/run/nsswitch.conf
+    echo 127.0.0.1 localhost $(uname -n) >/run/hosts
+    for file in nsswitch.conf hosts; do mount --bind /run/$file /etc/$file; done
+    ip link set lo up
+    ip link add name switch up type bridge
+    ip link set switch address 02:00:00:00:00:09
+    ip address add 192.0.2.9/24 dev switch
+    for n in 1 2 3; do
+        echo 192.0.2.$n node$n >>/run/hosts
+        ip netns add node$n
+        ip link add name port$n up master switch type veth peer name eth0 netns node$n
+        ip -n node$n link set lo up
+        ip -n node$n link set eth0 up
+        ip -n node$n address add 192.0.2.$n/24 dev eth0
+    done
+    exec \"$@\"";
+
+#[test]
+fn a_killed_container_is_replaced_without_a_timeout() {
+    in_private_network(|| {
+        let mut hosts = Hosts::start(
+            "broker.session.timeout.ms=600000 controller.quorum.fetch.timeout.ms=600000 replica.lag.time.max.ms=600000",
+        );
+        let controller = hosts.controller();
+        let killed = hosts.nodes.remove(&controller);
+        let survivors = Vec::from_iter(hosts.nodes.values());
+        // The pause keeps them from getting a refusal before the network goes.
+        survivors[0].pause_during(|| {
+            survivors[1].pause_during(|| {
+                drop(killed);
+                until("its connections are closed", || {
+                    shell(&format!(
+                        "ip netns exec node{controller} ss -Ht state established"
+                    ))
+                    .is_empty()
+                });
+                drop_packets(controller);
+            });
+        });
+        write_to_all_partitions(&hosts.addresses());
+        until("both roles have failed over", || {
+            hosts.events("failover").len() >= 2
+        });
+        for event in hosts.events("failover") {
+            assert_eq!(event["failed_node"], controller);
+            assert_eq!(event["reason"], "connection_refused");
+        }
+    });
+}
+
+/// Runs the current test again in new namespaces, and `test` there.
+fn in_private_network(test: impl FnOnce()) {
+    const INSIDE: &str = "TRIALOG_TEST_PRIVATE_NETWORK";
+    if std::env::var_os(INSIDE).is_some() {
+        return test();
+    }
+    let mut command = Command::new("unshare");
+    command.args([
+        "-rmnp",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-ec",
+        NETWORK,
+        "sh",
+    ]);
+    command
+        .env(INSIDE, "1")
+        .arg(std::env::current_exe().unwrap());
+    command.args(["--exact", std::thread::current().name().unwrap()]);
+    let out = run(&mut command, 2 * TIMEOUT);
+    assert!(out.contains("1 passed"), "{out}");
+}
+
+fn shell(script: &str) -> String {
+    run(Command::new("sh").args(["-ec", script]), TIMEOUT)
+}
+
+fn drop_packets(node: u64) {
+    shell(&format!("ip link set port{node} nomaster"));
+}
+
+/// A cluster with the topic `t`, of which each node leads a partition.
+struct Hosts {
+    nodes: BTreeMap<u64, Process>,
+    home: tempfile::TempDir,
+}
+
+impl Hosts {
+    /// White space separates the `properties`.
+    fn start(properties: &str) -> Hosts {
+        let mut hosts = Hosts {
+            nodes: BTreeMap::new(),
+            home: tempfile::tempdir().unwrap(),
+        };
+        for id in 1..=3 {
+            let properties = format!(
+                "node.id={id} process.roles=broker,controller log.dirs=data{id}
+                 listeners=PLAINTEXT://node{id}:9092,CONTROLLER://node{id}:9093
+                 controller.listener.names=CONTROLLER min.insync.replicas=2
+                 controller.quorum.voters=1@node1:9093,2@node2:9093,3@node3:9093 {properties}"
+            );
+            let mut command = Command::new("ip");
+            command
+                .args(["netns", "exec", &format!("node{id}")])
+                .arg(binary());
+            command
+                .args(["start", "--log-format=json"])
+                .current_dir(&hosts.home);
+            command.args(properties.split_whitespace().flat_map(|line| ["-X", line]));
+            command.env("CLUSTER_ID", "dHJpYWxvZy10ZXN0cy0wMQ");
+            hosts.nodes.insert(id, Process::spawn(&mut command));
+        }
+        let cli = Cli(hosts.addresses().join(","));
+        for id in 1..=3 {
+            until("the broker runs", || {
+                cli.spawn(&format!("cluster wait {id}")).wait() == 0
+            });
+        }
+        cli.text("topic create t -p 3 -r 3");
+        write_to_all_partitions(&hosts.addresses());
+        hosts
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        Vec::from_iter(self.nodes.keys().map(|id| format!("192.0.2.{id}:9092")))
+    }
+
+    fn events(&self, name: &str) -> Vec<Value> {
+        let logs = Vec::from_iter(self.nodes.values().map(Process::stderr)).join("\n");
+        let lines = logs.lines().flat_map(serde_json::from_str::<Value>);
+        lines.filter(|line| line["event"] == name).collect()
+    }
+
+    fn controller(&self) -> u64 {
+        let elections = self.events("controller_elected");
+        let latest = elections.iter().max_by_key(|line| line["epoch"].as_u64());
+        latest.unwrap()["leader"].as_u64().unwrap()
+    }
+}
