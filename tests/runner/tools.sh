@@ -18,6 +18,8 @@ needs kafka oracle clients::{java::,transactions::the_transactional_message_copi
 needs kafka clusters::{cli,cluster,groups,rebalance,replication,secure_commands,security,streams}::
 needs kafka clusters::{chaos,share}::java migrations::{rolling::,rollback::other}
 needs kafka {storage::power,tiered::lifecycle}::apache_kafka limits::production_day::no_client
+needs kafka nodes::lost_network::producers
+needs kcat nodes::lost_network::producers
 needs kcat clients::{compaction,kcat}:: clusters::{chaos::kcat,cli::,groups::,security::} oracle::groups::
 needs kcat searches::report::a_chaos_report
 needs kcat clusters::chaos_shapes::kcat limits::production_day::no_client

@@ -37,3 +37,10 @@ pub fn command(line: &str) -> Command {
 pub fn execute(line: &str) -> String {
     run(&mut command(line), Duration::from_secs(120))
 }
+
+/// The lines of a code block in `docs/PAGE` that follow the comment `# TITLE`.
+pub fn properties(page: &str, title: &str) -> String {
+    let text = std::fs::read_to_string(root().join("docs").join(page)).expect("the page");
+    let (_, block) = text.split_once(&format!("\n# {title}\n")).expect(title);
+    block.split_once("```").expect("its end").0.to_owned()
+}

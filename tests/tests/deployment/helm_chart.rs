@@ -14,6 +14,7 @@ use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::Process;
 use trialog_tests::client::{Client, text};
 use trialog_tests::cluster::until;
+use trialog_tests::guide;
 use trialog_tests::metrics::status;
 use trialog_tests::tls::fixture;
 
@@ -368,6 +369,18 @@ fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
         ),
     ] {
         helm_template(&chart(), values).fails(1, message);
+    }
+}
+
+#[test]
+fn the_short_timeouts_are_those_of_the_manual() {
+    let expected = guide::properties("failover.md", "Every node");
+    for (values, is_short) in [("shortTimeouts=true", true), ("replicas=3", false)] {
+        let files = &render(values)["ConfigMap"]["data"];
+        assert_eq!(
+            string(&files["trialog-0.properties"]).contains(&expected),
+            is_short
+        );
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use serde_json::Value;
-use trialog_tests::broker::{binary, run};
+use trialog_tests::broker::{binary, java, run};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::guide;
 
 use super::failover::write_to_all_partitions;
 
@@ -60,6 +61,51 @@ fn a_killed_container_is_replaced_without_a_timeout() {
             assert_eq!(event["failed_node"], controller);
             assert_eq!(event["reason"], "connection_refused");
         }
+    });
+}
+
+/// The records expire before a default timeout of either client would end a request.
+#[test]
+fn producers_with_the_short_timeouts_leave_a_vanished_machine() {
+    in_private_network(|| {
+        let manual = |title| guide::properties("failover.md", title);
+        let mut hosts = Hosts::start(&manual("Every node"));
+        let servers = hosts.addresses().join(",");
+        let mut console = java("org.apache.kafka.tools.ConsoleProducer");
+        console.args(["--bootstrap-server", &servers, "--topic", "t"]);
+        console.args(["--reader-property", "parse.key=true"]);
+        let mut kcat = Command::new("kcat");
+        kcat.args(["-P", "-b", &servers, "-t", "t", "-K", "\t"]);
+        let clients = [
+            (console, "--command-property", "A Java producer"),
+            (kcat, "-X", "A librdkafka producer"),
+        ];
+        let mut producers = clients.map(|(mut command, flag, title)| {
+            let properties = manual(title) + "delivery.timeout.ms=28000\nretries=1000000";
+            Process::spawn(command.args(properties.lines().flat_map(|line| [flag, line])))
+        });
+        // kcat reads its input in blocks, so it may hold back the last line.
+        let lines =
+            |value: &str| String::from_iter((0..20).map(|key| format!("{key}\t{value:2000}\n")));
+        let count = |hosts: &Hosts, value| {
+            let records = Cli(hosts.addresses().join(",")).text("consume t -e");
+            records.matches(value).count()
+        };
+        producers
+            .iter_mut()
+            .for_each(|producer| producer.write(lines("before")));
+        until("both producers write", || count(&hosts, "before") >= 38);
+
+        let controller = hosts.controller();
+        drop_packets(controller);
+        hosts.nodes.remove(&controller);
+        producers
+            .iter_mut()
+            .for_each(|producer| producer.write(lines("after")));
+        for producer in &mut producers {
+            assert_eq!(producer.wait(), 0);
+        }
+        assert_eq!([count(&hosts, "before"), count(&hosts, "after")], [40, 40]);
     });
 }
 

@@ -15,6 +15,8 @@ clusterDomain: cluster.local
 
 # Kafka properties for every node, such as `log.retention.hours: 72`. They override the chart's.
 config: {}
+# Replace a silent node after about 2 s instead of 9 s. Clients need short timeouts too: see docs/failover.md.
+shortTimeouts: false
 
 # Kubernetes cannot change these after the installation.
 storage:

@@ -64,6 +64,13 @@ listener.name.external.scram-sha-512.sasl.jaas.config={{ include "trialog.jaas" 
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{{ .Values.scram.username }}
 {{- end }}
+{{- if .Values.shortTimeouts }}
+broker.session.timeout.ms=1500
+broker.heartbeat.interval.ms=250
+controller.quorum.fetch.timeout.ms=750
+controller.quorum.election.timeout.ms=500
+controller.quorum.election.backoff.max.ms=250
+{{- end }}
 {{- range $name, $value := .Values.config }}
 {{- if has $name (include "trialog.managedProperties" $ | splitList " ") }}
 {{- fail (printf "config: the chart manages %s; remove it" $name) }}
