@@ -123,6 +123,8 @@ pub struct Issuer {
     port: u16,
     key: Arc<AtomicU8>,
     is_withdrawn: Arc<AtomicBool>,
+    /// The number of requests that are still to fail.
+    failures: Arc<AtomicU8>,
 }
 
 impl Issuer {
@@ -134,6 +136,7 @@ impl Issuer {
             port,
             key: Arc::default(),
             is_withdrawn: Arc::default(),
+            failures: Arc::default(),
         };
         let server = issuer.clone();
         std::thread::spawn(move || {
@@ -177,6 +180,11 @@ impl Issuer {
             }
         });
         format!("https://{address}/jwks")
+    }
+
+    /// Responds to the next `requests` with status 503.
+    pub fn fail(&self, requests: u8) {
+        self.failures.store(requests, Ordering::Relaxed);
     }
 
     /// Replaces the signing key.
@@ -231,6 +239,10 @@ impl Issuer {
         let x = URL_SAFE_NO_PAD.encode(key.public_key());
         let wants_keys = head.starts_with("GET /jwks ") || head.starts_with("GET /jwks?");
         let (status, body) = match credentials.split_once(':') {
+            _ if self.failures.load(Ordering::Relaxed) > 0 => {
+                self.failures.fetch_sub(1, Ordering::Relaxed);
+                (503, json!({}))
+            }
             _ if wants_keys && self.is_withdrawn.load(Ordering::Relaxed) => {
                 (200, json!({"keys": []}))
             }

@@ -1,5 +1,7 @@
-//! Reads a `file:`, `http:` or `https:` URL of an OAuth issuer, with one blocking request. It follows
-//! no redirect, and uses no proxy.
+//! Reads a `file:`, `http:` or `https:` URL of an OAuth issuer, within a deadline. It blocks, and
+//! never retries.
+
+mod proxy;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -8,21 +10,44 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, TRANSFER_ENCODING};
+use reqwest::header::{
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING,
+};
 use reqwest::redirect::Policy;
-use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use reqwest::{Client, Proxy, RequestBuilder, Response, Url};
 use tokio::sync::Notify;
 use tower::util::MapResponseLayer;
 use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::Properties;
 use trialog_core::sasl::jaas::Entry;
-use trialog_tls::{Context, Failure};
+use trialog_tls::{Context, Failure, FailureKind};
+
+use super::java_options::JavaOptions;
+use FetchError::{Permanent, Transient};
 
 /// A longer body or file is truncated.
 const BYTES_MAX: usize = 1 << 20;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MALFORMED: &str = "the HTTP response is malformed";
 const READ_TIMED_OUT: &str = "the server sent nothing within sasl.login.read.timeout.ms";
+const DEADLINE_PASSED: &str = "the response was not complete within twice sasl.login.connect.timeout.ms plus sasl.login.read.timeout.ms";
+/// Java's default of `http.maxRedirects`.
+const REDIRECTS_MAX: usize = 20;
+
+/// Why a URL could not be read. The text never quotes the URL.
+#[derive(Debug, PartialEq, Eq)]
+pub enum FetchError {
+    /// The issuer or the network may recover.
+    Transient(String),
+    /// A setting has to change.
+    Permanent(String),
+}
+
+impl From<FetchError> for String {
+    fn from((Transient(why) | Permanent(why)): FetchError) -> String {
+        why
+    }
+}
 
 /// The settings for requests to one issuer.
 pub struct Http {
@@ -30,6 +55,8 @@ pub struct Http {
     read_timeout: Duration,
     /// The `ssl.*` options for `https:`.
     tls: BTreeMap<String, String>,
+    /// They select the proxy.
+    java_options: JavaOptions,
 }
 
 /// The content of a POST request.
@@ -52,54 +79,77 @@ impl Http {
         tls.retain(|name, _| name.starts_with("ssl."));
         Http {
             tls,
+            java_options: JavaOptions::from_environment(),
             connect_timeout: timeout("sasl.login.connect.timeout.ms"),
             read_timeout: timeout("sasl.login.read.timeout.ms"),
         }
     }
 
     /// Returns the body of a successful response, or the content of the file.
-    pub fn fetch(&self, url: &str, form: Option<&Form>) -> Result<Vec<u8>, String> {
+    pub fn fetch(&self, url: &str, form: Option<&Form>) -> Result<Vec<u8>, FetchError> {
         if let Some(path) = file_path(url) {
             let mut content = Vec::new();
             return std::fs::File::open(path)
                 .and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut content))
                 .map(|_| content)
-                .map_err(|error| error.to_string());
+                .map_err(|error| Permanent(error.to_string()));
         }
-        let url = parse_url(url)?;
+        let url = parse_url(url).map_err(|why| Permanent(why.into()))?;
+        // It leaves time for a second address if the first is silent.
+        let deadline = 2 * self.connect_timeout + self.read_timeout;
         let run = || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             let runtime = builder
                 .enable_all()
                 .build()
-                .map_err(|error| error.to_string())?;
-            runtime.block_on(async { self.read_body(self.send(url, form).await?).await })
+                .map_err(|error| Transient(error.to_string()))?;
+            let result = runtime
+                .block_on(async { tokio::time::timeout(deadline, self.follow(url, form)).await });
+            // Dropping the runtime would wait for a name lookup.
+            runtime.shutdown_background();
+            result.unwrap_or_else(|_| Err(Transient(DEADLINE_PASSED.into())))
         };
         // A node loads its first keys inside its own runtime, where no other runtime can start.
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new()
                 .spawn_scoped(scope, run)
-                .map_err(|error| format!("cannot start a thread: {error}"))?;
+                .map_err(|error| Transient(format!("cannot start a thread: {error}")))?;
             thread
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 
+    /// Follows the redirects of a GET. A form has credentials, and goes only to the configured URL.
+    async fn follow(&self, mut url: Url, form: Option<&Form<'_>>) -> Result<Vec<u8>, FetchError> {
+        for _ in 0..=REDIRECTS_MAX {
+            let response = self.send(url.clone(), form).await?;
+            match (response.status().as_u16(), form) {
+                (200, _) | (201, Some(_)) => return self.read_body(response).await,
+                (301..=303 | 307 | 308, None) => url = redirect_target(&url, &response)?,
+                (status, _) => return Err(status_error(status)),
+            }
+        }
+        Err(Permanent("the server redirects in a loop".into()))
+    }
+
     /// Each request has a client of its own, so that it uses the current content of the stores.
-    async fn send(&self, url: Url, form: Option<&Form<'_>>) -> Result<Response, String> {
+    async fn send(&self, url: Url, form: Option<&Form<'_>>) -> Result<Response, FetchError> {
         let tls = if url.scheme() == "https" {
             let context = Context::client(&|name| self.tls.get(name).cloned())
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| Permanent(error.to_string()))?;
             context.client_config().expect("a client opens connections")
         } else {
             trialog_tls::config_without_trust()
         };
         // As in Java, the connect timeout applies to each address, and not to the name lookup.
         // reqwest divides its timeout among the addresses.
-        let addresses = url
-            .socket_addrs(|| None)
-            .map_err(|error| error.to_string())?;
+        let proxy = proxy::select(&self.java_options, &url).map_err(Permanent)?;
+        let server = proxy.as_ref().unwrap_or(&url);
+        let host = server.host_str().unwrap_or_default();
+        let port = server.port_or_known_default().unwrap_or_default();
+        let addresses = tokio::net::lookup_host(format!("{host}:{port}")).await;
+        let addresses = Vec::from_iter(addresses.map_err(|error| Transient(error.to_string()))?);
         let connect_timeout = self.connect_timeout.saturating_mul(addresses.len() as u32);
         let connected = Arc::new(Notify::new());
         // The read timeout of reqwest would also limit the time to connect.
@@ -108,15 +158,20 @@ impl Http {
             tokio::time::sleep(self.read_timeout).await;
         };
         let notify = Arc::clone(&connected);
-        let client = Client::builder()
+        let builder = match &proxy {
+            Some(proxy) => {
+                Client::builder().proxy(Proxy::all(proxy.clone()).map_err(|error| explain(&error))?)
+            }
+            None => Client::builder().no_proxy(),
+        };
+        let client = builder
             .tls_backend_preconfigured(tls)
             .redirect(Policy::none())
-            .no_proxy()
             .http1_only()
             .http1_title_case_headers()
             .http1_max_headers(128)
             .user_agent("trialog")
-            .resolve_to_addrs(url.host_str().unwrap_or_default(), &addresses)
+            .resolve_to_addrs(host, &addresses)
             .connect_timeout(connect_timeout)
             .connector_layer(MapResponseLayer::new(move |connection| {
                 notify.notify_one();
@@ -126,15 +181,11 @@ impl Http {
             .map_err(|error| explain(&error))?;
         tokio::select! {
             response = request(&client, url, form).send() => response.map_err(|error| explain(&error)),
-            () = read_timeout => Err(READ_TIMED_OUT.to_owned()),
+            () = read_timeout => Err(Transient(READ_TIMED_OUT.into())),
         }
     }
 
-    async fn read_body(&self, mut response: Response) -> Result<Vec<u8>, String> {
-        if response.status() != StatusCode::OK {
-            let status = response.status().as_u16();
-            return Err(format!("the server returned HTTP status {status}"));
-        }
+    async fn read_body(&self, mut response: Response) -> Result<Vec<u8>, FetchError> {
         let ends_at_close = response.content_length().is_none()
             && !response.headers().contains_key(TRANSFER_ENCODING);
         let mut body = Vec::new();
@@ -144,8 +195,8 @@ impl Http {
                 Ok(Ok(None)) => break,
                 // Many servers close without TLS's own end marker. A truncated body is not valid JSON.
                 Ok(Err(_)) | Err(_) if ends_at_close => break,
-                Ok(Err(_)) => return Err(MALFORMED.to_owned()),
-                Err(_) => return Err(READ_TIMED_OUT.to_owned()),
+                Ok(Err(_)) => return Err(Transient(MALFORMED.into())),
+                Err(_) => return Err(Transient(READ_TIMED_OUT.into())),
             }
         }
         body.truncate(BYTES_MAX);
@@ -172,6 +223,26 @@ fn parse_url(text: &str) -> Result<Url, &'static str> {
     Ok(url)
 }
 
+fn redirect_target(url: &Url, response: &Response) -> Result<Url, FetchError> {
+    let location = response.headers().get(LOCATION);
+    location
+        .and_then(|location| url.join(location.to_str().ok()?).ok())
+        .and_then(|target| parse_url(target.as_str()).ok())
+        .filter(|target| target.scheme() == url.scheme() && target.host() == url.host())
+        .ok_or_else(|| {
+            Permanent("the server redirects to another host or scheme: set the final URL".into())
+        })
+}
+
+fn status_error(status: u16) -> FetchError {
+    let why = format!("the server returned HTTP status {status}");
+    match status {
+        // A gateway without its backend may return 404.
+        404 | 408 | 425 | 429 | 500.. => Transient(why),
+        _ => Permanent(why),
+    }
+}
+
 fn request(client: &Client, url: Url, form: Option<&Form>) -> RequestBuilder {
     let request = match form {
         None => client.get(url),
@@ -196,17 +267,20 @@ fn encode(value: &str) -> impl std::fmt::Display {
 }
 
 /// Names the root cause. The text of `error` itself has the URL, which may hold a secret.
-fn explain(error: &reqwest::Error) -> String {
+fn explain(error: &reqwest::Error) -> FetchError {
     if error.is_timeout() {
-        return "connection timed out".to_owned();
+        return Transient("connection timed out".into());
     }
     let root = std::iter::successors(error.source(), |error| cause(*error)).last();
     match root {
-        Some(root) if let Some(failure) = Failure::of_rustls(root) => failure.to_string(),
-        Some(root) if root.is::<io::Error>() || error.is_connect() || error.is_builder() => {
-            root.to_string()
-        }
-        Some(_) | None => MALFORMED.to_owned(),
+        Some(root) if let Some(failure) = Failure::of_rustls(root) => match failure.kind {
+            // The issuer may renew its certificate, or this machine may set its clock.
+            FailureKind::Expired => Transient(failure.to_string()),
+            _ => Permanent(failure.to_string()),
+        },
+        Some(root) if error.is_builder() => Permanent(root.to_string()),
+        Some(root) if root.is::<io::Error>() || error.is_connect() => Transient(root.to_string()),
+        Some(_) | None => Transient(MALFORMED.into()),
     }
 }
 

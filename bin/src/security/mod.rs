@@ -2,6 +2,7 @@
 
 mod client;
 mod http;
+mod java_options;
 mod oauth;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use trialog_net::sasl::SaslThreads;
 pub use client::Login;
 
 use self::http::Http;
+use self::java_options::JavaOptions;
 use self::oauth::{Keys, Tokens};
 use crate::exit::Failure;
 use crate::properties::text;
@@ -32,14 +34,17 @@ pub fn start(config: &Config) -> Result<SaslThreads, Failure> {
     if !has_listener && config.channel_mechanism(Channel::Controller).is_none() {
         return Ok(SaslThreads::default());
     }
-    let invalid = |why| Failure::config(format_args!("the SASL configuration is invalid: {why}."));
     let file = jaas_file().map_err(invalid)?;
     let keyring = Keyring::new(config, &file, &rand::random()).map_err(invalid)?;
-    let endpoints = Endpoints::new(config, &file, &keyring).map_err(invalid)?;
+    let endpoints = Endpoints::new(config, &file, &keyring)?;
     SaslThreads::start(Arc::new(move |role, step| {
         keyring.step(role, step, WallMs(now_ms()), &rand::random(), &endpoints)
     }))
     .map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}.")))
+}
+
+fn invalid(why: String) -> Failure {
+    Failure::config(format_args!("the SASL configuration is invalid: {why}."))
 }
 
 /// The OAuth endpoints of a node.
@@ -49,15 +54,16 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    fn new(config: &Config, file: &JaasFile, keyring: &Keyring) -> Result<Endpoints, String> {
+    fn new(config: &Config, file: &JaasFile, keyring: &Keyring) -> Result<Endpoints, Failure> {
         let http = |listener: &str| {
             let mechanism = Mechanism::OAuthBearer;
             let property = |name: &str| {
                 let value = config.mechanism_property(listener, mechanism, name);
                 value.map(str::to_owned)
             };
-            let entries = keyring::jaas_entries(config, file, listener, mechanism)?;
-            Ok::<_, String>(Http::new(&property, &entries))
+            let entries =
+                keyring::jaas_entries(config, file, listener, mechanism).map_err(invalid)?;
+            Ok::<_, Failure>(Http::new(&property, &entries))
         };
         let mut keys = BTreeMap::new();
         for (id, source) in keyring.key_sources() {
@@ -90,13 +96,10 @@ impl Issuer for Endpoints {
 
 /// The file that `KAFKA_OPTS` names, as for Kafka's scripts. Empty if it names none.
 fn jaas_file() -> Result<JaasFile, String> {
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    let mut options = options.split_ascii_whitespace();
-    let named = options.rfind(|option| option.starts_with("-Djava.security.auth.login.config="));
-    let Some((_, path)) = named.and_then(|option| option.split_once('=')) else {
+    let options = JavaOptions::from_environment();
+    let Some(path) = options.property("java.security.auth.login.config") else {
         return Ok(JaasFile::new());
     };
-    let path = path.trim_start_matches('=').trim_matches(['"', '\'']);
     let path = http::file_path(path).unwrap_or_else(|| path.to_owned());
     std::fs::read(&path)
         .map_err(|error| error.to_string())

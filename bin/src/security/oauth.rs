@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,9 +10,12 @@ use trialog_core::sasl::jwt::{self, KeySet};
 use trialog_core::sasl::url::shown;
 use trialog_core::sasl::{KeySource, TokenSource};
 
-use super::http::{self, Form, Http};
-use super::now_ms;
+use super::http::{self, FetchError, Form, Http};
+use super::{invalid, now_ms};
+use crate::exit::Failure;
 
+/// How long a starting node tries to fetch a key set.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The least time between two fetches of a key set, however many clients name unknown keys.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How soon a file is read again, and a fetch that failed or returned no key is repeated.
@@ -31,8 +34,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Fails if the first fetch does, as Kafka's start does.
-    pub fn load(http: Http, source: &KeySource) -> Result<Keys, String> {
+    /// Fails if it gets no key set, as Kafka's start does.
+    pub fn load(http: Http, source: &KeySource) -> Result<Keys, Failure> {
         let url = source.url.clone();
         let mut interval = Duration::from_millis(source.refresh_ms);
         if http::file_path(&url).is_some() {
@@ -40,9 +43,7 @@ impl Keys {
         }
         let mut was_empty = false;
         let mut fetch = move || {
-            let keys = http.fetch(&url, None).and_then(|json| KeySet::parse(&json));
-            let keys =
-                keys.map_err(|why| format!("cannot load the keys of {}: {why}", shown(&url)))?;
+            let keys = fetch_keys(&http, &url)?;
             if keys.is_empty() && !was_empty {
                 tracing::warn!(
                     event = "jwks_empty",
@@ -51,15 +52,15 @@ impl Keys {
                 );
             }
             was_empty = keys.is_empty();
-            Ok::<_, String>(keys)
+            Ok(keys)
         };
-        let current = Arc::new(Mutex::new(Arc::new(fetch()?)));
+        let current = Arc::new(Mutex::new(Arc::new(first_keys(&mut fetch)?)));
         let (refresh, requests) = sync_channel(1);
         let shared = Arc::clone(&current);
         std::thread::Builder::new()
             .name("trialog-jwks".into())
             .spawn(move || keep_current(&shared, &requests, interval, fetch))
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+            .map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}.")))?;
         Ok(Keys { current, refresh })
     }
 
@@ -74,11 +75,48 @@ impl Keys {
     }
 }
 
+fn fetch_keys(http: &Http, url: &str) -> Result<KeySet, FetchError> {
+    use FetchError::{Permanent, Transient};
+    // A server may return a maintenance page.
+    let malformed = if http::file_path(url).is_some() {
+        Permanent
+    } else {
+        Transient
+    };
+    let describe = |why| format!("cannot load the keys of {}: {why}", shown(url));
+    http.fetch(url, None)
+        .and_then(|json| KeySet::parse(&json).map_err(malformed))
+        .map_err(|error| match error {
+            Transient(why) => Transient(describe(why)),
+            Permanent(why) => Permanent(describe(why)),
+        })
+}
+
+/// An outage is no configuration error, after which a service manager would not restart the node.
+fn first_keys(mut fetch: impl FnMut() -> Result<KeySet, FetchError>) -> Result<KeySet, Failure> {
+    let started = Instant::now();
+    loop {
+        match fetch() {
+            Ok(keys) => return Ok(keys),
+            Err(FetchError::Permanent(why)) => return Err(invalid(why)),
+            Err(FetchError::Transient(why)) if started.elapsed() >= STARTUP_TIMEOUT => {
+                return Err(Failure::failed(format_args!(
+                    "{why}. Check the token issuer and its URL, and start the node again."
+                )));
+            }
+            Err(FetchError::Transient(why)) => {
+                tracing::warn!("Waiting for the token issuer: {why}.")
+            }
+        }
+        std::thread::sleep(FETCH_PAUSE);
+    }
+}
+
 fn keep_current(
     keys: &Mutex<Arc<KeySet>>,
     requests: &Receiver<()>,
     interval: Duration,
-    mut fetch: impl FnMut() -> Result<KeySet, String>,
+    mut fetch: impl FnMut() -> Result<KeySet, FetchError>,
 ) {
     let mut is_failing = false;
     loop {
@@ -93,6 +131,7 @@ fn keep_current(
         match fetch() {
             Ok(fetched) => (*lock(keys), is_failing) = (Arc::new(fetched), false),
             Err(why) if !std::mem::replace(&mut is_failing, true) => {
+                let why = String::from(why);
                 tracing::warn!(
                     event = "jwks_failed",
                     "The previous keys stay in use: {why}."

@@ -336,6 +336,21 @@ fn a_setting_that_cannot_be_honoured_stops_the_start() {
 }
 
 #[test]
+fn an_outage_of_the_issuer_is_no_configuration_error() {
+    let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
+    let (setup, address) = setup(home.path());
+    let setup = sasl::with_all_mechanisms(setup, "sasl", &issuer);
+    setup.format();
+    issuer.fail(u8::MAX);
+    let log = setup.try_start(Duration::from_secs(60)).err().unwrap();
+    assert!(log.contains("exit status: 1 "), "{log}");
+    issuer.fail(1);
+    let _node = setup.start();
+    let token = issuer.token("alice", |_| {});
+    log_in(&mut Client::connect(&address).unwrap(), OAUTH, "", &token).unwrap();
+}
+
+#[test]
 fn keys_come_over_https_only_from_a_trusted_server() {
     let (home, issuer) = (tempfile::tempdir().unwrap(), Issuer::start());
     let (setup, address) = setup(home.path());
@@ -344,6 +359,7 @@ fn keys_come_over_https_only_from_a_trusted_server() {
     setup.format();
     let log = setup.try_start(Duration::from_secs(60)).err().unwrap();
     assert!(log.contains("cannot load the keys of https:"), "{log}");
+    assert!(log.contains("exit status: 78"), "{log}");
     let jaas = format!(
         "{} required ssl.truststore.type=PEM ssl.truststore.location=\"{}\";",
         OAUTH.login_module(),
