@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use trialog_base::object::{ObjectDone, ObjectError, ObjectResult};
 use trialog_base::time::Instant;
+
+use crate::checks::bytes_of;
 
 /// The state of tiered storage on one broker, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,12 +65,28 @@ pub struct Health {
     damage: Option<(String, Instant)>,
     /// The end of the longest backoff of an upload. Failures age from then on.
     retry_at: Instant,
+    /// The objects of the binding whose last write by this broker has failed.
+    contended: BTreeMap<String, Contended>,
+}
+
+/// All brokers write the few objects of the binding. A store such as R2 or GCS allows one write a
+/// second for each name, so the same broker may lose every time. The store is failing only if a
+/// write fails again while no other broker has changed the object.
+#[derive(Clone, Debug, Default)]
+struct Contended {
+    /// As last read; empty before that.
+    content: Bytes,
+    /// A write has failed since the content last changed.
+    has_failed: bool,
 }
 
 impl Health {
     pub fn note(&mut self, now: Instant, request: &SentRequest, result: &ObjectResult) {
         self.gauges.requests += 1;
         self.set(request.kind(), now, result.is_ok() && now > request.slow_at);
+        if request.is_check && self.may_have_lost_race(request, result) {
+            return;
+        }
         match result {
             Ok(_) if request.is_check => {}
             Ok(ObjectDone::Read(read)) => self.gauges.downloaded_bytes += read.len() as u64,
@@ -81,6 +100,27 @@ impl Health {
                 self.failed.insert(request.kind(), now);
             }
         }
+    }
+
+    /// Tracks the [`Contended`] objects.
+    fn may_have_lost_race(&mut self, request: &SentRequest, result: &ObjectResult) -> bool {
+        match (request.operation, result) {
+            ("put", Err(ObjectError::Failed)) => {
+                let object = self.contended.entry(request.key.clone()).or_default();
+                return !std::mem::replace(&mut object.has_failed, true);
+            }
+            ("put", Ok(_)) => _ = self.contended.remove(&request.key),
+            ("get", Ok(_)) => {
+                if let Some(object) = self.contended.get_mut(&request.key)
+                    && object.content != bytes_of(result)
+                {
+                    object.content = Bytes::copy_from_slice(bytes_of(result));
+                    object.has_failed = false;
+                }
+            }
+            _ => {}
+        }
+        false
     }
 
     pub fn expect_retry(&mut self, at: Instant) {

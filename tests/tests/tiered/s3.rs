@@ -3,14 +3,17 @@
 mod mock;
 mod node;
 
+use std::collections::BTreeMap;
+use std::process::Command;
 use std::time::Duration;
 
-use trialog_tests::broker::Setup;
-use trialog_tests::cluster::{TIMEOUT, until};
+use trialog_tests::broker::{Kind, Setup, binary};
+use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cluster::{Cluster, TIMEOUT, until};
 use trialog_tests::tls::fixture;
 
 use mock::{Mock, Operation, Response};
-use node::{Node, ONE_PUT, SECRET, TWO_PARTS, setup};
+use node::{Node, ONE_PUT, SECRET, TWO_PARTS, setup, with_store};
 
 fn assert_rejected(setup: &Setup, setting: &str) {
     let Err(log) = setup.try_start(TIMEOUT) else {
@@ -22,6 +25,11 @@ fn assert_rejected(setup: &Setup, setting: &str) {
     );
     let message = log.lines().last().expect("a message");
     assert!(message.contains(setting), "{setting}: {message}");
+}
+
+/// [`Cli::spawn`] would add a flag that `status` rejects.
+fn status_code(cli: &Cli) -> i32 {
+    Process::spawn(Command::new(binary()).args(["status", "-b", &cli.0])).wait()
 }
 
 #[test]
@@ -43,7 +51,7 @@ fn a_redirected_put_is_not_stored() {
         redirect(status);
         node.await_log(&format!("status {status}. Redirects are not followed"));
     }
-    until("status fails", || node.cli.spawn("status").wait() != 0);
+    until("status fails", || status_code(&node.cli) == 1);
     assert!(node.has_local_segment());
     let requests = [Operation::Get, Operation::Put]
         .map(|operation| mock.requests(operation))
@@ -241,4 +249,51 @@ fn https_needs_a_trusted_authority() {
     node.broker.stop();
     node.broker = trusting("ca.pem").start();
     node.check_tiered();
+}
+
+#[test]
+fn one_write_a_second_for_each_name_is_healthy() {
+    let mock = Mock::http();
+    let mut written = BTreeMap::new();
+    mock.inject(move |request| {
+        (request.operation == Operation::Put).then_some(())?;
+        let last = written.get(&request.path);
+        if last.is_some_and(|at| request.received_at - *at < Duration::from_secs(1)) {
+            return Some(Response::error(request, 429, "SlowDown"));
+        }
+        written.insert(request.path.clone(), request.received_at);
+        None
+    });
+    mock.add_rival(".owner");
+    let properties = [("trialog.remote.request.timeout.ms", "3600")];
+    let cluster = Cluster::start_with(Kind::Trialog, &properties, |setup| with_store(setup, &mock));
+    let cli = Cli(cluster.bootstraps().join(","));
+    cli.text("topic create t -p 3 -r 3 -X remote.storage.enable=true -X segment.ms=1");
+    // Uploads make the brokers write the object again.
+    let status_after_write = || {
+        let writes = || {
+            let puts = mock.requests(Operation::Put);
+            puts.iter()
+                .filter(|put| put.path.ends_with(".owner"))
+                .count()
+        };
+        let before = writes();
+        until("a broker writes the owner", || {
+            cli.pipe("produce t", "a\n");
+            std::thread::sleep(Duration::from_millis(200));
+            writes() > before
+        });
+        status_code(&cli)
+    };
+    until("the cluster stays healthy", || {
+        (0..2).all(|_| status_after_write() == 0)
+    });
+
+    mock.inject(|request| {
+        (request.operation == Operation::Put && request.path.ends_with(".owner"))
+            .then(|| Response::error(request, 429, "SlowDown"))
+    });
+    until("status reports that no write succeeds", || {
+        status_after_write() == 1
+    });
 }

@@ -103,6 +103,11 @@ impl Mock {
         self.state().fault = Some(Box::new(fault));
     }
 
+    /// Each write of an object with this suffix is throttled, because a rival has just written the same.
+    pub fn add_rival(&self, suffix: &'static str) {
+        self.state().rival = Some(suffix);
+    }
+
     pub fn recover(&self) {
         self.state().fault = None;
     }
@@ -156,6 +161,7 @@ struct State {
     /// The parts of each upload, by their numbers.
     uploads: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
     requests: Vec<Request>,
+    rival: Option<&'static str>,
     fault: Option<Box<dyn FnMut(&Request) -> Option<Response> + Send>>,
 }
 
@@ -173,7 +179,12 @@ impl State {
         let (path, upload) = (&request.path, request.query.get("uploadId"));
         match request.operation {
             Operation::Get => return Some(self.read(request)),
-            Operation::Put => _ = self.objects.insert(path.clone(), body),
+            Operation::Put => {
+                self.objects.insert(path.clone(), body);
+                if self.rival.is_some_and(|suffix| path.ends_with(suffix)) {
+                    return Some(Response::error(request, 429, "SlowDown"));
+                }
+            }
             Operation::Delete => _ = self.objects.remove(path),
             Operation::CreateUpload => {
                 // Some servers derive the id from the key, so it can have any word too.

@@ -20,8 +20,16 @@ pub const TWO_PARTS: usize = 7 << 20;
 /// endpoint, it contacts nothing but the mock.
 pub fn setup(mock: &Mock) -> (TempDir, Setup) {
     let home = tempfile::tempdir().expect("a home");
-    let missing = home.path().join("missing").display().to_string();
-    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+    let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"));
+    let setup = with_store(setup, mock);
+    setup.format();
+    (home, setup)
+}
+
+/// Adds the properties and variables of [`setup`].
+pub fn with_store(setup: Setup, mock: &Mock) -> Setup {
+    let missing = setup.data().join("missing").display().to_string();
+    setup
         .with("remote.log.storage.system.enable", "true")
         .with("remote.log.manager.task.interval.ms", "50")
         .with("remote.log.manager.task.retry.backoff.ms", "20")
@@ -40,9 +48,7 @@ pub fn setup(mock: &Mock) -> (TempDir, Setup) {
         .with_variable("AWS_CA_BUNDLE", "")
         .with_variable("SSL_CERT_FILE", &missing)
         .with_variable("SSL_CERT_DIR", &missing)
-        .with_variable("NO_PROXY", "127.0.0.1,localhost");
-    setup.format();
-    (home, setup)
+        .with_variable("NO_PROXY", "127.0.0.1,localhost")
 }
 
 pub struct Node {
