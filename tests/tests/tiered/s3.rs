@@ -297,3 +297,76 @@ fn one_write_a_second_for_each_name_is_healthy() {
         status_after_write() == 1
     });
 }
+
+#[test]
+fn a_bucket_with_object_lock_gets_checksums() {
+    const DEMAND: &str = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is required</Message></Error>";
+    // The lock applies from the first request of this kind on.
+    for first in [Operation::Put, Operation::PutPart] {
+        let mock = Mock::http();
+        let (mut is_locked, mut has_algorithm) = (false, false);
+        mock.inject(move |request| {
+            is_locked |= request.operation == first;
+            let has_checksum = request.headers.contains_key("x-amz-checksum-sha256");
+            match request.operation {
+                Operation::CreateUpload => {
+                    has_algorithm = request.headers.contains_key("x-amz-checksum-algorithm");
+                    None
+                }
+                Operation::PutPart if has_checksum != has_algorithm => {
+                    Some(Response::error(request, 400, "InvalidRequest"))
+                }
+                Operation::Put | Operation::PutPart if is_locked && !has_checksum => {
+                    Some(Response::new(400, DEMAND))
+                }
+                _ => None,
+            }
+        });
+        let (_home, setup) = setup(&mock);
+        let node = Node::start(&setup, "t", TWO_PARTS);
+        node.check_tiered();
+        assert_eq!(
+            node.log().contains("object_request_failed"),
+            first == Operation::PutPart
+        );
+    }
+}
+
+#[test]
+fn an_empty_variable_selects_no_credentials() {
+    const CREDENTIALS: &str = r#"{"AccessKeyId": "instance", "SecretAccessKey": "a", "Token": "b", "Expiration": "2999-01-01T00:00:00Z"}"#;
+    let mock = Mock::http();
+    mock.inject(|request| {
+        let body = if request.path.ends_with("/role") {
+            CREDENTIALS
+        } else {
+            "role"
+        };
+        (!request.path.contains("/bucket/")).then(|| Response::new(200, body))
+    });
+    let (_home, mut setup) = setup(&mock);
+    // As the proxy, the mock would also get a request for the fixed address of a container's credentials.
+    for name in [
+        "AWS_METADATA_ENDPOINT",
+        "AWS_ENDPOINT_URL_STS",
+        "AWS_PROXY_URL",
+    ] {
+        setup = setup.with_variable(name, &mock.endpoint());
+    }
+    for name in [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_SESSION_TOKEN",
+        "AWS_WEB_IDENTITY_TOKEN_FILE",
+        "AWS_ROLE_ARN",
+        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_PROXY_EXCLUDES",
+        "AWS_SERVER_SIDE_ENCRYPTION",
+    ] {
+        setup = setup.with_variable(name, "");
+    }
+    Node::start(&setup, "t", ONE_PUT).check_tiered();
+    let put = mock.requests(Operation::Put).pop().expect("an upload");
+    assert!(put.headers["authorization"].contains("Credential=instance/"));
+}

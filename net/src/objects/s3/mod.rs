@@ -7,9 +7,10 @@ mod settings;
 
 use std::error::Error;
 use std::iter::successors;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use object_store::aws::AmazonS3;
+use object_store::aws::{AmazonS3, Checksum};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -23,8 +24,16 @@ use responses::Outcome;
 
 /// S3 rejects smaller parts, except the last.
 const PART_BYTES_MIN: i64 = 5 << 20;
+/// Precedes the id of an upload that was created with checksums. No id from XML has this character.
+const CHECKSUM_TAG: &str = "\0";
 
-pub struct S3(PrefixStore<AmazonS3>);
+/// A bucket with Object Lock needs a checksum with each write, and some other servers reject one.
+/// So writes have none until the server demands it.
+pub struct S3 {
+    plain: PrefixStore<AmazonS3>,
+    with_checksums: PrefixStore<AmazonS3>,
+    needs_checksums: AtomicBool,
+}
 
 impl S3 {
     /// `location` is `BUCKET/PREFIX`.
@@ -38,13 +47,28 @@ impl S3 {
         #[allow(deprecated, reason = "the listeners use ring too")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let client = settings::client(config, bucket)?;
+        let plain = settings::client(config, bucket, None)?;
+        let with_checksums = settings::client(config, bucket, Some(Checksum::SHA256))?;
         panics::install_hook();
-        Ok(S3(PrefixStore::new(client, prefix)))
+        Ok(S3 {
+            plain: PrefixStore::new(plain, prefix),
+            with_checksums: PrefixStore::new(with_checksums, prefix),
+            needs_checksums: AtomicBool::new(false),
+        })
     }
 
     pub async fn run(&self, path: &Path, op: ObjectOp) -> Result<ObjectDone, Failure> {
-        let (result, outcome) = panics::catch(responses::observe(self.send(path, &op))).await?;
+        let send = || panics::catch(responses::observe(self.send(path, &op)));
+        let (mut result, mut outcome) = send().await?;
+        if let Some(rejected) = outcome.as_mut().filter(|outcome| outcome.needs_checksum) {
+            self.needs_checksums.store(true, Ordering::Relaxed);
+            if matches!(op, ObjectOp::PutPart { .. }) {
+                // An upload keeps the algorithm of its creation, so the core has to start another.
+                rejected.failure.error = ObjectError::NotFound;
+            } else {
+                (result, outcome) = send().await?;
+            }
+        }
         let error = match result {
             Ok(done) => return Ok(done),
             Err(error) => error,
@@ -52,6 +76,7 @@ impl S3 {
         let Some(Outcome {
             mut failure,
             is_empty,
+            ..
         }) = outcome
         else {
             return Err(Failure::other(
@@ -74,7 +99,11 @@ impl S3 {
     }
 
     async fn send(&self, path: &Path, op: &ObjectOp) -> object_store::Result<ObjectDone> {
-        let store = &self.0;
+        let (store, tag) = if self.needs_checksums.load(Ordering::Relaxed) {
+            (&self.with_checksums, CHECKSUM_TAG)
+        } else {
+            (&self.plain, "")
+        };
         let payload = |data: &Parts| PutPayload::from_iter(data.slices().iter().cloned());
         match op {
             ObjectOp::Get(range) => {
@@ -85,7 +114,8 @@ impl S3 {
             }
             ObjectOp::Head => return self.size(path).await.map(ObjectDone::Size),
             ObjectOp::CreateUpload => {
-                return store.create_multipart(path).await.map(ObjectDone::Id);
+                let upload = store.create_multipart(path).await?;
+                return Ok(ObjectDone::Id(format!("{tag}{upload}")));
             }
             ObjectOp::PutPart {
                 upload,
@@ -93,30 +123,43 @@ impl S3 {
                 data,
                 ..
             } => {
-                let part = store.put_part(path, upload, *index as usize, payload(data));
+                let (store, upload) = self.creator_of(upload);
+                let part = store.put_part(path, &upload, *index as usize, payload(data));
                 return Ok(ObjectDone::Id(part.await?.content_id));
             }
             ObjectOp::Put(data) => _ = store.put(path, payload(data)).await?,
             ObjectOp::CompleteUpload { upload, parts } => {
+                let (store, upload) = self.creator_of(upload);
                 let parts = parts
                     .iter()
                     .cloned()
                     .map(|content_id| PartId { content_id });
                 store
-                    .complete_multipart(path, upload, parts.collect())
+                    .complete_multipart(path, &upload, parts.collect())
                     .await?;
             }
-            ObjectOp::AbortUpload { upload } => store.abort_multipart(path, upload).await?,
+            ObjectOp::AbortUpload { upload } => {
+                let (store, upload) = self.creator_of(upload);
+                store.abort_multipart(path, &upload).await?;
+            }
             ObjectOp::Delete => store.delete(path).await?,
         }
         Ok(ObjectDone::Done)
+    }
+
+    /// The client that has created an upload, and the server's id of it.
+    fn creator_of(&self, upload: &str) -> (&PrefixStore<AmazonS3>, String) {
+        match upload.strip_prefix(CHECKSUM_TAG) {
+            Some(id) => (&self.with_checksums, id.to_owned()),
+            None => (&self.plain, upload.to_owned()),
+        }
     }
 
     /// Reads the first byte. The response to a HEAD has no error code, so a missing bucket would
     /// look like a lost object.
     async fn size(&self, path: &Path) -> object_store::Result<u64> {
         let options = GetOptions::new().with_range(Some(0..1));
-        let response = self.0.get_opts(path, options).await?;
+        let response = self.plain.get_opts(path, options).await?;
         let size = response.meta.size;
         // An unread body would close the connection.
         response.bytes().await?;

@@ -26,6 +26,8 @@ pub struct Outcome {
     pub failure: Failure,
     /// The object exists, and has no byte in the requested range.
     pub is_empty: bool,
+    /// The bucket takes no write without a checksum.
+    pub needs_checksum: bool,
 }
 
 /// Runs a call of the library, and returns the outcome of its last HTTP exchange too. That may have
@@ -49,6 +51,7 @@ impl HttpService for Inspector {
         record(Outcome {
             failure: Failure::other(format!("no response from {server}")),
             is_empty: false,
+            needs_checksum: false,
         });
         let (mut head, body) = self.0.call(request).await?.into_parts();
         record(outcome(&server, &head, ""));
@@ -111,6 +114,8 @@ fn outcome(server: &str, head: &Parts, document: &str) -> Outcome {
     Outcome {
         failure: Failure { error, cause },
         is_empty: head.status == StatusCode::RANGE_NOT_SATISFIABLE || is_empty_object,
+        // Amazon's error code is only InvalidRequest, and its message names the header.
+        needs_checksum: status == 400 && document.to_ascii_lowercase().contains("content-md5"),
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::{env, fs};
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{ClientConfigKey, Error, RetryConfig};
 use reqwest::{Certificate, Url};
 use trialog_core::config::Config;
@@ -13,14 +13,18 @@ use super::connector::{Connector, ERROR_TAG, parse_flag};
 
 const NAME_RULE: &str = "must consist of letters, digits, `-`, `_` and `.`";
 
-/// The library's client for `bucket`. It sends no request.
-pub fn client(config: &Config, bucket: &str) -> Result<AmazonS3, String> {
+/// The library's client for `bucket`. It sends no request. The environment overrides `checksum`.
+pub fn client(
+    config: &Config,
+    bucket: &str,
+    checksum: Option<Checksum>,
+) -> Result<AmazonS3, String> {
     if !is_name(bucket) || bucket.trim_matches('.').is_empty() {
         return Err(format!("the bucket's name {NAME_RULE}"));
     }
     let variables = Variables::read()?;
     variables.check_combination()?;
-    let base = AmazonS3Builder::new()
+    let mut base = AmazonS3Builder::new()
         .with_retry(RetryConfig {
             max_retries: 0,
             ..RetryConfig::default()
@@ -29,6 +33,9 @@ pub fn client(config: &Config, bucket: &str) -> Result<AmazonS3, String> {
             roots: ca_bundle()?,
             is_plaintext: variables.endpoint().is_some_and(Variable::is_plaintext),
         });
+    if let Some(checksum) = checksum {
+        base = base.with_checksum_algorithm(checksum);
+    }
     let timeout = format!("{}ms", 2 * config.trialog_remote_request_timeout_ms());
     let build_without = |omitted: Option<Key>| {
         let kept = variables
@@ -93,6 +100,10 @@ impl Variables {
             // A secret that was made from a file often ends with a newline.
             let value = value.to_str().map(|value| value.trim().to_owned());
             let value = value.ok_or_else(|| format!("{name} is not valid UTF-8"))?;
+            // Templates leave unused variables empty, and the library would take them for settings.
+            if value.is_empty() {
+                continue;
+            }
             let variable = Variable { name, key, value };
             if let Some(rule) = variable.broken_rule() {
                 return Err(format!("{} {rule}", variable.name));
@@ -149,11 +160,11 @@ impl Variable {
             Key::Endpoint | Key::S3Endpoint if value.contains(['?', '#']) => {
                 Some("must have no query and no fragment")
             }
-            Key::Endpoint | Key::S3Endpoint => (!is_url(value)).then_some(URL_RULE),
-            // Templates leave the variables of unused sources of credentials empty.
-            Key::StsEndpoint | Key::MetadataEndpoint | Key::ContainerCredentialsFullUri => {
-                (!value.is_empty() && !is_url(value)).then_some(URL_RULE)
-            }
+            Key::Endpoint
+            | Key::S3Endpoint
+            | Key::StsEndpoint
+            | Key::MetadataEndpoint
+            | Key::ContainerCredentialsFullUri => (!is_url(value)).then_some(URL_RULE),
             Key::AccessKeyId
             | Key::Token
             | Key::Region
