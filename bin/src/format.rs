@@ -310,7 +310,11 @@ fn id_mismatch(stored: &str, requested: &str) -> String {
 
 /// Instructions for formatting an unformatted node.
 pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
-    let command = command(config, file, overrides);
+    let mut command = command(config, file, overrides);
+    // The service could not use the files of root.
+    if let Some(user) = crate::systemd::service_user() {
+        command = format!("runuser -u {} -- {command}", quoted(&user));
+    }
     match has_other_nodes(config) && stored_cluster_id(config).is_none() {
         true if file.is_none() && std::env::var_os(variable::NAME).is_some() => {
             format!("set CLUSTER_ID to format it at startup. {CLUSTER_ID_HELP}")

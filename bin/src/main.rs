@@ -29,6 +29,7 @@ mod signals;
 mod sim;
 mod start;
 mod status;
+mod systemd;
 mod tools;
 
 use std::process::ExitCode;

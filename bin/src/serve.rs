@@ -4,7 +4,6 @@ use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,14 +24,14 @@ use trialog_net::listen;
 use trialog_net::objects::Objects;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 use trialog_net::tls::Tls;
-use trialog_net::{machine, metrics, platform};
+use trialog_net::{machine, metrics};
 
 use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
 use crate::recover::{corrupt_metadata, lost_metadata};
 use crate::runtime::{self, IoDriver};
-use crate::{format, listeners, security, signals};
+use crate::{format, listeners, security, signals, systemd};
 
 /// The end of the recording, if there is one.
 static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
@@ -167,10 +166,13 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             Ok(_) | Err(_) => "",
         };
         if !why.is_empty() {
-            return Err(Failure::failed(format_args!(
-                "the log directory {path} {why}: {}.",
-                serve.unformatted
-            )));
+            let message = format!("the log directory {path} {why}: {}.", serve.unformatted);
+            // systemd would restart a new node forever. Beside a formatted directory, a mount may be late.
+            let mut dirs = config.log_dirs().iter();
+            if systemd::is_service() && !dirs.any(|dir| format::is_formatted(Path::new(dir))) {
+                return Err(Failure::config(message));
+            }
+            return Err(Failure::failed(message));
         }
         roots.push((DirId(n), root));
     }
@@ -248,7 +250,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     let node = Node::new(config.clone(), seed, boot);
     let announce = async {
         if is_ready.await.is_ok() {
-            notify_systemd("READY=1\n");
+            systemd::notify("READY=1\n");
             if let Some(on_ready) = serve.ready {
                 on_ready(&bound);
             }
@@ -380,25 +382,9 @@ fn record(
 fn stop_requests() -> Result<mpsc::Receiver<Stop>, Failure> {
     let (sender, receiver) = mpsc::channel(4);
     signals::spawn_handler(move || {
-        notify_systemd("STOPPING=1\n");
+        systemd::notify("STOPPING=1\n");
         // The channel is full or closed only if the node is already stopping.
         let _ = sender.try_send(Stop::Gracefully);
     })?;
     Ok(receiver)
-}
-
-/// Sends a message of sd_notify(3), if `NOTIFY_SOCKET` is set. A leading `@` names an abstract socket.
-fn notify_systemd(message: &str) {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else {
-        return;
-    };
-    let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => platform::current().abstract_address(name),
-        None => SocketAddr::from_pathname(&socket),
-    };
-    let sent = address
-        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address));
-    if let Err(error) = sent {
-        tracing::warn!("Cannot notify systemd through NOTIFY_SOCKET: {error}.");
-    }
 }

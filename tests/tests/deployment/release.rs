@@ -107,8 +107,17 @@ fn run_unit(home: &Path) {
     };
 
     service("trialog health").fails(1, "no health check responds");
+    let (user, start) = (after(&unit, "User="), after(&unit, "ExecStart="));
+    let mut unformatted = service(&format!(
+        "env -u MANAGERPID NOTIFY_SOCKET=notify USER={user} {start}"
+    ));
+    unformatted.fails(78, "does not exist");
+    assert!(after(&unit, "RestartPreventExitStatus=").contains("78"));
+    let hint = after(&unformatted.stderr(), "`runuser -u trialog -- ");
+    run(home, hint.split_once('`').unwrap().0);
+    run(home, "rm -r var/lib/trialog/data");
     run(home, &after(&properties, "runuser -u trialog -- "));
-    let mut node = service(&after(&unit, "ExecStart="));
+    let mut node = service(&start);
     until("the node is ready", || {
         service("trialog health").wait() == 0
     });
