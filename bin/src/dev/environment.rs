@@ -27,7 +27,10 @@ pub fn below(
     // Clients cannot connect to a wildcard address, so the advertised address may come from the environment.
     let everywhere = match listeners {
         Some(listeners) => is_everywhere(listeners.value()),
-        None => host.is_some_and(|host| is_everywhere(&super::listeners(host, 0, 0))),
+        None => {
+            args.binds_all()
+                || host.is_some_and(|host| is_everywhere(&super::listeners(host, 0, 0)))
+        }
     };
     let are_advertised = (are_named || listeners.is_some()) && !everywhere;
     let has_data = args.data.is_some();

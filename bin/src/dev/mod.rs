@@ -38,6 +38,9 @@ pub struct Args {
     /// Address to listen on (default 127.0.0.1). Anyone who can reach it can read and write everything.
     #[arg(long)]
     host: Option<String>,
+    /// Without --host: listen for clients on all interfaces, and advertise 127.0.0.1. This suits a container with published ports.
+    #[arg(long, env = "TRIALOG_BIND_ALL", value_parser = clap::builder::BoolishValueParser::new())]
+    bind_all: bool,
     /// Keep the data here; without it, it is removed at exit.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -49,6 +52,12 @@ pub struct Args {
     until_stdin_closes: bool,
     #[command(flatten)]
     options: serve::Options,
+}
+
+impl Args {
+    fn binds_all(&self) -> bool {
+        self.bind_all && self.host.is_none()
+    }
 }
 
 /// Runs a node or cluster until it is stopped, or sends an order to the running one.
@@ -89,6 +98,12 @@ fn run_one(args: Args) -> Result<(), Failure> {
     let environment = environment::below(&args, properties::variables());
     let mut properties = Properties::from(defaults()).under(environment, &overrides);
     let temporary = ensure_log_dir(&mut properties)?;
+    let port = args.port.unwrap_or(PORT);
+    let binds_all =
+        args.binds_all() && properties.get("listeners") == Some(&listeners(HOST, port, 0));
+    if binds_all {
+        bind_all(&mut properties, port);
+    }
     // The node is the only voter, whatever its id. Nothing connects to this address.
     if properties.get(VOTERS).is_none() {
         let id = properties.get("node.id").or(properties.get("broker.id"));
@@ -120,7 +135,8 @@ fn run_one(args: Args) -> Result<(), Failure> {
                 .iter()
                 .find(|listener| Some(&listener.name) == clients.as_ref());
             if let Some(clients) = clients {
-                let address = format!("{}:{}", bracketed(&clients.host), clients.port);
+                let host = if binds_all { HOST } else { &clients.host };
+                let address = format!("{}:{}", bracketed(host), clients.port);
                 greet(&address, &data_in_greeting, "");
             }
         })),
@@ -206,6 +222,18 @@ fn check_log_dir(path: &Path, of: &str) -> Result<(), Failure> {
 fn listeners(host: &str, port: u16, controller_port: u16) -> String {
     let host = bracketed(host);
     format!("PLAINTEXT://{host}:{port},CONTROLLER://{HOST}:{controller_port}")
+}
+
+/// Moves the clients' listener, which is the first, from loopback to all interfaces.
+fn bind_all(properties: &mut Properties, port: u16) {
+    let listeners = properties
+        .get("listeners")
+        .unwrap_or_default()
+        .replacen(HOST, "0.0.0.0", 1);
+    properties.set("listeners", listeners);
+    if properties.get("advertised.listeners").is_none() {
+        properties.set("advertised.listeners", format!("PLAINTEXT://{HOST}:{port}"));
+    }
 }
 
 /// The host in the form that precedes a port: an IPv6 address gets brackets.

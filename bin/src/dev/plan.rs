@@ -166,6 +166,9 @@ impl<'a> Plan<'a> {
         ] {
             properties.set(name, value);
         }
+        if args.binds_all() {
+            super::bind_all(&mut properties, port);
+        }
         let config = properties.check()?;
         let file = file_of(&self.base, id);
         std::fs::create_dir_all(&self.base)

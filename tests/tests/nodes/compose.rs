@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::{Cli, Process};
+use trialog_tests::client::Client;
 use trialog_tests::cluster::until;
 use trialog_tests::metrics::{get, status};
 
@@ -146,6 +147,35 @@ fn the_compose_environment_forms_a_cluster() {
     until("node 1 is healthy again", || compose.is_healthy(1));
     assert!(!restarted.stderr().contains("Formatted"));
     assert_eq!(cli.text("consume t -e"), "kept\n");
+}
+
+#[test]
+fn dev_in_the_image_is_reachable_through_a_published_port() {
+    for (flags, is_reachable) in [("", true), ("-n 1", true), ("--host 127.0.0.1", false)] {
+        let compose = Compose::new();
+        let mut variables = compose.environment(1);
+        variables.retain(|(name, _)| name == "TRIALOG_BIND_ALL");
+        let mut command = Command::new(binary());
+        command
+            .args(["dev", "--port=0"])
+            .args(flags.split_whitespace());
+        let mut dev = Process::spawn(command.envs(variables).current_dir(&compose.home));
+        until("it prints its address", || dev.stdout().contains('\n'));
+        let banner = dev.stdout();
+        let first = banner.lines().next().unwrap();
+        let port = first.strip_prefix("bootstrap.servers=127.0.0.1:").unwrap();
+        let advertised = Client::connect(&format!("127.0.0.2:{port}"))
+            .ok()
+            .map(|mut client| {
+                let broker = client.metadata().unwrap().brokers.remove(0);
+                format!("{}:{}", broker.host, broker.port)
+            });
+        assert_eq!(
+            advertised,
+            is_reachable.then(|| format!("127.0.0.1:{port}"))
+        );
+        dev.stop();
+    }
 }
 
 #[test]
