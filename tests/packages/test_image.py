@@ -37,6 +37,8 @@ def test_health_checks_follow_the_node(engine, image):
         shlex.join(image.config["Healthcheck"]["Test"][1:]),
         "nc -z localhost 9092",
         "nc localhost 9092 -zw1",
+        "timeout 60 nc -z localhost 9092",
+        "timeout -s KILL 60 nc -z localhost 9092",
         "echo >/dev/tcp/localhost/9092",
         "cub kafka-ready -b localhost:9092 1 0",
     ]
@@ -110,9 +112,48 @@ def test_kafka_topics(engine):
         (f"{TOPICS} --create --topic c --topic d", "given twice"),
         (f"{TOPICS} --create --topic", "needs a value"),
         ("kafka-topics --list", "bootstrap server is missing"),
-        ("kafka-console-producer.sh", "trialog produce"),
+        ("kafka-acls.sh", "trialog acl"),
     ]:
         assert message in shell(command, code=64)
+
+
+def test_the_console_producer_and_consumer(engine):
+    shell = engine.create().start().await_log().shell
+    produce = "kafka-console-producer.sh --bootstrap-server :9092 --topic t"
+    consume = "kafka-console-consumer --bootstrap-server :9092 --topic t"
+    first = f"{consume} --from-beginning --max-messages 1"
+    assert shell(f"{consume} --timeout-ms 0") == ""
+    assert shell(f"{first} & echo a | {produce}; wait $!") == "a\n"
+    shell(f"echo k:b | {produce} --property parse.key=true --property key.separator=:")
+    shell(f"printf 'l\\tc' | {produce} --reader-property parse.key=true")
+    assert shell(f"{consume} --timeout-ms 100") == ""
+    keys = "--from-beginning --timeout-ms 1000 --property print.key=true"
+    assert shell(f"{consume} {keys}") == "null\ta\nk\tb\nl\tc\n"
+    offsets = "--property print.offset=true --property key.separator=% --max-messages 1"
+    assert shell(f"{consume} --partition 0 --offset 1 {offsets}") == "Offset:1%b\n"
+    assert shell(f"{first} --group g; {first} --group g") == "a\nb\n"
+    assert "not supported" in shell(f"{produce} --property parse.headers=true", code=64)
+
+
+def test_kafka_configs_manages_a_scram_user(engine):
+    module = "org.apache.kafka.common.security.scram.ScramLoginModule"
+    environment = {
+        "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092,S://localhost:9095",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,S:SASL_PLAINTEXT",
+        "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512",
+        "KAFKA_LISTENER_NAME_S_SCRAM___SHA___512_SASL_JAAS_CONFIG": f"{module} required;",
+    }
+    shell = engine.create(environment).start().await_log().shell
+    configs = "kafka-configs --bootstrap-server :9092 --entity-type users --entity-name alice"
+    credentials = "SCRAM-SHA-256=[iterations=8192,password=x],SCRAM-SHA-512=[password=a, b=]"
+    shell(f"{configs} --alter --add-config '{credentials}'")
+    assert "8192" in shell(f"{configs} --describe")
+    login = "trialog topic list -b SASL_PLAINTEXT://:9095 -X sasl.mechanism=SCRAM-SHA-512"
+    login += " -X sasl.username=alice -X 'sasl.password=a, b='"
+    shell(login)
+    shell(f"{configs} --alter --delete-config SCRAM-SHA-512")
+    shell(login, code=1)
+    assert "only SCRAM" in shell(f"{configs} --alter --add-config producer_byte_rate=1", code=64)
 
 
 def test_only_an_embedded_zookeeper_without_data_is_replaced(engine):

@@ -5,6 +5,8 @@ declare -A flags=()
 connection=()
 # Each --config with its value.
 configs=()
+# The properties of a console tool's reader or formatter.
+declare -A properties=()
 
 usage_error() {
   printf '%s\n' "${0##*/}: $*. Trialog's stand-in for this tool takes:" "  $usage" 'For more, see `trialog --help`.' >&2
@@ -12,6 +14,7 @@ usage_error() {
 }
 
 # parse SWITCHES OPTIONS ARGUMENT...: fills the variables above. OPTIONS lists the flags that take a value.
+# A tool with --property lists the supported ones in property_names.
 parse() {
   local switches=" $1 " options=" $2 --bootstrap-server --command-config "
   shift 2
@@ -25,19 +28,28 @@ parse() {
     [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
     [[ $options == *" $1 "* ]] || usage_error "$1 is not supported"
     [ $# -ge 2 ] || usage_error "$1 needs a value"
-    [[ $1 == --config ]] || ! has "$1" || usage_error "$1 is given twice"
+    [[ $1 == --config || $1 == *-property ]] || ! has "$1" || usage_error "$1 is given twice"
     flags[$1]=$2
     case $1 in
       --bootstrap-server | -b | --command-config) connection+=("$1" "$2") ;;
-      -c) connection+=(--command-config "$2") ;;
+      --broker-list) connection+=(--bootstrap-server "$2") ;;
+      -c | --producer.config | --consumer.config) connection+=(--command-config "$2") ;;
+      --command-property | --producer-property | --consumer-property) connection+=(--command-property "$2") ;;
+      --property | --reader-property | --formatter-property)
+        [[ " $property_names " == *" ${2%%=*} "* ]] || usage_error "the property ${2%%=*} is not supported"
+        properties[${2%%=*}]=${2#*=}
+        ;;
       --config) configs+=("$1" "$2") ;;
     esac
     shift 2
   done
-  has --bootstrap-server || has -b || usage_error "the bootstrap server is missing"
+  has --bootstrap-server || has -b || has --broker-list || usage_error "the bootstrap server is missing"
 }
 
 has() { [ -n "${flags[$1]+set}" ]; }
+
+# is_on PROPERTY [DEFAULT]
+is_on() { [[ ${properties[$1]:-${2:-}} == [Tt][Rr][Uu][Ee] ]]; }
 
 # Kafka's tools retry for a minute, and Compose files rely on that to create topics while the broker starts.
 await_broker() {

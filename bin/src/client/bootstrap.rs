@@ -73,6 +73,14 @@ pub fn split(address: &str) -> (Option<&str>, &str) {
     }
 }
 
+/// As in Java, `:9092` is a port of this machine.
+pub fn with_host(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some(("", port)) => format!("localhost:{port}"),
+        _ => address.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

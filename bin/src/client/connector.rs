@@ -109,7 +109,7 @@ impl Connector {
             addresses
         };
         let servers = servers.iter().map(|address| bootstrap::split(address).1);
-        connector.servers = servers.map(str::to_owned).collect();
+        connector.servers = servers.map(bootstrap::with_host).collect();
 
         let mut used = used.into_inner();
         for (name, java) in file.origins {

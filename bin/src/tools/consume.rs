@@ -52,6 +52,9 @@ pub struct Args {
     /// Exit after this many records.
     #[arg(short = 'n', long)]
     count: Option<u64>,
+    /// Exit when no record has arrived for this long, such as 10s.
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, conflicts_with = "share")]
+    idle_timeout: Option<Duration>,
     /// Read only these partitions.
     #[arg(short, long, value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
@@ -65,6 +68,9 @@ pub struct Args {
     /// How to print a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T epoch milliseconds, %d UTC time.
     #[arg(short, long, default_value = r"%v\n", conflicts_with = "json")]
     format: Format,
+    /// Print this for a null key or value. Default: nothing.
+    #[arg(long, value_name = "TEXT", conflicts_with = "json")]
+    null: Option<String>,
     /// Skip the records of aborted transactions, and wait for open ones.
     #[arg(long)]
     read_committed: bool,
@@ -81,7 +87,12 @@ impl Args {
     ) -> Result<(), Failure> {
         let written = match self.options.json {
             true => record_format::write_json(out, partition, record),
-            false => self.format.write(out, partition, record),
+            false => self.format.write(
+                out,
+                partition,
+                record,
+                self.null.as_deref().unwrap_or_default(),
+            ),
         };
         written.map_err(|error| exit::unwritten(&error))
     }
@@ -103,6 +114,8 @@ struct Consumer<'a> {
     limits: Option<Offsets>,
     /// How many more records `--count` allows.
     remaining: u64,
+    /// When the last batch was printed, or partitions were assigned.
+    active_at: Instant,
     out: BufWriter<StdoutLock<'static>>,
 }
 
@@ -137,6 +150,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         positions: Offsets::new(),
         committed: Offsets::new(),
         remaining: args.count.unwrap_or(u64::MAX),
+        active_at: Instant::now(),
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
     };
     if consumer.member.is_none() {
@@ -194,6 +208,15 @@ impl Consumer<'_> {
                 self.print(batch)?;
             }
             self.out.flush().map_err(|error| exit::unwritten(&error))?;
+            if !fetched.batches.is_empty() {
+                self.active_at = Instant::now();
+            } else if self
+                .args
+                .idle_timeout
+                .is_some_and(|limit| self.active_at.elapsed() >= limit)
+            {
+                break;
+            }
             for partition in fetched.out_of_range {
                 self.reset_out_of_range(partition)?;
             }
@@ -279,6 +302,9 @@ impl Consumer<'_> {
 
     /// Adds `partitions` to the assignment, at their committed offsets or else at `--offset`.
     fn assign(&mut self, partitions: Vec<TopicPartition>) -> Result<(), Failure> {
+        if !partitions.is_empty() {
+            self.active_at = Instant::now();
+        }
         let (mut initial, mut added) = (Vec::new(), Vec::new());
         for partition in partitions {
             if let Some(offset) = self.committed.get(&partition) {

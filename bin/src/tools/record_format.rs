@@ -71,20 +71,21 @@ impl std::str::FromStr for Format {
 }
 
 impl Format {
-    /// Writes one record. Keys, values and headers are written byte for byte, and null as nothing.
+    /// Writes one record. Keys, values and headers are written byte for byte. `null` stands for a null key or value.
     pub fn write(
         &self,
         out: &mut impl Write,
         partition: &TopicPartition,
         record: &Record,
+        null: &str,
     ) -> io::Result<()> {
         self.0.iter().try_for_each(|field| match field {
             Field::Literal(literal) => out.write_all(literal.encode_utf8(&mut [0; 4]).as_bytes()),
             Field::Topic => out.write_all(partition.topic.as_bytes()),
             Field::Partition => write!(out, "{}", partition.index),
             Field::Offset => write!(out, "{}", record.offset),
-            Field::Key => out.write_all(record.key.unwrap_or_default()),
-            Field::Value => out.write_all(record.value.unwrap_or_default()),
+            Field::Key => out.write_all(record.key.unwrap_or(null.as_bytes())),
+            Field::Value => out.write_all(record.value.unwrap_or(null.as_bytes())),
             Field::Headers => {
                 record
                     .headers
