@@ -60,10 +60,13 @@ def test_the_compose_file_of_the_manual(engine, image):
     assert {service["image"] for service in services.values()} == names
     # It must wait for the broker by itself.
     topics = engine.create().start(*shlex.split(services["topics"]["command"]))
+    is_created = services["topics"]["healthcheck"]["test"]
+    topics.shell(is_created, code=1)
     kafka = engine.create(services["kafka"]["environment"]).start()
-    assert topics.process.wait(TIMEOUT) == 0
+    topics.shell(f"until {is_created}; do sleep 0.1; done")
     assert kafka.shell(services["kafka"]["healthcheck"]["test"]) == "orders\n"
     round_trip(engine, 9092)
+    assert topics.process.poll() is None, "`up --wait` fails if a service exits"
 
 
 def test_a_controller_and_a_broker_share_the_default_cluster_id(engine):
