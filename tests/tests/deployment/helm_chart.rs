@@ -28,13 +28,17 @@ const TO_JSON: &str = r#"{{ $items := list }}{{ range splitList "\n---\n" (.File
 {{ dict "apiVersion" "v1" "kind" "List" "items" $items | toJson }}"#;
 
 fn helm_template(chart: &Path, values: &str) -> Process {
+    helm_template_with(chart, "--set", values)
+}
+
+fn helm_template_with(chart: &Path, flag: &str, values: &str) -> Process {
     let cached = root().join(".cache/helm/bin/helm");
     let helm = if cached.exists() {
         cached
     } else {
         "helm".into()
     };
-    let flags = ["--namespace=logs", "--kube-version=1.35.0", "--set", values];
+    let flags = ["--namespace=logs", "--kube-version=1.35.0", flag, values];
     Process::spawn(
         Command::new(helm)
             .args(["template", "trialog"])
@@ -382,6 +386,49 @@ fn the_short_timeouts_are_those_of_the_manual() {
             is_short
         );
     }
+}
+
+#[test]
+fn a_large_number_is_exact_or_rejected() {
+    let with_file = |number: &str| {
+        let mut helm = helm_template_with(&chart(), "--values", "-");
+        helm.write(format!("config:\n  log.retention.ms: {number}\n"));
+        helm
+    };
+    for number in ["9223372036854775807", "-9007199254740993"] {
+        with_file(number).fails(1, "put it in quotes");
+    }
+    for number in ["'9223372036854775807'", "9007199254740991"] {
+        let line = format!("log.retention.ms={}\n", number.trim_matches('\''));
+        assert!(output(with_file(number)).contains(&line), "{number}");
+    }
+}
+
+#[test]
+fn the_recovery_pod_restores_a_lost_quorum() {
+    let mut release = Release::boot(SECURED);
+    release.running.clear();
+    for pod in [0, 2] {
+        fs::remove_dir_all(release.volume(pod)).unwrap();
+    }
+    let pod = &render(&format!(
+        "{SECURED},recover.pod=trialog-1,recover.args={{--yes}}"
+    ))["Pod"];
+    assert_eq!(
+        pod["metadata"]["labels"],
+        json!({"apps.kubernetes.io/pod-index": "1"})
+    );
+    let claim = json!({"name": "data", "persistentVolumeClaim": {"claimName": "data-trialog-1"}});
+    assert!(items(&pod["spec"]["volumes"]).contains(&claim));
+    let container = &pod["spec"]["containers"][0];
+    output(release.spawn(1, container, items(&container["args"]).iter().map(string)));
+    for pod in [1, 0, 2] {
+        release.start(pod);
+    }
+    until("three voters", || release.voters() == 3);
+    until("the record is back", || {
+        output(release.exec(1, "consume t -e --timeout 100s")) == "first\n"
+    });
 }
 
 #[test]

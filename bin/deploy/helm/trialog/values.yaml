@@ -81,6 +81,12 @@ metrics:
   podMonitor: false
   podMonitorLabels: {}
 
+# Only for `helm template`: a pod that runs `trialog recover` on the volume of a stopped node. See docs/kubernetes.md.
+recover:
+  # The name of that node's pod.
+  pod: ""
+  args: [--dry-run]
+
 podDisruptionBudget:
   enabled: true
 

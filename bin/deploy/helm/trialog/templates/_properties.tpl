@@ -75,6 +75,10 @@ controller.quorum.election.backoff.max.ms=250
 {{- if has $name (include "trialog.managedProperties" $ | splitList " ") }}
 {{- fail (printf "config: the chart manages %s; remove it" $name) }}
 {{- end }}
+{{- /* Helm reads the numbers of a values file as floats, which are exact only below 2^53. */}}
+{{- if and (kindIs "float64" $value) (or (ge (float64 $value) 9007199254740992.0) (le (float64 $value) -9007199254740992.0)) }}
+{{- fail (printf "config: Helm rounds a number as large as that of %s; put it in quotes, or use --set-string" $name) }}
+{{- end }}
 {{- /* toJson prints 604800000 where Go's default is 6.048e+08. */}}
 {{ $name }}={{ if kindIs "string" $value }}{{ $value | replace "\\" "\\\\" | replace "\n" "\\n" }}{{ else }}{{ toJson $value }}{{ end }}
 {{- end }}
