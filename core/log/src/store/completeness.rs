@@ -13,7 +13,7 @@ use crate::disk::Io;
 use crate::format::journal_check::{REMEDY, Verdict};
 use crate::format::journal_marker::JournalId;
 use crate::instrumentation::{Mark, Mutant};
-use crate::partition::Logs;
+use crate::partition::{Log, Logs};
 
 /// Takes an identified log offline if it has the marker of a journal that is not intact. Returns
 /// whether it did. That precedes the replay, whose marks would void a journal that is put back.
@@ -44,6 +44,20 @@ pub(super) fn reject_if_journal_is_lost(
     let message = format!("{path} may lack acknowledged records, because {cause}. {REMEDY}");
     log.on_corruption(cx, io, message);
     true
+}
+
+/// Whether the journal's entries for a log may be those of an earlier replica of its partition.
+///
+/// A rollback of the journal's volume brings back files that were retired, so no truncation count
+/// voids them. A log without a marker needs no entry, and then takes none.
+pub(super) fn has_outdated_entries(io: &Io, directory: &Directory, log: &Log) -> bool {
+    let markers = directory.markers.inherited.get(&log.identity().id);
+    io.volumes[log.dir()].has_separate_journal()
+        && markers.is_none_or(Vec::is_empty)
+        && directory.startup.as_ref().is_some_and(|startup| {
+            let newest = startup.check.manifest.journals.last();
+            newest.is_some_and(|journal| startup.check.verdict(journal.id) != Verdict::Intact)
+        })
 }
 
 /// Why a journal cannot be trusted; `None` if some log directory has it intact.

@@ -4,7 +4,7 @@ use trialog_base::io::{Cx, DiskDone, DiskError, Token};
 use trialog_base::work::JobResult;
 use trialog_wire::ids::{LogId, Offset};
 
-use super::completeness::reject_if_journal_is_lost;
+use super::completeness::{has_outdated_entries, reject_if_journal_is_lost};
 use super::opener::{adopt_meta_properties, reject_if_moved_by_hand};
 use super::remote_cache::RemoteRequest;
 use super::state::LogStore;
@@ -155,8 +155,13 @@ impl LogStore {
                     .as_mut()
                     .map(|startup| startup.take_journaled(id, key));
                 if !is_rejected {
-                    let input = RecoveryInput::Journal(journaled.unwrap_or_default());
-                    log.recover(cx, io, input);
+                    let mut journaled = journaled.unwrap_or_default();
+                    if !journaled.entries.is_empty()
+                        && has_outdated_entries(io, &dirs[log.dir()], log)
+                    {
+                        journaled.entries.clear();
+                    }
+                    log.recover(cx, io, RecoveryInput::Journal(journaled));
                 }
             }
             Signal::NeverCreated(id) => {

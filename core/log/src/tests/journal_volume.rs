@@ -168,6 +168,36 @@ fn files_from_before_a_clean_stop_are_not_replayed() {
 }
 
 #[test]
+fn a_rollback_across_a_crash_replays_nothing_into_a_returned_log() {
+    let mut world = running(FIRST, Mutants::NONE);
+    let (id, older) = (world.find("t"), files(&world, "volume"));
+    world.call(|store, cx| store.delete(cx, id));
+    // Another log pushes the entries out of the journal, so the next start knows nothing of them.
+    let other = world.create("u", LogConfig::default());
+    for n in 0..600 {
+        append(&mut world, other, n);
+        world.settle();
+    }
+    world.write_back();
+    world.crash(true);
+    world.bypass_journal();
+    start(&mut world, FIRST);
+    let id = world.create("t", LogConfig::default());
+    append(&mut world, id, 0);
+    world.settle();
+    world.crash(true);
+    let segment = |world: &World| world.disk.tree()["t-0/00000000000000000000.log"].clone();
+    let before = segment(&world);
+    for (path, content) in older {
+        world
+            .disk
+            .put(&path.replace("volume1", "volume2"), &content);
+    }
+    start(&mut world, SECOND);
+    assert_eq!(segment(&world), before);
+}
+
+#[test]
 fn checkpoints_do_not_hide_a_stalled_volume() {
     let check = |mutants| {
         let mut world = running(FIRST, mutants);
