@@ -22,9 +22,11 @@ use crate::pool::{Queue, Worker};
 /// From this many files on, syncing the entire file system is cheaper.
 const FILE_SYSTEM_SYNC_MIN: usize = 12;
 
-/// A sync in the background writes out the dirty files in at most this many paced steps.
-const STEPS_MAX: usize = 500;
-/// If that takes longer, files are synced one by one. A sync without an end would look like a stall.
+/// A sync in the background first writes out the dirty files, in passes of this many paced steps.
+const PASS_STEPS: [usize; 2] = [400, 100];
+/// If more than this is dirty afterwards, files are synced one by one.
+const REMAINING_WINDOWS_MAX: usize = 16;
+/// The passes end after this time, because a sync without an end would look like a stall.
 const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One file or directory to sync.
@@ -125,31 +127,27 @@ impl Syncer {
         if self.priority <= DiskPriority::Commit {
             return self.dirty.file_count() <= 2 * tasks + files_max;
         }
-        let started = Instant::now();
-        // Writes continue meanwhile, so each pass is four times as fast as the last.
-        let mut step = self
-            .dirty
-            .file_count()
-            .div_ceil(STEPS_MAX)
-            .clamp(1, files_max);
-        while self.dirty.file_count() > files_max {
-            for keys in self.dirty.keys().chunks(step) {
-                if started.elapsed() > WRITE_OUT_TIMEOUT {
-                    self.file_system.pause(WRITE_OUT_TIMEOUT);
-                    return false;
-                }
+        let deadline = Instant::now() + WRITE_OUT_TIMEOUT;
+        // Writes continue meanwhile, so a faster pass takes the files that they have changed.
+        for steps in PASS_STEPS {
+            let keys = self.dirty.keys();
+            if keys.len() <= files_max {
+                return true;
+            }
+            let chunks = keys.chunks(keys.len().div_ceil(steps).min(files_max));
+            for keys in chunks.take_while(|_| Instant::now() < deadline) {
                 let extents = Vec::from_iter(keys.iter().filter_map(|key| self.dirty.take(*key)));
                 if !extents.is_empty() {
                     self.scheduler.pace();
                     write_out(&self.scheduler, self.priority, &extents);
                 }
             }
-            if step == files_max {
-                break;
-            }
-            step = (4 * step).min(files_max);
         }
-        true
+        let is_prepared = self.dirty.file_count() <= REMAINING_WINDOWS_MAX * files_max;
+        if !is_prepared {
+            self.file_system.pause(WRITE_OUT_TIMEOUT);
+        }
+        is_prepared
     }
 
     /// Leaves the tasks that it did not cover. A symbolic link may lead to another file system.

@@ -16,7 +16,7 @@ use crate::format::frontier;
 use crate::instrumentation::{Mark, Mutant};
 use crate::partition::Logs;
 
-const LOGS_PER_ROUND: usize = 500;
+pub(super) const LOGS_PER_ROUND: usize = 500;
 
 /// The rounds of one lane.
 #[derive(Clone, Debug, Default)]

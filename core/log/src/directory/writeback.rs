@@ -18,8 +18,8 @@ use crate::format::journal::{Entry, LogEnd};
 use crate::instrumentation::Mutant;
 use crate::partition::Logs;
 
-/// The logs that a cycle syncs at a time.
-const GROUP_LOGS: usize = 256;
+/// The logs that a cycle fills or syncs in one step.
+const GROUP_LOGS: usize = super::rounds::LOGS_PER_ROUND;
 /// A cycle moves the sweep by this many logs at each tick, or by enough to end after [`TICKS_MAX`].
 const TICK_LOGS: usize = 16;
 const TICK_MS: u64 = 100;
