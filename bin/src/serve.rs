@@ -167,9 +167,9 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         };
         if !why.is_empty() {
             let message = format!("the log directory {path} {why}: {}.", serve.unformatted);
-            // systemd would restart a new node forever. Beside a formatted directory, a mount may be late.
-            let mut dirs = config.log_dirs().iter();
-            if systemd::is_service() && !dirs.any(|dir| format::is_formatted(Path::new(dir))) {
+            // systemd would restart a new node forever. Any other node may wait for a late mount.
+            let mut dirs = config.log_dirs().iter().map(Path::new);
+            if dirs.all(|dir| systemd::is_in_state_directory(dir) && !format::is_formatted(dir)) {
                 return Err(Failure::config(message));
             }
             return Err(Failure::failed(message));

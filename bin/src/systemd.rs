@@ -4,11 +4,18 @@ use std::env;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 
 use trialog_net::platform;
 
-pub fn is_service() -> bool {
+fn is_service() -> bool {
     notify_socket().is_some()
+}
+
+/// Whether `path` is in the service's `StateDirectory=`, which systemd mounts before the start.
+pub fn is_in_state_directory(path: &Path) -> bool {
+    let directories = env::var_os("STATE_DIRECTORY").filter(|list| !list.is_empty());
+    directories.is_some_and(|list| env::split_paths(&list).any(|state| path.starts_with(state)))
 }
 
 /// The `User=` of a system service, unless that is root. Only a user's own manager sets `MANAGERPID` to another process than the first.

@@ -3,7 +3,8 @@
 //! Its kernel closes its connections, but is soon unable to refuse new ones. So an attempt to
 //! connect counts as refused if all of this holds for the address at which the name was last reached:
 //!
-//! 1. That host has recently closed or reset a connection. An outage of the network closes none.
+//! 1. That host has recently closed or reset a connection, and opened none since. An outage of the
+//!    network closes none.
 //! 2. No connection with it is open, in either direction. A saturated process may drop SYNs, but
 //!    keeps its connections.
 //! 3. It has accepted none of the probes of one second. They need no name lookup, so a failed
@@ -61,7 +62,7 @@ impl PeerHosts {
     pub(crate) fn on_opened(&self, peer: &str) {
         if let Ok(host) = peer.parse().map(host_of) {
             *self.state().open.entry(host).or_default() += 1;
-            self.update(host, |evidence| evidence.silent_at = None);
+            self.update(host, |evidence| *evidence = Evidence::default());
         }
     }
 

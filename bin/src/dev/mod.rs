@@ -62,6 +62,11 @@ impl Args {
 
 /// Runs a node or cluster until it is stopped, or sends an order to the running one.
 pub fn run(args: Args) -> Result<(), Failure> {
+    if args.order.is_none() && args.binds_all() {
+        eprintln!(
+            "trialog: listening on all interfaces, because of --bind-all or TRIALOG_BIND_ALL. For loopback only, pass --host 127.0.0.1."
+        );
+    }
     match (args.order, args.nodes) {
         (Some(Order::Stop { node: None, all }), _) => stop::run(all),
         (Some(order), _) => send_order(order),

@@ -108,8 +108,10 @@ fn run_unit(home: &Path) {
 
     service("trialog health").fails(1, "no health check responds");
     let (user, start) = (after(&unit, "User="), after(&unit, "ExecStart="));
+    service(&format!("env STATE_DIRECTORY=/elsewhere {start}")).fails(1, "does not exist");
     let mut unformatted = service(&format!(
-        "env -u MANAGERPID NOTIFY_SOCKET=notify USER={user} {start}"
+        "env -u MANAGERPID NOTIFY_SOCKET=notify USER={user} STATE_DIRECTORY={}/var/lib/trialog {start}",
+        home.display()
     ));
     unformatted.fails(78, "does not exist");
     assert!(after(&unit, "RestartPreventExitStatus=").contains("78"));

@@ -178,7 +178,9 @@ impl Hosts {
                 cli.spawn(&format!("cluster wait {id}")).wait() == 0
             });
         }
-        cli.text("topic create t -p 3 -r 3");
+        until("the topic exists", || {
+            cli.spawn("topic create t -p 3 -r 3 --if-not-exists").wait() == 0
+        });
         write_to_all_partitions(&hosts.addresses());
         hosts
     }
@@ -193,7 +195,10 @@ impl Hosts {
         lines.filter(|line| line["event"] == name).collect()
     }
 
+    /// Waits until the cluster is healthy, so that it can lose this node.
     fn controller(&self) -> u64 {
+        let cli = Cli(self.addresses().join(","));
+        until("it is healthy", || cli.spawn("status").wait() == 0);
         let elections = self.events("controller_elected");
         let latest = elections.iter().max_by_key(|line| line["epoch"].as_u64());
         latest.unwrap()["leader"].as_u64().unwrap()

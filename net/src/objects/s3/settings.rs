@@ -102,6 +102,11 @@ impl Variables {
             let value = value.ok_or_else(|| format!("{name} is not valid UTF-8"))?;
             // Templates leave unused variables empty, and the library would take them for settings.
             if value.is_empty() {
+                if matches!(key, Key::Endpoint | Key::S3Endpoint) {
+                    tracing::warn!(
+                        "{name} is empty, and counts as unset. Without another endpoint, requests go to Amazon S3."
+                    );
+                }
                 continue;
             }
             let variable = Variable { name, key, value };
