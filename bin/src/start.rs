@@ -1,5 +1,6 @@
 //! `trialog start`: runs a node from a configuration file, the environment, or both.
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use trialog_net::platform;
@@ -22,7 +23,7 @@ pub struct Args {
     bind_all: bool,
     #[command(flatten)]
     options: serve::Options,
-    /// Get SIGKILL when the parent process exits.
+    /// Get SIGKILL when the parent process exits, and print a line for it once clients are served.
     #[arg(long, hide = true)]
     with_parent: bool,
 }
@@ -51,6 +52,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         config,
         bind_all: args.bind_all,
         options: args.options.clone(),
-        ready: None,
+        ready: args.with_parent.then(|| Box::new(notify_parent) as _),
     })
+}
+
+fn notify_parent<T>(_listeners: &[T]) {
+    // The parent need not read it.
+    let _ = writeln!(io::stdout(), "ready");
 }

@@ -5,7 +5,6 @@
 
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use rustix::process::Signal;
@@ -14,12 +13,8 @@ use super::Args;
 use super::control::{self, Order, Outcome, Responder};
 use super::node::Node;
 use super::plan::{NODES_MAX, Plan};
-use crate::client::Connection;
 use crate::exit::{self, Failure};
 use crate::{format, signals};
-
-/// How long to wait for a node to serve clients. After that it lacks a quorum, or is too slow to wait for.
-const SERVES_WITHIN: Duration = Duration::from_secs(30);
 
 enum Event {
     /// A process has exited.
@@ -122,9 +117,10 @@ impl Cluster<'_> {
         };
         let brokers = Vec::from_iter(awaited.iter().map(|node| i32::from(node.id)));
         self.starting += usize::from(!self.is_greeted);
-        let (events, address) = (self.events.clone(), self.nodes[at].address.clone());
+        let events = self.events.clone();
+        let probe = self.nodes[at].probe(brokers);
         thread::spawn(move || {
-            let in_time = serves(&address, &brokers);
+            let in_time = probe.wait();
             drop(events.send(Event::Serves(process, in_time)));
         });
         Ok(())
@@ -243,12 +239,26 @@ impl Cluster<'_> {
     }
 
     /// Starts a node for a waiting command, which receives the error if the start fails.
+    /// Without a quorum the command returns at once, because its caller may start the next node.
     fn start_requested(&mut self, at: usize) {
-        if let Err(why) = self.start(at)
-            && let Some(responder) = self.nodes[at].responder.take()
-        {
-            responder.respond(&Err(why.message));
+        let outcome = match self.start(at) {
+            Ok(()) if self.has_majority() => return,
+            Ok(()) => Ok(format!(
+                "node {} is running, and serves clients once a majority of the nodes is.",
+                self.nodes[at].id
+            )),
+            Err(why) => Err(why.message),
+        };
+        if let Some(responder) = self.nodes[at].responder.take() {
+            responder.respond(&outcome);
         }
+    }
+
+    /// Whether most controllers have a process.
+    fn has_majority(&self) -> bool {
+        let controllers = &self.nodes[..usize::from(self.plan.controllers)];
+        let running = controllers.iter().filter(|node| node.process.is_some());
+        2 * running.count() > controllers.len()
     }
 
     fn handle_order(&mut self, order: Order, responder: Responder) {
@@ -419,22 +429,6 @@ fn watch_stdin(events: Sender<Event>) {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         drop(events.send(Event::StdinClosed));
     });
-}
-
-/// Waits until a node serves clients and lists all of `brokers` as live. Returns false after a timeout.
-fn serves(address: &str, brokers: &[i32]) -> bool {
-    let has_all = |live: Vec<i32>| brokers.iter().all(|id| live.contains(id));
-    let until = Instant::now() + SERVES_WITHIN;
-    loop {
-        let client = Connection::open(address, &Default::default(), Duration::from_secs(1));
-        if client.is_ok_and(|mut client| client.brokers().is_ok_and(has_all)) {
-            return true;
-        }
-        if Instant::now() > until {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// The name by which the user ran this program, so that suggested commands work.

@@ -39,7 +39,7 @@ pub enum Order {
         /// The node id.
         node: u16,
     },
-    /// Start a node that is down, or stop it and start it again. Waits until it serves clients.
+    /// Start a node that is down, or stop it and start it again. Waits until it serves clients, unless most nodes are down.
     Restart {
         /// The node id.
         node: u16,

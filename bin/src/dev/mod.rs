@@ -5,6 +5,7 @@ mod control;
 mod environment;
 mod node;
 mod plan;
+mod readiness;
 mod stop;
 
 use std::collections::BTreeMap;

@@ -10,9 +10,10 @@ use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use trialog_core::config::Config;
+use trialog_core::config::{Config, SecurityProtocol};
 
 use super::control::Responder;
+use super::readiness::Probe;
 use crate::exit::Failure;
 use crate::format;
 
@@ -80,7 +81,12 @@ impl Node {
         command.env_remove("CLUSTER_ID");
         // Ctrl-C in the terminal is for the cluster, which stops its nodes.
         command.process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::null());
+        // The first listener is that of the clients.
+        let stdout = match self.config.listeners()[0].protocol {
+            SecurityProtocol::Plaintext => Stdio::null(),
+            _ => Stdio::piped(),
+        };
+        command.stdin(Stdio::null()).stdout(stdout);
         let spawned = command.stderr(Stdio::piped()).spawn();
         let mut process = spawned.map_err(|error| {
             let program = program.display();
@@ -95,6 +101,14 @@ impl Node {
         }
         self.process = Some(process);
         Ok(id)
+    }
+
+    /// The sign that the process which has just started serves clients, together with `brokers`.
+    pub fn probe(&mut self, brokers: Vec<i32>) -> Probe {
+        match self.process.as_mut().and_then(|child| child.stdout.take()) {
+            Some(stdout) => Probe::Stdout(stdout),
+            None => Probe::Metadata(self.address.clone(), brokers),
+        }
     }
 
     /// Is this its process?

@@ -34,6 +34,7 @@ const QUICK: &[(&str, &str)] = &[
     ("controller.quorum.election.timeout.ms", "300"),
     ("controller.quorum.fetch.timeout.ms", "1000"),
     ("group.initial.rebalance.delay.ms", "0"),
+    ("trialog.leader.verification.timeout.ms", "2000"),
 ];
 
 /// More are no cluster that fits on one machine.
@@ -53,7 +54,7 @@ pub struct Plan<'a> {
     /// The properties that all nodes share.
     common: Properties,
     /// The nodes from 1 to this id are brokers and controllers. Those with higher ids are only brokers.
-    controllers: u16,
+    pub controllers: u16,
     /// The client port of node 1. The other controllers' client ports follow, then their controller ports, then the added brokers' ports.
     first_port: u16,
     /// Held while the cluster exists: see [`reserve_ports`].
