@@ -6,10 +6,11 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
-from support import TIMEOUT, example, until
+from support import TIMEOUT, example, release_file, until
 from trialog import Cluster, TrialogError
 
 
@@ -81,6 +82,54 @@ os._exit(0)
         os.killpg(run.pid, signal.SIGKILL)
         until(lambda: not data.exists())
         assert not is_open(server)
+
+
+def test_commands_log_in_to_a_sasl_listener():
+    names = {}
+    exec(example("docs/test-suites.md", "SASL = "), names)
+    # The timeout is below the 30 s after which a start stops waiting for its nodes.
+    with Cluster(3, names["SASL"], timeout=25) as cluster:
+        cluster.create_topic("t")
+        cluster.run("produce", "t", stdin="secret\n")
+        cluster.restart(cluster.leader("t"))
+        assert cluster.run("consume", "t", "-e") == "secret\n"
+    anonymous = Cluster(1, names["SASL"], client_properties={})
+    with anonymous, pytest.raises(TrialogError, match="requires a SASL login"):
+        anonymous.create_topic("t")
+
+
+def test_a_forked_child_uses_the_cluster_and_leaves_it_running():
+    script = """
+import os, sys, trialog
+with trialog.Cluster() as cluster:
+    if os.fork() == 0:
+        cluster.run("produce", "t", stdin="child")
+        sys.exit()
+    os.wait()
+    print(cluster.run("consume", "t", "-e"), end="")
+"""
+    assert subprocess.check_output([sys.executable, "-c", script], timeout=TIMEOUT) == b"child\n"
+
+
+def test_an_installation_in_a_target_folder_finds_its_binary(tmp_path):
+    install = ["-m", "pip", "install", "-q", "--no-index", "--target", tmp_path]
+    subprocess.run([sys.executable, *install, release_file("*.whl")], check=True, timeout=TIMEOUT)
+    script = "import trialog; trialog.Cluster().close(); print(trialog.binary_path(), end='')"
+    path = subprocess.check_output([sys.executable, "-Sc", script], cwd=tmp_path, timeout=TIMEOUT)
+    assert (tmp_path / "bin/trialog").samefile(path.decode())
+
+
+@pytest.mark.trialog(nodes=3)
+def test_a_cluster_returns_quickly_after_all_nodes_were_killed(trialog):
+    trialog.run("produce", "t", stdin="kept\n")
+    for node in (1, 2, 3):
+        trialog.kill(node)
+    started = time.monotonic()
+    for node in (1, 2, 3):
+        trialog.restart(node)
+    # A wait for the first node alone would take 30 s. The margin is for a busy machine.
+    assert time.monotonic() - started < 25
+    assert trialog.run("consume", "t", "-e") == "kept\n"
 
 
 def test_mistakes_are_reported():

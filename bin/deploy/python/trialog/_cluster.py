@@ -5,16 +5,17 @@ import importlib.metadata
 import json
 import os
 import re
+import select
 import selectors
+import shutil
 import subprocess
 import tempfile
 import warnings
 import weakref
-from collections.abc import Mapping
 from pathlib import Path
 from typing import IO
 
-Properties = Mapping[str, str | int | float | bool]
+from trialog._properties import Properties, command_config, flags
 
 _GREETING = "bootstrap.servers="
 # The stdin of each cluster. A cluster ends when the last process closes that pipe.
@@ -27,9 +28,13 @@ class TrialogError(Exception):
 
 def binary_path() -> Path:
     """The `trialog` executable of this package, which need not be on the PATH."""
-    for file in importlib.metadata.files("trialog") or []:
-        path = Path(str(file.locate()))
-        if file.name == "trialog" and path.is_file():
+    # `pip install --target` moves it here, and records a path outside the target.
+    paths = [Path(__file__).parent.parent / "bin" / "trialog"]
+    with contextlib.suppress(importlib.metadata.PackageNotFoundError):
+        files = importlib.metadata.files("trialog") or []
+        paths += [Path(str(file.locate())) for file in files if file.name == "trialog"]
+    for path in paths:
+        if path.is_file():
             return path.resolve()
     raise TrialogError("the trialog executable is missing: reinstall the wheel, or pass binary=")
 
@@ -39,7 +44,10 @@ class Cluster:
 
     The constructor returns once all nodes serve clients. They run until `close`, or until this
     process ends in any way. `properties` are broker properties. `timeout` limits the start and
-    each command, in seconds.
+    each command, in seconds. `client_properties` are the TLS and SASL settings of the commands; on
+    a SASL_PLAINTEXT listener, they default to the brokers' own login.
+
+    A forked child can use the cluster, but only the process that started it ends it.
     """
 
     bootstrap_servers: str
@@ -50,22 +58,27 @@ class Cluster:
         nodes: int = 1,
         properties: Properties | None = None,
         *,
+        client_properties: Properties | None = None,
         timeout: float = 60,
         binary: str | os.PathLike[str] | None = None,
     ) -> None:
         self._binary = Path(binary).resolve() if binary else binary_path()
         self._timeout = timeout
+        self._owner = os.getpid()
         self._final_log: str | None = None
         with contextlib.ExitStack() as resources:
             # Commands find their cluster by the working directory.
-            self._directory = resources.enter_context(
-                tempfile.TemporaryDirectory(prefix="trialog-control-")
+            self._directory = tempfile.mkdtemp(prefix="trialog-control-")
+            resources.callback(weakref.finalize(self, _remove, self._directory, self._owner))
+            self._command_config = Path(self._directory, "client.properties")
+            self._command_config.write_text(
+                command_config(properties or {}, client_properties), encoding="utf-8"
             )
             # Unlike a pipe, a file needs no reader.
             self._log = resources.enter_context(tempfile.TemporaryFile())
             arguments = ["dev", f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
             self._process = subprocess.Popen(
-                [str(self._binary), *arguments, *_flags("--override", properties)],
+                [str(self._binary), *arguments, *flags("--override", properties)],
                 cwd=self._directory,
                 env=_environment(),
                 stdin=subprocess.PIPE,
@@ -89,8 +102,9 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
-        """Kills the nodes and removes their data. A second call does nothing."""
-        self._resources.close()
+        """Kills the nodes and removes their data. Does nothing again, or in a forked child."""
+        if os.getpid() == self._owner:
+            self._resources.close()
 
     def kill(self, node: int) -> None:
         """Kills a node with SIGKILL. It stays down until `restart`."""
@@ -99,7 +113,8 @@ class Cluster:
     def restart(self, node: int) -> None:
         """Starts a node with its data and address, after a clean stop if it runs.
 
-        Waits until it serves clients, but at most 30 s: it cannot while most nodes are down.
+        Waits until it serves clients, but at most 30 s. While most nodes are down it cannot, so
+        the call then returns at once.
         """
         self.run("dev", "restart", str(node))
 
@@ -115,8 +130,8 @@ class Cluster:
         self, topic: str, partitions: int = 1, properties: Properties | None = None
     ) -> None:
         """Creates a topic, by default with a replica on each of up to three nodes."""
-        flags = [f"--partitions={partitions}", *_flags("--config", properties)]
-        self.run("topic", "create", *flags, "--", topic)
+        options = [f"--partitions={partitions}", *flags("--config", properties)]
+        self.run("topic", "create", *options, "--", topic)
 
     def leader(self, topic: str, partition: int = 0) -> int:
         """The id of a partition's leader. After a fault, it takes seconds to change."""
@@ -129,14 +144,14 @@ class Cluster:
     def run(self, *arguments: str, stdin: str = "") -> str:
         """Runs a `trialog` command against this cluster, and returns its stdout."""
         # Without its cluster, a command would connect to the default port.
-        if self._process.poll() is not None:
+        if self._has_ended():
             raise TrialogError("the cluster is closed")
         command = " ".join(["trialog", *arguments])
         try:
             result = subprocess.run(
                 [str(self._binary), *arguments],
                 cwd=self._directory,
-                env=_environment(),
+                env={**_environment(), "TRIALOG_COMMAND_CONFIG": str(self._command_config)},
                 input=stdin,
                 capture_output=True,
                 encoding="utf-8",
@@ -157,6 +172,15 @@ class Cluster:
         # The writer shares the file position, so this must not seek.
         file = self._log.fileno()
         return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
+
+    def _has_ended(self) -> bool:
+        """A forked child cannot wait for the process, but sees the end of its pipe."""
+        assert self._process.stdout
+        if self._process.stdout.closed:
+            return True
+        pipe = select.poll()
+        pipe.register(self._process.stdout, select.POLLHUP)
+        return bool(pipe.poll(0))
 
     def _await_greeting(self) -> str:
         assert self._process.stdout
@@ -180,11 +204,10 @@ class Cluster:
         self._final_log = self.log()
 
 
-def _flags(flag: str, properties: Properties | None) -> list[str]:
-    return [
-        f"{flag}={name}={str(value).lower() if isinstance(value, bool) else value}"
-        for name, value in (properties or {}).items()
-    ]
+def _remove(directory: str, owner: int) -> None:
+    """This also runs at the exit of a forked child."""
+    if os.getpid() == owner:
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def _environment() -> dict[str, str]:
