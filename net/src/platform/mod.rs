@@ -119,6 +119,11 @@ pub trait Platform: Sync {
     /// Whether the peer of a connection to [`Platform::bind_local`] runs as this user or as root.
     fn is_trusted(&self, stream: &UnixStream) -> bool;
 
+    /// Makes this process the parent of each descendant whose parent exits. It must reap them.
+    fn adopt_orphans(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// The address of an abstract Unix socket.
     fn abstract_address(&self, _name: &[u8]) -> io::Result<SocketAddr> {
         Err(io::ErrorKind::Unsupported.into())

@@ -1,5 +1,6 @@
 //! Linux's implementation, which has every optional feature.
 
+mod orphans;
 mod priority;
 mod uring;
 
@@ -37,6 +38,10 @@ impl Platform for Linux {
 
     fn die_with_parent(&self) -> io::Result<()> {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into)
+    }
+
+    fn adopt_orphans(&self) -> io::Result<()> {
+        orphans::adopt()
     }
 
     fn watch_exit(&self, process: Pid) -> Box<dyn FnOnce()> {
